@@ -131,6 +131,15 @@ impl ServerProcess {
         self.status_bytes("VmRSS:")
     }
 
+    /// The part of [`resident_bytes`](Self::resident_bytes) that is mapped from files: the code of
+    /// the program and of its libraries.
+    ///
+    /// # Panics
+    /// When the process has ended.
+    pub fn resident_code_bytes(&self) -> u64 {
+        self.status_bytes("RssFile:")
+    }
+
     /// The highest [`resident_bytes`](Self::resident_bytes) since the start or the last
     /// [`reset_peak`](Self::reset_peak).
     ///

@@ -20,9 +20,9 @@ const TIMES: u64 = 3;
 /// The most resident memory, in percent of the limit.
 const RESIDENT_PERCENT: u64 = 115;
 
-/// The resident memory of the program itself, which is added to small limits. About 17 MiB of it
-/// are the code and data of a release build.
-const PROGRAM: u64 = 36 << 20;
+/// The resident memory of the program itself without its code, which is added to small limits. Most
+/// of it is the unused part of huge pages.
+const PROGRAM: u64 = 19 << 20;
 
 /// From this limit on, [`RESIDENT_PERCENT`] also covers the memory of the program itself.
 const LARGE_LIMIT: u64 = 256 << 20;
@@ -63,7 +63,11 @@ fn resident_memory_follows_the_limit() {
             bounded.each() / free.each()
         );
         assert!(bounded.evicted > 0, "{name}: no key was evicted");
-        assert!(bounded.peak <= bound(limit), "{name}: {} bytes are resident with a limit of {limit}", bounded.peak);
+        assert!(
+            bounded.peak <= bound(&mut server, limit),
+            "{name}: {} bytes are resident with a limit of {limit}",
+            bounded.peak
+        );
     }
 }
 
@@ -77,7 +81,7 @@ fn resident_memory_shrinks_after_value_sizes_change() {
     let large = Load::of((1_000, 4_000)).run(&mut server, limit * 3 / 2);
     println!("limit {} MiB, small values: {small}; then large values: {large}", limit >> 20);
     // Memory must also shrink without further writes.
-    let came_down = eventually(TIMEOUT, || server.process().resident_bytes() <= bound(limit));
+    let came_down = eventually(TIMEOUT, || server.process().resident_bytes() <= bound(&mut server, limit));
     let (moved, resident) =
         (info(&mut server.connect(), "stats", "active_defrag_hits"), server.process().resident_bytes());
     println!("then {} of the limit are resident; {moved} blocks were moved", ratio(resident, limit));
@@ -224,8 +228,11 @@ fn limit() -> u64 {
     env::var("FOREBAY_LIMIT").ok().and_then(|limit| limit.parse().ok()).unwrap_or(LIMIT) << 20
 }
 
-fn bound(limit: u64) -> u64 {
-    limit / 100 * RESIDENT_PERCENT + if limit < LARGE_LIMIT { PROGRAM } else { 0 }
+/// The size of the resident code is measured, because it depends on the machine: the kernel maps
+/// the pages around a used one, too, in the pieces in which it has cached the file.
+fn bound(server: &mut Forebay, limit: u64) -> u64 {
+    let program = if limit < LARGE_LIMIT { PROGRAM + server.process().resident_code_bytes() } else { 0 };
+    limit / 100 * RESIDENT_PERCENT + program
 }
 
 fn ratio(bytes: u64, limit: u64) -> String {
