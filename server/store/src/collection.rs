@@ -17,6 +17,7 @@ use crate::hash::{FieldTable, HashMut};
 use crate::key::HashSeed;
 use crate::list::{Chunks, ListMut};
 use crate::object_type::ObjectType;
+use crate::prefetch::fetch_line;
 use crate::set::{self, SetMut};
 use crate::settings::Settings;
 use crate::sorted_set::{RankedMembers, SortedSetMut};
@@ -139,6 +140,18 @@ impl LargeCollection {
             LargeCollection::SortedSet(members) => members.allocated(samples),
         };
         allocated_size(size_of::<LargeObject>()) + elements
+    }
+
+    /// As [`Entry::prefetch_collection`]. In a table, the memory that a command reads depends on its
+    /// arguments.
+    #[inline]
+    pub(crate) fn prefetch(&self, depth: usize) -> bool {
+        if depth == 0 {
+            fetch_line(self);
+            fetch_line(std::ptr::from_ref(self).wrapping_byte_add(size_of::<Self>() - 1));
+            return true;
+        }
+        matches!(self, LargeCollection::List(chunks) if chunks.prefetch_ends(depth))
     }
 
     /// Moves each memory block that the store's compaction has chosen ([`crate::compaction`]),

@@ -2,6 +2,7 @@
 
 mod chunk;
 mod chunks;
+mod listpack;
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use crate::entry_ref::ValueRef;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
 use crate::object_type::Encoding;
-use crate::packed::{Frame, Packed, offset_of};
+use crate::packed::{self, Boundary, Packed, packed_len};
 use crate::settings::Settings;
 
 use chunks::ChunkedElements;
@@ -77,7 +78,9 @@ impl<'a> ListRef<'a> {
     pub fn iter_from(&self, at: usize) -> Elements<'a> {
         let at = at.min(self.len());
         Elements(match self.form {
-            Form::Compact(packed, len) => EitherElements::Compact(Packed::new(&packed[offset_of(packed, len, at)..])),
+            Form::Compact(packed, len) => {
+                EitherElements::Compact(Packed::behind(packed, Boundary::at(packed, len, at)))
+            }
             Form::Chunks(chunks) => EitherElements::Chunks(chunks.elements_from(at)),
         })
     }
@@ -85,7 +88,7 @@ impl<'a> ListRef<'a> {
     /// The name for `OBJECT ENCODING`.
     pub fn encoding(&self) -> Encoding {
         match self.form {
-            Form::Chunks(chunks) if chunks.is_quicklist => Encoding::QuickList,
+            Form::Chunks(chunks) if chunks.is_quicklist() => Encoding::QuickList,
             Form::Compact(..) | Form::Chunks(_) => Encoding::Compact,
         }
     }
@@ -190,14 +193,13 @@ impl<'e, 'c> ListMut<'e, 'c> {
     pub fn insert(&mut self, at: usize, element: &[u8]) {
         self.edit.note_change();
         let limits = ListLimits::from_settings(self.edit.settings());
-        let frame = Frame::of(element);
         self.leave_entry_unless(|bytes, len| {
-            let bytes = bytes + frame.packed_len(element);
+            let bytes = bytes + packed_len(element);
             bytes <= COMPACT_MAX && limits.allow(bytes, len + 1)
         });
         match self.edit.form() {
             FormMut::Large(LargeCollection::List(chunks)) => chunks.insert(at, element, limits),
-            FormMut::Compact(mut buffer) => splice(&mut buffer, at..at, &frame.parts(element), 1),
+            FormMut::Compact(mut buffer) => splice(&mut buffer, at..at, Some(element)),
             FormMut::Large(_) => unreachable!("the collection is a list"),
         }
     }
@@ -218,7 +220,7 @@ impl<'e, 'c> ListMut<'e, 'c> {
         let limits = ListLimits::from_settings(self.edit.settings());
         match self.edit.form() {
             FormMut::Large(LargeCollection::List(chunks)) => chunks.remove(range, limits),
-            FormMut::Compact(mut buffer) => return splice(&mut buffer, range, &[], 0),
+            FormMut::Compact(mut buffer) => return splice(&mut buffer, range, None),
             FormMut::Large(_) => unreachable!("the collection is a list"),
         }
         self.return_to_entry();
@@ -229,8 +231,7 @@ impl<'e, 'c> ListMut<'e, 'c> {
     fn leave_entry_unless(&mut self, fits: impl FnOnce(usize, usize) -> bool) {
         if let Form::Compact(packed, len) = self.as_ref().form {
             if !fits(packed.len(), len) {
-                let chunks = if len == 0 { Chunks::default() } else { Chunks::new(packed, len) };
-                self.edit.replace_by_large(LargeCollection::List(chunks));
+                self.edit.replace_by_large(LargeCollection::List(Chunks::new(packed, len)));
             }
         }
     }
@@ -239,7 +240,7 @@ impl<'e, 'c> ListMut<'e, 'c> {
     fn return_to_entry(&mut self) {
         let Form::Chunks(chunks) = self.as_ref().form else { return };
         let Some(packed) = chunks.only_chunk().filter(|packed| packed.len() <= COMPACT_MAX / 2) else { return };
-        if !chunks.is_quicklist {
+        if !chunks.is_quicklist() {
             let bytes = compact_list(packed, chunks.len());
             self.edit.replace_by_compact(CompactForm::List, &bytes);
         }
@@ -252,13 +253,15 @@ fn compact_list(packed: &[u8], len: usize) -> Vec<u8> {
     [&len.to_le_bytes(), packed].concat()
 }
 
-/// Replaces elements of a compact list by `added` packed elements.
-fn splice(buffer: &mut impl Buffer, range: Range<usize>, parts: &[&[u8]], added: usize) {
+/// Removes elements of a compact list, and puts `added` in their place.
+fn splice(buffer: &mut impl Buffer, range: Range<usize>, added: Option<&[u8]>) {
     let len = compact::count(buffer.bytes());
-    let packed = &buffer.bytes()[COUNT_LEN..];
-    let [from, to] = [range.start, range.end].map(|at| COUNT_LEN + offset_of(packed, len, at));
-    buffer.splice(from..to, parts);
-    compact::set_count(buffer, len - range.len() + added);
+    let between = Boundary::around(&buffer.bytes()[COUNT_LEN..], len, range.clone());
+    match added {
+        Some(element) => packed::put(buffer, COUNT_LEN, between, [element, &[]]),
+        None => packed::remove(buffer, COUNT_LEN, between),
+    }
+    compact::set_count(buffer, len - range.len() + usize::from(added.is_some()));
 }
 
 impl Keyspace<'_> {

@@ -17,6 +17,16 @@ use crate::table::PrefetchedBucket;
 /// lines. So the lines of all keys fit in 32 KiB, the smallest common size of a first-level cache.
 pub const MAX_PREFETCHED: usize = 64;
 
+/// In bytes.
+pub(crate) const CACHE_LINE: usize = 64;
+
+/// [`Store::prefetch_collections`] covers this many bytes of a small collection. Many commands read
+/// no more, such as `ZRANGE key 0 9`.
+pub(crate) const BEGINNING_PREFETCHED: usize = 6 * CACHE_LINE;
+
+/// [`fetch_for_scan`] covers this many bytes. The processor's own prefetcher follows longer scans.
+const MAX_SCAN_PREFETCHED: usize = 32 * CACHE_LINE;
+
 impl Store {
     /// Prefetches the memory that a lookup of these keys will read. This is a hint to the
     /// processor: no value, counter or metadata changes. Only the first [`MAX_PREFETCHED`] keys are
@@ -42,6 +52,23 @@ impl Store {
         }
     }
 
+    /// Prefetches the memory that commands on lists, sets and sorted sets read beyond the entry.
+    /// Call it right after [`Store::prefetch`] of the same keys.
+    pub fn prefetch_collections(&self, keys: &[Key<'_>]) {
+        // Each pass follows the pointers that the pass before it has prefetched.
+        for depth in 0.. {
+            let mut has_more = false;
+            for key in keys.iter().take(MAX_PREFETCHED) {
+                self.prefetch_unless_locked(key, |_, bucket| {
+                    bucket.visit_likely(|entry| has_more |= entry.prefetch_collection(depth));
+                });
+            }
+            if !has_more {
+                return;
+            }
+        }
+    }
+
     #[inline]
     fn prefetch_unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, PrefetchedBucket<'_, Entry>)) {
         if let Some(shard) = self.cell_of(key.slot()).try_lock() {
@@ -50,6 +77,13 @@ impl Store {
             }
         }
     }
+}
+
+/// Prefetches the bytes of a small collection before a search reads them. The search finds each
+/// element by the length of the previous one, so it would wait for one cache line after the other.
+#[inline]
+pub(crate) fn fetch_for_scan(bytes: &[u8]) {
+    bytes[..bytes.len().min(MAX_SCAN_PREFETCHED)].iter().step_by(CACHE_LINE).for_each(|byte| fetch_line(byte));
 }
 
 /// Prefetches the cache line at this address, which need not be valid.
@@ -92,11 +126,25 @@ mod tests {
         store.prefetch(&[]);
         store.prefetch(&keys);
         store.prefetch(&keys[..1]);
+        store.prefetch_collections(&keys);
         assert_eq!(store.counters(), counters);
         for (n, key) in keys.iter().enumerate() {
             let found = store.lock(key.slot(), NOW).read_string(key).unwrap().map(|string| string.to_vec());
             assert_eq!(found.as_deref(), (n % 2 == 0).then_some(key.bytes()));
         }
+    }
+
+    #[test]
+    fn prefetching_ends_for_small_and_large_collections() {
+        let store = Store::new(StoreConfig::default());
+        let keys = [store.key(0, 1, b"small"), store.key(0, 2, b"large")];
+        for (key, len) in keys.iter().zip([1, 5_000]) {
+            let fill = |list: &mut crate::ListMut<'_, '_>| (0..len).for_each(|_| list.push_back(b"element"));
+            store.lock(key.slot(), NOW).update_list(key, true, fill).unwrap();
+        }
+        let counters = store.counters();
+        store.prefetch_collections(&keys);
+        assert_eq!(store.counters(), counters);
     }
 
     #[test]

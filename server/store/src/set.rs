@@ -12,6 +12,7 @@ use crate::integer::parse_integer;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
 use crate::object_type::Encoding;
+use crate::prefetch::fetch_for_scan;
 use crate::same_bytes::same_bytes;
 
 pub(crate) use integers::EMPTY as NO_INTEGERS;
@@ -89,7 +90,10 @@ impl<'a> SetRef<'a> {
     pub fn contains(&self, member: &[u8]) -> bool {
         match self.form {
             Form::Integers(set) => parse_integer(member).is_some_and(|number| set.find(number).is_ok()),
-            Form::Compact(sequence) => items(sequence).any(|other| same_bytes(other, member)),
+            Form::Compact(sequence) => {
+                fetch_for_scan(sequence);
+                items(sequence).any(|other| same_bytes(other, member))
+            }
             Form::Table(table) => table.get(member).is_some(),
         }
     }

@@ -82,6 +82,7 @@ impl<'a> SortedSetRef<'a> {
     }
 
     /// The members with these ranks, which must exist, with their scores.
+    #[inline]
     pub fn range(&self, ranks: Range<usize>) -> Ranked<'a> {
         Ranked(match self.form {
             Form::Compact(set) => EitherRanked::Compact(set.range(ranks)),
@@ -151,7 +152,7 @@ enum EitherRanked<'a> {
 impl<'a> Iterator for Ranked<'a> {
     type Item = (&'a [u8], f64);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
             EitherRanked::Compact(members) => members.next(),

@@ -3,14 +3,16 @@
 use std::ops::Range;
 
 use crate::allocation::allocated_size;
+use crate::compact::Buffer;
 use crate::compaction::Visit;
-use crate::packed::{Frame, Packed, offset_of};
+use crate::packed::{self, Boundary, Packed};
+use crate::prefetch::fetch_line;
 
 /// A buffer that is too small grows by this share of its length, so that most elements are added
 /// without moving the others.
 const GROWTH_SHARE: usize = 4;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Chunk {
     /// The packed elements, behind `start` unused bytes. These make room for elements that are
     /// added in front.
@@ -23,6 +25,13 @@ impl Chunk {
     /// A chunk of `len` packed elements.
     pub(super) fn new(packed: Vec<u8>, len: usize) -> Chunk {
         Chunk { buffer: packed, start: 0, len }
+    }
+
+    /// A chunk of one element.
+    pub(super) fn of(element: &[u8]) -> Chunk {
+        let mut chunk = Chunk::default();
+        chunk.insert(0, element);
+        chunk
     }
 
     /// The number of elements.
@@ -40,55 +49,33 @@ impl Chunk {
 
     /// The elements from number `at` on.
     pub(super) fn elements_from(&self, at: usize) -> Packed<'_> {
-        Packed::new(&self.buffer[self.offset(at)..])
+        Packed::behind(self.packed(), Boundary::at(self.packed(), self.len, at))
     }
 
     /// Inserts an element before element `at`.
     pub(super) fn insert(&mut self, at: usize, element: &[u8]) {
-        let frame = Frame::of(element);
-        let (added, parts) = (frame.packed_len(element), frame.parts(element));
-        if at == 0 {
-            self.make_room_in_front(added);
-            self.start -= added;
-            let mut to = self.start;
-            for part in parts {
-                self.buffer[to..to + part.len()].copy_from_slice(part);
-                to += part.len();
-            }
-        } else {
-            let offset = self.offset(at);
-            self.make_room(added);
-            match offset == self.buffer.len() {
-                true => parts.iter().for_each(|part| self.buffer.extend_from_slice(part)),
-                false => drop(self.buffer.splice(offset..offset, parts.concat())),
-            }
-        }
+        let place = Boundary::at(self.packed(), self.len, at);
+        packed::put(self, 0, place..place, [element, &[]]);
         self.len += 1;
     }
 
     pub(super) fn remove(&mut self, range: Range<usize>) {
-        let (from, to) = (self.offset(range.start), self.offset(range.end));
-        if from == self.start {
-            self.start = to;
-        } else {
-            self.buffer.drain(from..to);
-        }
+        packed::remove(self, 0, Boundary::around(self.packed(), self.len, range.clone()));
         self.len -= range.len();
     }
 
     /// Removes the elements from number `at` on, and returns them as a chunk.
     pub(super) fn split_off(&mut self, at: usize) -> Chunk {
-        let offset = self.offset(at);
-        let split = Chunk::new(self.buffer[offset..].to_vec(), self.len - at);
-        self.buffer.truncate(offset);
-        self.len = at;
+        let mut split = self.clone();
+        split.remove(0..at);
+        split.trim();
+        self.remove(at..self.len);
         split
     }
 
     /// Adds the elements of another chunk behind those of this one.
     pub(super) fn append(&mut self, other: &Chunk) {
-        self.buffer.extend_from_slice(other.packed());
-        self.len += other.len;
+        other.elements().for_each(|element| self.insert(self.len, element));
     }
 
     /// Frees unused memory. Call it when no more elements will be added soon.
@@ -98,6 +85,14 @@ impl Chunk {
             self.start = 0;
         }
         self.buffer.shrink_to_fit();
+    }
+
+    /// Prefetches the first and the last bytes of the elements.
+    #[inline]
+    pub(super) fn prefetch_ends(&self) {
+        let ends = self.packed().as_ptr_range();
+        fetch_line(ends.start);
+        fetch_line(ends.end);
     }
 
     pub(super) fn allocated(&self) -> usize {
@@ -110,26 +105,53 @@ impl Chunk {
         }
     }
 
-    /// The offset of an element in the buffer.
-    fn offset(&self, at: usize) -> usize {
-        self.start + offset_of(self.packed(), self.len, at)
+    /// Replaces the first `removed` bytes by room for `added` bytes. The others usually stay in
+    /// their place.
+    fn resize_front(&mut self, removed: usize, added: usize) {
+        self.start += removed;
+        if self.start < added {
+            let kept = self.packed();
+            let start = added.max(kept.len() / GROWTH_SHARE);
+            let mut buffer = Vec::with_capacity(start + kept.len());
+            buffer.resize(start, 0);
+            buffer.extend_from_slice(kept);
+            (self.buffer, self.start) = (buffer, start);
+        }
+        self.start -= added;
     }
 
-    fn make_room(&mut self, added: usize) {
-        if self.buffer.capacity() - self.buffer.len() < added {
-            self.buffer.reserve_exact(added.max(self.buffer.len() / GROWTH_SHARE));
+    /// Replaces a range of the buffer by room for `added` bytes, and moves the bytes behind it.
+    fn resize_within(&mut self, range: Range<usize>, added: usize) {
+        let old = self.buffer.len();
+        let new = old - range.len() + added;
+        if new > self.buffer.capacity() {
+            self.buffer.reserve_exact((new - old).max(old / GROWTH_SHARE));
         }
+        self.buffer.resize(new.max(old), 0);
+        self.buffer.copy_within(range.end..old, range.start + added);
+        self.buffer.truncate(new);
+    }
+}
+
+impl Buffer for Chunk {
+    fn bytes(&self) -> &[u8] {
+        self.packed()
     }
 
-    fn make_room_in_front(&mut self, added: usize) {
-        if self.start >= added {
-            return;
+    fn write(&mut self, at: usize, bytes: &[u8]) {
+        self.buffer.write(self.start + at, bytes);
+    }
+
+    fn splice(&mut self, range: Range<usize>, parts: &[&[u8]]) {
+        let added = parts.iter().map(|part| part.len()).sum();
+        match range.start {
+            0 => self.resize_front(range.end, added),
+            _ => self.resize_within(self.start + range.start..self.start + range.end, added),
         }
-        let packed = self.packed();
-        let start = added.max(packed.len() / GROWTH_SHARE);
-        let mut buffer = Vec::with_capacity(start + packed.len());
-        buffer.resize(start, 0);
-        buffer.extend_from_slice(packed);
-        (self.buffer, self.start) = (buffer, start);
+        let mut at = range.start;
+        for part in parts {
+            self.write(at, part);
+            at += part.len();
+        }
     }
 }

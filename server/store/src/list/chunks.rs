@@ -6,28 +6,37 @@ use std::ops::Range;
 
 use super::ListLimits;
 use super::chunk::Chunk;
+use super::listpack;
 use crate::allocation::allocated_size;
 use crate::compaction::Visit;
-use crate::packed::{Frame, Packed};
+use crate::packed::{Packed, packed_len};
+use crate::prefetch::fetch_line;
 
 /// Compaction does not move the memory of a list with more chunks than this, because visiting all
 /// of them under a lock takes too long.
 const MOST_COMPACTED: usize = 512;
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Chunks {
     /// No chunk is empty.
     chunks: VecDeque<Chunk>,
     len: usize,
-    /// True if clients see the encoding `quicklist`. As in Redis, it changes back to `listpack`
-    /// only when the list has become much smaller than the limit.
-    pub(super) is_quicklist: bool,
+    /// The bytes that the elements would take in a listpack of Redis. `None` if clients see the
+    /// encoding `quicklist`. As in Redis, it changes back to `listpack` only when the list has
+    /// become much smaller than the limit.
+    listpack_bytes: Option<usize>,
 }
 
 impl Chunks {
-    /// A list of `len` packed elements. There must be at least one.
+    /// A list of `len` packed elements.
     pub(super) fn new(packed: &[u8], len: usize) -> Chunks {
-        Chunks { chunks: VecDeque::from([Chunk::new(packed.to_vec(), len)]), len, is_quicklist: false }
+        let chunks = (len > 0).then(|| Chunk::new(packed.to_vec(), len)).into_iter().collect();
+        Chunks { chunks, len, listpack_bytes: Some(listpack::size_of_all(Packed::new(packed))) }
+    }
+
+    /// True if clients see the encoding `quicklist`.
+    pub(super) fn is_quicklist(&self) -> bool {
+        self.listpack_bytes.is_none()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -44,6 +53,12 @@ impl Chunks {
 
     /// Inserts an element before element `at`.
     pub(super) fn insert(&mut self, at: usize, element: &[u8], limits: ListLimits) {
+        self.insert_into_chunk(at, element, limits);
+        let fits = |bytes: &usize| limits.allow(listpack::HEADER + bytes + element.len(), self.len);
+        self.listpack_bytes = self.listpack_bytes.filter(fits).map(|bytes| bytes + listpack::size_of(element));
+    }
+
+    fn insert_into_chunk(&mut self, at: usize, element: &[u8], limits: ListLimits) {
         let (mut chunk, mut within) = self.place_of(at);
         if within == 0 && chunk > 0 {
             // Between two chunks, the element goes to the end of the first one.
@@ -51,7 +66,7 @@ impl Chunks {
             within = self.chunks[chunk].len();
         }
         self.len += 1;
-        let added = Frame::of(element).packed_len(element);
+        let added = packed_len(element);
         let has_room = |chunk: &Chunk| limits.allow(chunk.packed().len() + added, chunk.len() + 1);
         let is_full = self.chunks.get(chunk).is_some_and(|chunk| !has_room(chunk));
         if is_full && (1..self.chunks[chunk].len()).contains(&within) {
@@ -64,14 +79,15 @@ impl Chunks {
                 return chunk.insert(within, element);
             }
         }
-        self.is_quicklist |= !self.chunks.is_empty() || !limits.allow(added, 1);
         let neighbours = next.saturating_sub(1)..self.chunks.len().min(next + 1);
         self.chunks.range_mut(neighbours).for_each(Chunk::trim);
-        self.chunks.insert(next, Chunk::new(Frame::of(element).parts(element).concat(), 1));
+        self.chunks.insert(next, Chunk::of(element));
     }
 
     pub(super) fn remove(&mut self, range: Range<usize>, limits: ListLimits) {
         let mut left = range.len();
+        let removed = || listpack::size_of_all(self.elements_from(range.start).take(left));
+        self.listpack_bytes = self.listpack_bytes.map(|bytes| bytes - removed());
         while left > 0 {
             let (number, within) = self.place_of(range.start);
             let chunk = &mut self.chunks[number];
@@ -85,14 +101,26 @@ impl Chunks {
             self.len -= removed;
         }
         self.merge_before(self.place_of(range.start).0, limits);
-        if let Some(packed) = self.only_chunk() {
-            self.is_quicklist &= !limits.allow(2 * packed.len(), 2 * self.len);
+        // The size in a listpack is estimated first: most elements take one byte more there.
+        let is_small = |packed: &&[u8]| limits.allow(2 * (packed.len() + self.len), 2 * self.len);
+        if let Some(packed) = self.only_chunk().filter(is_small).filter(|_| self.is_quicklist()) {
+            self.listpack_bytes = Some(listpack::size_of_all(Packed::new(packed)));
         }
     }
 
     /// The packed elements, if there is only one chunk.
     pub(super) fn only_chunk(&self) -> Option<&[u8]> {
         if self.chunks.len() == 1 { self.chunks.front().map(Chunk::packed) } else { None }
+    }
+
+    /// Prefetches the first and the last chunk at `depth` 1, and their ends at the next depth.
+    /// Returns true if there is a deeper part.
+    #[inline]
+    pub(crate) fn prefetch_ends(&self, depth: usize) -> bool {
+        for chunk in [self.chunks.front(), self.chunks.back()].into_iter().flatten() {
+            if depth == 1 { fetch_line(chunk) } else { chunk.prefetch_ends() }
+        }
+        depth == 1
     }
 
     /// Allocated bytes. The size of the chunks is estimated from `samples` chunks. With `None`, all

@@ -135,6 +135,10 @@ fn the_encoding_changes_at_the_same_limits_as_in_redis() {
     assert_eq!(push(&mut by_bytes, 40, &[b'a'; 98]), "listpack");
     assert_eq!(push(&mut by_bytes, 1, &[b'a'; 98]), "quicklist");
     assert_eq!(push(&mut empty(-2), 1, &[b'a'; 9_000]), "quicklist", "one long element");
+    // From Redis 7.2.11. A number below 4,096 takes three bytes there.
+    let mut numbers = empty(-2);
+    assert_eq!(push(&mut numbers, 2_700, b"4000"), "listpack");
+    assert_eq!(push(&mut numbers, 50, b"4000"), "quicklist");
 }
 
 #[test]
