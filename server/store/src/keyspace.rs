@@ -321,11 +321,12 @@ impl<'s> Keyspace<'s> {
         entry.set_access(settings.policy().touched(entry.access(), &context));
     }
 
-    /// Notifies the store's [`Watcher`](crate::Watcher) that the key has changed.
-    pub fn announce(&self, key: &Key<'_>) {
-        let watch = &self.shard(key).watch;
-        watch.written(key);
-        watch.changed(key.slot(), key.bytes());
+    /// Notifies the store's [`Watcher`](crate::Watcher) that the key has changed. For WATCH, this
+    /// counts as a write.
+    pub fn announce(&mut self, key: &Key<'_>) {
+        let shard = self.shard_mut(key);
+        shard.watched_keys.written(key);
+        shard.watch.changed(key.slot(), key.bytes());
     }
 
     /// Counts a client's changes of the key, in this view and in the key's shard. Even with 0

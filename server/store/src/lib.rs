@@ -59,6 +59,7 @@ mod table;
 mod varint;
 mod walk;
 mod watch;
+mod watched_keys;
 
 pub use allocation::{allocated_layout, allocated_size, natural_alignment};
 pub use compaction::{Compaction, CompactionStep};

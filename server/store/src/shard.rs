@@ -14,6 +14,7 @@ use crate::loads::Loads;
 use crate::placement::Placement;
 use crate::table::{RecordPlace, Table};
 use crate::watch::Watch;
+use crate::watched_keys::WatchedKeys;
 
 /// The fields are in the order in which a read uses them. The fields up to the hit counter are in
 /// the cache line of the lock. So if several processors read from a shard in turn, only one line
@@ -42,6 +43,7 @@ pub(crate) struct Shard {
     /// The slot that active expiry has begun but not finished, and its progress there.
     pub(crate) pass: Option<SlotPass>,
     pub(crate) watch: Arc<Watch>,
+    pub(crate) watched_keys: WatchedKeys,
 }
 
 /// Totals over all databases. The entries of [`INTERNAL_DB`] count only for `next_death`, because
@@ -102,6 +104,7 @@ impl Shard {
             scratch: Vec::new(),
             pass: None,
             watch,
+            watched_keys: WatchedKeys::default(),
         }
     }
 
@@ -281,7 +284,7 @@ impl Shard {
         self.counters.changes += changes;
         self.loads.void(key);
         if changes > 0 {
-            self.watch.written(key);
+            self.watched_keys.written(key);
             self.watch.changed(key.slot(), key.bytes());
         }
     }
@@ -368,6 +371,9 @@ impl Shard {
 
     pub(crate) fn swap(&mut self, a: u16, b: u16) {
         self.databases.swap(a, b);
+        if a != b {
+            self.watched_keys.swapped([a, b]);
+        }
         self.pass = None;
         if let Some(sweep) = &mut self.sweep {
             sweep.swap(a, b);

@@ -1,14 +1,7 @@
-//! Notifies an observer, the [`Watcher`], of changed keys. Also counts writes for WATCH, so that a
-//! change is noticed even if a later one restores the value.
+//! Notifies an observer, the [`Watcher`], of changed keys.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-
-use crate::key::Key;
-
-/// The number of counters. Keys with the same counter are rare, and only cause a transaction to be
-/// repeated without need.
-const COUNTERS: usize = 1 << 16;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// An observer of changed keys. The store calls it while the key's shard is locked. So the watcher
 /// must not lock the store, and must return soon.
@@ -26,19 +19,11 @@ pub trait Watcher: Send + Sync {
     fn cleared(&self, slot: u16);
 }
 
-/// The index of a key's counter. Keys with the same name in different databases have different
-/// counters.
-fn counter(key: &Key<'_>) -> usize {
-    key.hash().wrapping_add(u64::from(key.db())) as usize % COUNTERS
-}
-
 /// The watcher of all shards, and the switch for its notifications.
 #[derive(Default)]
 pub(crate) struct Watch {
     is_on: AtomicBool,
     watcher: OnceLock<Box<dyn Watcher>>,
-    /// For each [`counter`]: the number of writes of its keys. Empty until the first WATCH.
-    writes: OnceLock<Box<[AtomicU32]>>,
 }
 
 impl Watch {
@@ -55,21 +40,6 @@ impl Watch {
 
     pub(crate) fn set_watcher(&self, watcher: Box<dyn Watcher>) {
         assert!(self.watcher.set(watcher).is_ok(), "a store has one watcher");
-    }
-
-    /// Counts a write, under the lock of the key's shard.
-    #[inline]
-    pub(crate) fn written(&self, key: &Key<'_>) {
-        if let Some(writes) = self.writes.get() {
-            writes[counter(key)].fetch_add(1, Relaxed);
-        }
-    }
-
-    /// The number of writes of a key since the first call of this function, and of keys with the
-    /// same counter. Call it under the lock of the key's shard.
-    pub(crate) fn writes(&self, key: &Key<'_>) -> u32 {
-        let writes = self.writes.get_or_init(|| (0..COUNTERS).map(|_| AtomicU32::new(0)).collect());
-        writes[counter(key)].load(Relaxed)
     }
 
     #[inline]

@@ -181,8 +181,8 @@ impl Keyspace<'_> {
     /// changes when the value expires or is evicted. This reads all bytes of a string, but not the
     /// elements of a large collection.
     pub fn version(&mut self, key: &Key<'_>) -> u64 {
-        let writes = u64::from(self.shard(key).watch.writes(key));
-        self.value_version(key) ^ writes.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        let of_value = self.value_version(key);
+        of_value ^ self.shard_mut(key).watched_keys.mark(key, of_value != 0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
     /// A number that changes with the key's value and deadline. 0 if the key has no value.

@@ -155,8 +155,8 @@ fn a_version_changes_with_the_value_and_the_deadline() {
     let store = Store::new(StoreConfig::default());
     let key = store.key(0, SLOT, b"key");
     let mut keyspace = store.lock(SLOT, NOW);
-    assert_eq!(keyspace.version(&key), 0);
-    let mut versions = vec![0];
+    let mut versions = vec![keyspace.version(&key)];
+    assert_eq!(keyspace.version(&key), versions[0]);
     let push = |keyspace: &mut crate::Keyspace<'_>, element: &[u8]| {
         keyspace.update_list(&key, true, |list| list.push_back(element)).unwrap();
     };
