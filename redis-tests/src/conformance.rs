@@ -24,7 +24,7 @@ pub fn run_file(name: &str, target: Target) {
     let file = CaseFile::load(name).unwrap_or_else(|error| panic!("{error}"));
     let server = target.start();
     let mut failures = String::new();
-    for (case, protocol) in runs(&file, target) {
+    for (case, protocol) in runs(&file, &version(&server)) {
         if let Err(failure) = run_case(case, &server, protocol) {
             let _ =
                 writeln!(failures, "\n{}:{}: {} ({protocol:?})\n{failure}", file.path.display(), case.line, case.title);
@@ -33,10 +33,26 @@ pub fn run_file(name: &str, target: Target) {
     assert!(failures.is_empty(), "cases failed against {target:?}:\n{failures}");
 }
 
-/// The cases to run against the target, once for each protocol version that a case allows.
-fn runs(file: &CaseFile, target: Target) -> impl Iterator<Item = (&Case, Protocol)> {
+/// The version of Redis that the server reports, as numbers.
+fn version(server: &Server) -> Vec<u32> {
+    let info = server.connect().command("INFO server").words();
+    numbers(info.lines().find_map(|line| line.strip_prefix("redis_version:")).expect("INFO has the version"))
+}
+
+fn numbers(version: &str) -> Vec<u32> {
+    version
+        .trim()
+        .split('.')
+        .map(|number| number.parse().unwrap_or_else(|_| panic!("`{version}` is no version")))
+        .collect()
+}
+
+/// The cases to run against a server of this version, once for each protocol version that a case
+/// allows.
+fn runs<'f>(file: &'f CaseFile, version: &[u32]) -> impl Iterator<Item = (&'f Case, Protocol)> {
     let protocols = [Protocol::Resp2, Protocol::Resp3];
-    let cases = file.cases.iter().filter(move |case| target == Target::Forebay || case.since.is_none());
+    let cases =
+        file.cases.iter().filter(move |case| case.since.as_deref().is_none_or(|since| *numbers(since) <= *version));
     cases.flat_map(move |case| {
         protocols.into_iter().filter(|p| case.protocol.is_none_or(|only| only == *p)).map(move |p| (case, p))
     })

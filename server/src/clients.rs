@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering::Acquire,
+    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering::Acquire,
     Ordering::Relaxed, Ordering::Release,
 };
 use std::task::Waker;
@@ -52,6 +52,8 @@ pub struct Client {
     /// [`Command::id`](crate::command::table::Command::id) of the last command; `u32::MAX` before
     /// the first.
     pub last_command: AtomicU32,
+    /// The number of commands since MULTI, or [`NOT_QUEUEING`].
+    pub queued: AtomicI32,
     /// Bytes in the query buffer, and its capacity.
     pub query_bytes: AtomicUsize,
     pub query_capacity: AtomicUsize,
@@ -76,6 +78,9 @@ pub struct Client {
     order: AtomicU8,
     waker: AtomicWaker,
 }
+
+/// The client is not between MULTI and EXEC.
+pub(crate) const NOT_QUEUEING: i32 = -1;
 
 /// The client waits for an element, and no other client has ended that.
 const WAITS: u8 = 1;
@@ -205,6 +210,7 @@ impl Client {
             db: AtomicU16::new(0),
             protocol: AtomicU8::new(2),
             last_command: AtomicU32::new(u32::MAX),
+            queued: AtomicI32::new(NOT_QUEUEING),
             query_bytes: AtomicUsize::new(0),
             query_capacity: AtomicUsize::new(0),
             unsent: Unsent::default(),

@@ -3,13 +3,14 @@
 pub(crate) mod ahead;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::state::Incarnation;
 use forebay_store::UnixMillis;
 use smallvec::SmallVec;
 
-use crate::clients::Client;
+use crate::clients::{Client, NOT_QUEUEING};
 use crate::cluster::Member;
 use crate::hot::{Asker, Revocation};
 use crate::replication::Recorded;
@@ -235,6 +236,18 @@ impl Session {
         if let Some(transaction) = self.transaction.as_mut().filter(|_| self.is_queueing) {
             transaction.is_aborted = true;
         }
+    }
+
+    /// Forgets the queued commands and the watched keys.
+    pub(crate) fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.stop_queueing();
+    }
+
+    /// Ends the state between MULTI and EXEC, but keeps the transaction.
+    pub(crate) fn stop_queueing(&mut self) {
+        self.is_queueing = false;
+        self.client.queued.store(NOT_QUEUEING, Relaxed);
     }
 
     /// How the session's reads are tracked.

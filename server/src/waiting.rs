@@ -71,6 +71,11 @@ impl Waiting {
         self.places.load(Relaxed) > 0
     }
 
+    /// The number of keys for which requests wait. A key counts once for each awaited type.
+    pub fn keys(&self) -> usize {
+        self.queues.lock().by_name.len()
+    }
+
     /// True if no other request for an element of the key comes first.
     pub fn is_first(&self, ticket: Ticket, key: &Key<'_>) -> bool {
         if !self.is_any() {
@@ -123,6 +128,11 @@ impl Waiting {
             self.remove_lost(&mut queues);
             queues.wake_first(&name(key, awaited));
         }
+    }
+
+    /// The keys of a database for which requests wait.
+    pub fn keys_in(&self, db: u16) -> Vec<Box<[u8]>> {
+        self.queues.lock().by_name.keys().filter(|name| name.0 == db).map(|name| name.1.clone()).collect()
     }
 
     /// Removes the places of requests that have not come back in time.

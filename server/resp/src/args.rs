@@ -131,6 +131,19 @@ impl<'a> Args<'a> {
         })
     }
 
+    /// The first `count` arguments. `None` if there are fewer.
+    #[inline]
+    pub fn take(&self, count: usize) -> Option<Args<'a>> {
+        Some(Args(match self.0 {
+            View::Spans { bytes, spans, .. } => View::Spans { bytes, spans: spans.get(..count)?, is_frame: false },
+            View::SharedSpans { bytes, spans, .. } => {
+                View::SharedSpans { bytes, spans: spans.get(..count)?, is_frame: false }
+            }
+            View::Slices(slices) => View::Slices(slices.get(..count)?),
+            View::Shared(shared) => View::Shared(shared.get(..count)?),
+        }))
+    }
+
     /// Everything after the command's name.
     #[inline]
     pub fn tail(&self) -> Args<'a> {
@@ -249,6 +262,8 @@ mod tests {
         assert_eq!(args.get(3), None);
         assert_eq!(args.tail().iter().collect::<Vec<_>>(), [&b"key"[..], b""]);
         assert_eq!(args.iter().len(), 3);
+        assert_eq!(args.take(2).unwrap().iter().collect::<Vec<_>>(), [&b"SET"[..], b"key"]);
+        assert!(args.take(4).is_none());
         assert!(args.skip(3).is_empty() && args.skip(4).is_empty());
         assert_eq!(args.skip(4).name(), b"");
         assert_eq!(format!("{args:?}"), r#"["SET", "key", ""]"#);

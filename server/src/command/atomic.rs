@@ -2,20 +2,21 @@
 //! transaction, and FOREBAY.RUN for its changes of one key on replicas. FOREBAY.VERSION is for
 //! WATCH.
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, parse_integer};
+use forebay_store::{Access, Key, Keyspace, parse_integer};
+use smallvec::SmallVec;
 
 use super::call::Call;
 use super::error::CommandError;
+use super::packed_transaction::WATCHED;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use super::statistics;
 use super::table::{Command, Table};
 use crate::freshness::Guard;
 use crate::replication::{self, Write};
 use crate::session::ReplayedCommand;
-use crate::transaction::WatchedKey;
 
 /// These commands exist since the release that also has collections.
 const READ: Flags = Flags::READONLY.union(Flags::INTERNAL).union(Flags::COLLECTION);
@@ -65,86 +66,6 @@ const fn row(name: &'static str, flags: Flags, summary: &'static str) -> Spec {
         )
 }
 
-/// Bytes of a watched key in the argument `versions`: the key's index and its version.
-const WATCHED: usize = 16;
-
-/// A command that runs at EXEC.
-pub(crate) struct QueuedCommand<'t> {
-    pub command: &'static Command,
-    pub args: &'t [Vec<u8>],
-}
-
-/// A transaction as one request, which runs on the owner of its keys.
-pub(crate) struct PackedTransaction<'t> {
-    args: Vec<Cow<'t, [u8]>>,
-}
-
-/// The keys of a transaction, each with `w` if a command may change it, and otherwise with `r`.
-#[derive(Default)]
-struct UsedKeys<'t> {
-    keys: Vec<&'t [u8]>,
-    uses: Vec<u8>,
-    /// The index of each key.
-    places: HashMap<&'t [u8], usize>,
-}
-
-impl<'t> UsedKeys<'t> {
-    /// Returns the key's index.
-    fn add(&mut self, key: &'t [u8], is_written: bool) -> usize {
-        let at = *self.places.entry(key).or_insert_with(|| {
-            self.keys.push(key);
-            self.uses.push(b'r');
-            self.keys.len() - 1
-        });
-        if is_written {
-            self.uses[at] = b'w';
-        }
-        at
-    }
-}
-
-impl<'t> PackedTransaction<'t> {
-    /// Packs commands and watched keys of one database. `None` if they have no keys.
-    pub(crate) fn new(commands: &[&QueuedCommand<'t>], watched: &[&'t WatchedKey]) -> Option<Self> {
-        let mut used = UsedKeys::default();
-        for queued in commands {
-            let slices: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-            // If the number of keys is invalid, the command returns the error itself.
-            let uses = queued.command.spec.key_uses(Args::from(&slices[..])).unwrap_or_default();
-            for (at, uses) in uses {
-                used.add(&queued.args[at], !uses.contains(KeyUse::RO));
-            }
-        }
-        let mut versions = Vec::with_capacity(watched.len() * WATCHED);
-        for key in watched {
-            versions.extend_from_slice(&(used.add(&key.key, false) as u64).to_le_bytes());
-            versions.extend_from_slice(&key.version.to_le_bytes());
-        }
-        if used.keys.is_empty() {
-            return None;
-        }
-        let needs_memory = commands.iter().any(|queued| queued.command.spec.flags.contains(Flags::DENYOOM));
-        let name: &[u8] = match (used.uses.contains(&b'w'), needs_memory) {
-            (false, _) => b"forebay.exec_ro",
-            (true, false) => b"forebay.exec_shrink",
-            (true, true) => b"forebay.exec",
-        };
-        let number = |number: usize| Cow::Owned(number.to_string().into_bytes());
-        let mut args = vec![Cow::Borrowed(name), number(used.keys.len())];
-        args.extend(used.keys.into_iter().map(Cow::Borrowed));
-        args.extend([Cow::Owned(used.uses), Cow::Owned(versions)]);
-        for queued in commands {
-            args.push(number(queued.args.len()));
-            args.extend(queued.args.iter().map(|arg| Cow::Borrowed(&arg[..])));
-        }
-        Some(PackedTransaction { args })
-    }
-
-    pub(crate) fn args(&self) -> Vec<&[u8]> {
-        self.args.iter().map(|arg| &arg[..]).collect()
-    }
-}
-
 /// How a transaction uses the key at argument `at`.
 fn use_of_key(args: Args<'_>, at: usize) -> KeyUse {
     let keys = args.get(1).and_then(parse_integer).unwrap_or_default() as usize;
@@ -154,13 +75,13 @@ fn use_of_key(args: Args<'_>, at: usize) -> KeyUse {
     }
 }
 
-/// The commands in the arguments from `at` on, each behind the number of its arguments.
-fn commands<'c>(args: Args<'c>, mut at: usize) -> impl Iterator<Item = Vec<&'c [u8]>> {
+/// The commands in `args`, each behind the number of its arguments.
+fn commands(mut args: Args<'_>) -> impl Iterator<Item = Args<'_>> {
     std::iter::from_fn(move || {
-        let count = parse_integer(args.get(at)?)? as usize;
-        let command = (at + 1..=at + count).map(|at| args.get(at)).collect();
-        at += 1 + count;
-        command
+        let count = usize::try_from(parse_integer(args.get(0)?)?).ok().filter(|count| *count > 0)?;
+        let command = args.tail().take(count)?;
+        args = args.skip(1 + count);
+        Some(command)
     })
 }
 
@@ -176,42 +97,48 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
             return Ok(());
         }
     }
-    let first = after_keys + 2;
-    call.reply.array(commands(call.args, first).count());
-    let mut changes = Changes::default();
-    for args in commands(call.args, first) {
-        run_one(call, keyspace, Args::from(&args[..]), &mut changes);
+    let queued = call.args.skip(after_keys + 2);
+    call.reply.array(commands(queued).count());
+    let (mut changes, mut clock) = (Changes::default(), call.node.clock.instant());
+    for args in commands(queued) {
+        let command = Table::get().resolve(args).map_err(|unresolved| unresolved.error);
+        let counted = command.as_ref().ok().copied().filter(|command| !command.is_internal());
+        let result = command.and_then(|command| run_one(call, keyspace, command, args, &mut changes));
+        if let Err(error) = &result {
+            statistics::answer_error(call.node, error, call.reply);
+        }
+        if let Some(command) = counted {
+            statistics::count(call.node, call.session, command, args, &mut clock, result.is_err());
+        }
     }
     changes.replicate(call);
     Ok(())
 }
 
-/// Runs one command on the keys of the call, which are locked. Writes its reply or its error.
-fn run_one(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, args: Args<'_>, changes: &mut Changes) {
-    let mark = call.reply.mark();
-    let (db, node) = (call.session.db, call.node);
-    let result = match Table::get().resolve(args) {
-        Err(unresolved) => Err(unresolved.error),
-        Ok(command) => {
-            let positions = command.spec.key_positions(args).unwrap_or_default();
-            let names = positions.iter().filter_map(|at| args.get(*at as usize));
-            let keys: Vec<Key<'_>> =
-                names.map(|name| node.store.key(db, forebay_cluster::slot_of(name), name)).collect();
-            let before = keyspace.changes();
-            let (session, reply) = (&mut *call.session, &mut *call.reply);
-            let result = Call { command, args, keys: &keys, session, reply, node, now: call.now }.run(keyspace);
-            if keyspace.changes() != before && node.member().is_some() {
-                let replicated = call.session.replicated.get_or_insert_default();
-                let replayed = std::mem::take(&mut replicated.replayed);
-                changes.add(&Write { spec: command.spec, args, keys: &keys, replayed: &replayed });
-            }
-            result
-        }
+/// Runs one command on the keys of the call, which are locked. Writes its reply, unless it fails.
+fn run_one(
+    call: &mut Call<'_>,
+    keyspace: &mut Keyspace<'_>,
+    command: &'static Command,
+    args: Args<'_>,
+    changes: &mut Changes,
+) -> Result<(), CommandError> {
+    let (mark, before, node) = (call.reply.mark(), keyspace.changes(), call.node);
+    let key_at = |at: u32| {
+        let name = &args[at as usize];
+        node.store.key(call.session.db, forebay_cluster::slot_of(name), name)
     };
-    if let Err(error) = result {
-        call.reply.rewind(mark);
-        call.reply.error(error.line());
+    let keys: SmallVec<[Key<'_>; 1]> = match command.has_one_key {
+        true => SmallVec::from_buf([key_at(1)]),
+        false => command.spec.key_positions(args).unwrap_or_default().into_iter().map(key_at).collect(),
+    };
+    let (session, reply) = (&mut *call.session, &mut *call.reply);
+    let result = Call { command, args, keys: &keys, session, reply, node, now: call.now }.run(keyspace);
+    if keyspace.changes() != before && node.member().is_some() {
+        let replayed = std::mem::take(&mut call.session.replicated.get_or_insert_default().replayed);
+        changes.add(&Write { spec: command.spec, args, keys: &keys, replayed: &replayed });
     }
+    result.inspect_err(|_| call.reply.rewind(mark))
 }
 
 /// The changes that the commands of a transaction have made, by key.
@@ -246,6 +173,9 @@ impl Changes {
 
     /// Lets replicas repeat the changes.
     fn replicate(self, call: &mut Call<'_>) {
+        if self.changes.is_empty() {
+            return;
+        }
         let places: HashMap<&[u8], usize> = (0..).zip(call.keys).map(|(at, key)| (key.bytes(), at)).collect();
         for change in self.changes {
             let Some(&key) = places.get(&change.key[..]) else { continue };
@@ -269,14 +199,18 @@ impl Changes {
 
 fn run(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let mut changes = Changes::default();
-    for args in commands(call.args, 2) {
-        run_one(call, keyspace, Args::from(&args[..]), &mut changes);
+    for args in commands(call.args.skip(2)) {
+        let command = Table::get().resolve(args).map_err(|unresolved| unresolved.error);
+        if let Err(error) = command.and_then(|command| run_one(call, keyspace, command, args, &mut changes)) {
+            call.reply.error(error.line());
+        }
     }
     Ok(())
 }
 
 fn version(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    // The read lets the engine load a missing key first.
+    // The read lets the engine load a missing key first. It counts as neither a hit nor a miss.
+    keyspace.set_access(Access { count: false, ..keyspace.access() });
     let _value = keyspace.read(&call.keys[0]);
     let version = version_of(call, keyspace, &call.keys[0]);
     call.reply.bulk(&version.to_le_bytes());

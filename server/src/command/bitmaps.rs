@@ -155,21 +155,25 @@ impl Unit {
 const WHOLE: IndexRange = IndexRange { start: 0, end: -1 };
 
 fn bitcount(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let (range, unit) = match call.args.len() {
-        2 => (WHOLE, Unit::Byte),
-        4 | 5 => (IndexRange::parse(call, 2)?, Unit::parse(call, 4)?),
-        _ => return Err(CommandError::Syntax),
-    };
+    // As in Redis, the other arguments are checked only if the key has a string.
     let count = match keyspace.read_string(&call.keys[0])? {
-        Some(string) if !range.is_reversed_from_the_end() => {
-            let mut scratch = Vec::new();
-            let bytes = string.as_bytes(&mut scratch);
-            bits::count_ones(bytes, unit.bits_within(range, bytes.len()))
-        }
-        _ => 0,
+        Some(string) => count_ones(call, string.as_bytes(&mut Vec::new()))?,
+        None => 0,
     };
     call.reply.integer(count as i64);
     Ok(())
+}
+
+fn count_ones(call: &Call<'_>, bytes: &[u8]) -> Result<u64, CommandError> {
+    let range = match call.args.len() {
+        2 => WHOLE,
+        4 | 5 => IndexRange::parse(call, 2)?,
+        _ => return Err(CommandError::Syntax),
+    };
+    if range.is_reversed_from_the_end() {
+        return Ok(0);
+    }
+    Ok(bits::count_ones(bytes, Unit::parse(call, 4)?.bits_within(range, bytes.len())) as u64)
 }
 
 /// The arguments of BITPOS.
@@ -183,11 +187,7 @@ struct Search {
 }
 
 impl Search {
-    fn parse(call: &Call<'_>) -> Result<Search, CommandError> {
-        let wanted = match call.integer(2)? {
-            bit @ (0 | 1) => bit == 1,
-            _ => return Err(CommandError::text("ERR The bit argument must be 1 or 0.")),
-        };
+    fn parse(call: &Call<'_>, wanted: bool) -> Result<Search, CommandError> {
         let (range, unit) = match call.args.len() {
             3 => (WHOLE, Unit::Byte),
             4 => (IndexRange { start: call.integer(3)?, ..WHOLE }, Unit::Byte),
@@ -209,11 +209,15 @@ impl Search {
 }
 
 fn bitpos(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let search = Search::parse(call)?;
+    let wanted = match call.integer(2)? {
+        bit @ (0 | 1) => bit == 1,
+        _ => return Err(CommandError::text("ERR The bit argument must be 1 or 0.")),
+    };
+    // As in Redis, the other arguments are checked only if the key has a string.
     let position = match keyspace.read_string(&call.keys[0])? {
-        Some(string) => search.run(string.as_bytes(&mut Vec::new())),
+        Some(string) => Search::parse(call, wanted)?.run(string.as_bytes(&mut Vec::new())),
         // A missing key counts as zeros, for any range.
-        None => (!search.wanted).then_some(0),
+        None => (!wanted).then_some(0),
     };
     call.reply.integer(position.map_or(-1, |position| position as i64));
     Ok(())

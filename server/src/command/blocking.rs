@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use forebay_resp::Args;
-use forebay_store::{Keyspace, ValueRef, parse_integer};
+use forebay_store::{Keyspace, ObjectType, parse_integer};
 
 use super::call::{Call, Flow};
 use super::error::CommandError;
-use super::scores::parse_score;
+use super::keys::look_to_write;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use super::{list_transfer, lists, sorted_set_pop};
+use super::{list_transfer, lists, scores, sorted_set_pop};
 use crate::waiting::{Awaited, Ticket};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::COLLECTION).union(Flags::BLOCKING);
@@ -41,7 +41,7 @@ pub(super) const TABLE: &[Spec] = &[
         "As `LMPOP`, but waits up to `timeout` seconds for an element. 0 for no limit.",
         "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
     ),
-    row("blpop", -3, WRITE, Categories::LIST, ALL).docs(
+    row("blpop", -3, WRITE, Categories::LIST, ALL).differs("A waiting client gets its element just after the reply to the push. So a command right behind the push can still see the element, or take it. The same holds for the other commands that wait.").docs(
         "list",
         "2.0.0",
         COST,
@@ -191,7 +191,7 @@ impl<'c> BlockingRequest<'c> {
 pub(crate) enum Phase {
     /// The first attempt. It fails if a key has a value of another type.
     First,
-    /// A later attempt. It ignores such keys.
+    /// A later attempt. It ignores such keys until another key has an element.
     Again,
     /// The client no longer waits. This ends the attempt that is under way.
     End,
@@ -209,14 +209,14 @@ impl Phase {
 
 /// Reads a number of seconds. `None` for 0.
 fn parse_limit(seconds: &[u8]) -> Result<Option<Duration>, CommandError> {
-    let seconds = parse_score(seconds).filter(|seconds| seconds.is_finite());
-    match seconds.ok_or(CommandError::text("ERR timeout is not a float or out of range"))? {
+    let is_number = seconds.first().is_some_and(|first| !first.is_ascii_whitespace());
+    let seconds = scores::parse_limit(seconds).filter(|_| is_number);
+    let millis = (seconds.ok_or(CommandError::text("ERR timeout is not a float or out of range"))? * 1000.0).ceil();
+    match millis {
         ..0.0 => Err(CommandError::text("ERR timeout is negative")),
         0.0 => Ok(None),
-        seconds => match Duration::try_from_secs_f64(seconds) {
-            Ok(limit) if limit.as_millis() < i64::MAX as u128 => Ok(Some(limit)),
-            _ => Err(CommandError::text("ERR timeout is out of range")),
-        },
+        millis if millis < i64::MAX as f64 => Ok(Some(Duration::from_millis(millis as u64))),
+        _ => Err(CommandError::text("ERR timeout is out of range")),
     }
 }
 
@@ -237,37 +237,51 @@ pub(crate) fn ticket_of(args: Args<'_>) -> Option<(Ticket, usize)> {
 fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let at = 3 + call.number_of_keys(1)?;
     let operation = Operation::parse(call, at + 1)?;
-    let (ticket, sources) = ticket_of(call.args).unzip();
-    let sources = &call.keys[..sources.unwrap_or(call.keys.len())];
-    if call.arg(at) == Phase::End.name() {
-        ticket.into_iter().for_each(|ticket| call.node.waiting.leave(ticket, sources));
-        call.node.waiting.changed(keyspace, sources);
-        call.reply.null_array();
-        return Ok(());
+    let ticket = ticket_of(call.args).map(|(ticket, _)| ticket);
+    let sources = if matches!(operation, Operation::Move(..)) { 1 } else { call.keys.len() };
+    let taken = match call.arg(at) {
+        phase if phase == Phase::End.name() => Ok(false),
+        phase => try_to_take(call, keyspace, operation, (ticket, sources), phase == Phase::First.name()),
+    };
+    match (&taken, ticket) {
+        (Ok(false), Some(_)) if call.arg(at) != Phase::End.name() => return Err(CommandError::NoElement),
+        (Ok(false), None) if matches!(operation, Operation::Move(..)) => call.reply.null(),
+        (Ok(false), _) => call.reply.null_array(),
+        (Ok(true) | Err(_), _) => {}
+    }
+    // The request ends, also after an error. So the next one in the queue has its turn.
+    if let Some(ticket) = ticket.filter(|_| call.node.waiting.is_any()) {
+        call.node.waiting.leave(ticket, &call.keys[..sources]);
+        call.node.waiting.changed(keyspace, &call.keys[..sources]);
+    }
+    taken.map(drop)
+}
+
+/// Runs the operation on the first of the `sources` keys that has an element for this request.
+/// False if there is none.
+fn try_to_take(
+    call: &mut Call<'_>,
+    keyspace: &mut Keyspace<'_>,
+    operation: Operation,
+    (ticket, sources): (Option<Ticket>, usize),
+    is_first_attempt: bool,
+) -> Result<bool, CommandError> {
+    let wanted = if operation.awaits() == Awaited::List { ObjectType::List } else { ObjectType::SortedSet };
+    let sources = &call.keys[..sources];
+    // A value of another type does not wake a client that waits.
+    if !is_first_attempt && !sources.iter().any(|key| look_to_write(keyspace, key) == Some(wanted)) {
+        return Ok(false);
     }
     for (number, key) in sources.iter().enumerate() {
-        match (keyspace.read(key), operation.awaits()) {
-            (None, _) => continue,
-            (Some(ValueRef::List(_)), Awaited::List) | (Some(ValueRef::SortedSet(_)), Awaited::SortedSet) => {}
-            (Some(_), _) if call.arg(at) == Phase::Again.name() => continue,
-            (Some(_), _) => return Err(CommandError::WrongType),
-        }
-        if ticket.is_none_or(|ticket| call.node.waiting.is_first(ticket, key)) {
-            operation.run(call, keyspace, number)?;
-            ticket.into_iter().for_each(|ticket| call.node.waiting.leave(ticket, sources));
-            return Ok(());
-        }
-    }
-    match ticket {
-        Some(_) => Err(CommandError::NoElement),
-        None => {
-            match operation {
-                Operation::Move(..) => call.reply.null(),
-                _ => call.reply.null_array(),
+        match look_to_write(keyspace, key) {
+            Some(found) if found != wanted => return Err(CommandError::WrongType),
+            Some(_) if ticket.is_none_or(|ticket| call.node.waiting.is_first(ticket, key)) => {
+                return operation.run(call, keyspace, number).map(|()| true);
             }
-            Ok(())
+            Some(_) | None => {}
         }
     }
+    Ok(false)
 }
 
 /// The operation of an attempt on the first key that has an element.

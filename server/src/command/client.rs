@@ -18,15 +18,17 @@ const ANY_TIME: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE
 const ADMIN: Flags = ANY_TIME.union(Flags::ADMIN);
 const O_OF_CLIENTS: &str = "O(N) where N is the number of client connections";
 
-pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::empty(), Categories::empty())
+pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING, Categories::empty())
     .subcommands(&[
-        Spec::new("caching", 3, ANY_TIME, Categories::CONNECTION).on_node(tracking::caching).docs(
-            "connection",
-            "6.0.0",
-            "O(1)",
-            "Sets whether the keys of the next command are tracked.",
-            "<YES | NO>",
-        ),
+        Spec::new("caching", 3, ANY_TIME.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
+            .on_node(tracking::caching)
+            .docs(
+                "connection",
+                "6.0.0",
+                "O(1)",
+                "Sets whether the keys of the next command are tracked.",
+                "<YES | NO>",
+            ),
         Spec::new("getname", 2, ANY_TIME, Categories::CONNECTION).on_node(getname).docs(
             "connection",
             "2.6.9",
@@ -81,13 +83,15 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::empty(), Cate
                 "Protects the connection from being closed to free memory.",
                 "<ON | OFF>",
             ),
-        Spec::new("no-touch", 3, ANY_TIME, Categories::CONNECTION).on_node(no_touch).docs(
-            "connection",
-            "7.2.0",
-            "O(1)",
-            "With ON, commands of the connection do not change the LRU and LFU data of keys.",
-            "<ON | OFF>",
-        ),
+        Spec::new("no-touch", 3, ANY_TIME.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
+            .on_node(no_touch)
+            .docs(
+                "connection",
+                "7.2.0",
+                "O(1)",
+                "With ON, commands of the connection do not change the LRU and LFU data of keys.",
+                "<ON | OFF>",
+            ),
         Spec::new("pause", -3, ADMIN, Categories::CONNECTION).on_node(pause::pause).docs(
             "connection",
             "2.9.50",
@@ -119,7 +123,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::empty(), Cate
             "Sets the name of the connection.",
             "connection-name",
         ),
-        Spec::new("tracking", -3, ANY_TIME, Categories::CONNECTION)
+        Spec::new("tracking", -3, ANY_TIME.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
             .on_node(tracking::tracking)
             .differs("Also reports changes in the database. See [client-side caching](client-caching.md).")
             .docs(
@@ -146,13 +150,9 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::empty(), Cate
                 "Ends the wait of a connection for an element of a list or sorted set.",
                 "client-id [TIMEOUT | ERROR]",
             ),
-        Spec::new("unpause", 2, ADMIN, Categories::CONNECTION).on_node(pause::unpause).docs(
-            "connection",
-            "6.2.0",
-            "O(N) Where N is the number of paused clients",
-            "Ends a CLIENT PAUSE.",
-            "",
-        ),
+        Spec::new("unpause", 2, ADMIN.union(Flags::IGNORES_PAUSE), Categories::CONNECTION)
+            .on_node(pause::unpause)
+            .docs("connection", "6.2.0", "O(N) Where N is the number of paused clients", "Ends a CLIENT PAUSE.", ""),
     ])
     .docs("connection", "2.4.0", "Depends on subcommand.", "Manages connections.", "")];
 

@@ -40,7 +40,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("config", -2, Flags::empty(), Cate
             .on_node(rewrite)
             .differs("Always refused: the server never changes its configuration file.")
             .docs("server", "2.8.0", "O(1)", "Writes the current parameters to the configuration file.", ""),
-        Spec::new("set", -4, ADMIN, Categories::empty())
+        Spec::new("set", -4, ADMIN.union(Flags::SPLITS_TRANSACTION), Categories::empty())
             .on_node(set)
             .secrets(secrets_of_set)
             .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])

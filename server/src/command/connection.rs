@@ -35,7 +35,7 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("echo", 2, Flags::LOADING.union(Flags::STALE).union(Flags::FAST), Categories::CONNECTION)
         .on_node(echo)
         .docs("connection", "1.0.0", "O(1)", "Returns its argument.", "message"),
-    Spec::new("hello", -1, ALWAYS, Categories::CONNECTION)
+    Spec::new("hello", -1, ALWAYS.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
         .on_node(hello)
         .differs("`mode` is `standalone` on the port for all clients (6379), and `cluster` on the one for cluster clients (6380).")
         .docs(
@@ -123,8 +123,7 @@ fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.node.channels.leave(&call.session.client);
     let session = &mut *call.session;
     session.is_subscribed = false;
-    session.is_queueing = false;
-    session.transaction = None;
+    session.end_transaction();
     session.db = 0;
     session.authenticated = !call.node.settings.needs_password();
     session.replies = Replies::On;

@@ -114,8 +114,18 @@ fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     // As in Redis, both arguments must be integers before one of them is checked as a database.
     call.int(1).map_err(|_| CommandError::text("ERR invalid first DB index"))?;
     call.int(2).map_err(|_| CommandError::text("ERR invalid second DB index"))?;
-    call.node.store.swap(call.database(1)?, call.database(2)?);
+    let (first, second) = (call.database(1)?, call.database(2)?);
+    call.node.store.swap(first, second);
+    [first, second].into_iter().for_each(|db| wake_waiting(call, db));
     call.node.tracking.flushed(call.node);
     call.reply.ok();
     Ok(Flow::Continue)
+}
+
+/// Wakes the requests that wait for a key of the database, if it has elements now.
+fn wake_waiting(call: &Call<'_>, db: u16) {
+    for name in call.node.waiting.keys_in(db) {
+        let key = call.node.store.key(db, forebay_cluster::slot_of(&name), &name);
+        call.node.waiting.changed(&mut call.node.store.lock(key.slot(), call.now), &[key]);
+    }
 }

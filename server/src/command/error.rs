@@ -52,6 +52,12 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// The error of an EXEC that was refused with the error `reason`.
+    pub(crate) fn discarded(reason: &str) -> CommandError {
+        let reason = reason.strip_prefix("ERR ").unwrap_or(reason);
+        CommandError::from(format!("EXECABORT Transaction discarded because of: {reason}"))
+    }
+
     /// The error for two keys that can have different owners, and were used in one command or
     /// transaction.
     pub fn cross_slot(one: &[u8], other: &[u8]) -> CommandError {

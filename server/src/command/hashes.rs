@@ -3,6 +3,7 @@
 //! Every change loads a missing hash first, even HSET. Otherwise the cache would have only the
 //! fields that were set, and later reads would take them for the whole hash.
 
+use forebay_resp::Args;
 use forebay_store::{HashMut, HashRef, Keyspace};
 
 use super::call::Call;
@@ -10,7 +11,7 @@ use super::error::CommandError;
 use super::long_double::LongDouble;
 use super::random::hrandfield;
 use super::scan::hscan;
-use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
@@ -98,6 +99,7 @@ pub(super) const TABLE: &[Spec] = &[
         .keys(UPDATED)
         .load(Load::Before)
         .on_keys(hmset)
+        .sets(fields_of_pairs)
         .deprecated("4.0.0", "`HSET`, which takes several pairs")
         .docs("hash", "2.0.0", PER_FIELD, "Sets several fields.", "key field value [field value ...]"),
     Spec::new("hrandfield", -2, READ, Categories::HASH)
@@ -120,13 +122,18 @@ pub(super) const TABLE: &[Spec] = &[
         "Iterates over the fields and values of a hash, a few in each call.",
         "key cursor [MATCH pattern] [COUNT count]",
     ),
-    Spec::new("hset", -4, FAST_WRITE, Categories::HASH).keys(UPDATED).load(Load::Before).on_keys(hset).docs(
-        "hash",
-        "2.0.0",
-        PER_FIELD,
-        "Sets fields, and returns how many of them are new.",
-        "key field value [field value ...]",
-    ),
+    Spec::new("hset", -4, FAST_WRITE, Categories::HASH)
+        .keys(UPDATED)
+        .load(Load::Before)
+        .on_keys(hset)
+        .sets(fields_of_pairs)
+        .docs(
+            "hash",
+            "2.0.0",
+            PER_FIELD,
+            "Sets fields, and returns how many of them are new.",
+            "key field value [field value ...]",
+        ),
     Spec::new("hsetnx", 4, FAST_WRITE, Categories::HASH).keys(INSERTED_INTO).load(Load::Before).on_keys(hsetnx).docs(
         "hash",
         "2.0.0",
@@ -220,6 +227,11 @@ fn hmset(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Command
     set_pairs(call, keyspace)?;
     call.reply.ok();
     Ok(())
+}
+
+/// The fields in `key field value [field value ...]`.
+fn fields_of_pairs(args: Args<'_>) -> Positions {
+    (2..args.len() as u32).step_by(2).collect()
 }
 
 fn hsetnx(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

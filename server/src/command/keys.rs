@@ -4,6 +4,7 @@
 //! and if the connection uses Redis' database 0. MOVE and COPY never load a target in another
 //! database than the connection's: it counts as missing unless the cache has it.
 
+use forebay_resp::Args;
 use forebay_store::{Access, Key, Keyspace, ObjectType, Presence};
 
 use super::call::Call;
@@ -24,6 +25,7 @@ pub(super) const TABLE: &[Spec] = &[
         .keys(&[KeySpec::at(KeyUse::RO.union(KeyUse::ACCESS), 1), KeySpec::at(KeyUse::OW.union(KeyUse::UPDATE), 2)])
         .load(Load::AllBefore)
         .on_keys(copy)
+        .other_database(database_of_copy)
         .differs("Refused if a group [writes](writes.md) the destination to the SQL database.")
         .docs(
             "generic",
@@ -32,7 +34,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Copies the value of a key to another key.",
             "source destination [DB destination-db] [REPLACE]",
         ),
-    Spec::new("del", -2, Flags::WRITE, Categories::KEYSPACE)
+    Spec::new("del", -2, Flags::WRITE.union(Flags::REMOVES_ROW), Categories::KEYSPACE)
         .keys(ALL_REMOVED)
         .on_keys(del)
         .split(Merge::Sum)
@@ -56,6 +58,7 @@ pub(super) const TABLE: &[Spec] = &[
         .keys(&[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::UPDATE))])
         .load(Load::OnMiss)
         .on_keys(move_to_database)
+        .other_database(|_| Some(2))
         .differs("Refused if a group [writes](writes.md) the key to the SQL database.")
         .docs("generic", "1.0.0", "O(1)", "Moves a key to another database.", "key db"),
     Spec::new("rename", 3, Flags::WRITE, Categories::KEYSPACE)
@@ -82,7 +85,7 @@ pub(super) const TABLE: &[Spec] = &[
         .load(Load::OnMiss)
         .on_keys(type_of)
         .docs("generic", "1.0.0", "O(1)", "Returns the type of the value of a key.", "key"),
-    Spec::new("unlink", -2, Flags::WRITE.union(Flags::FAST), Categories::KEYSPACE)
+    Spec::new("unlink", -2, Flags::WRITE.union(Flags::FAST).union(Flags::REMOVES_ROW), Categories::KEYSPACE)
         .keys(ALL_REMOVED)
         .on_keys(unlink)
         .split(Merge::Sum)
@@ -108,7 +111,7 @@ pub(super) fn look(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<ObjectT
 /// Looks up a key for a command that writes. This counts neither as a hit or a miss, nor as a use
 /// of the value. While the origin fails, reads may get an expired value. Here, such a value counts
 /// as missing, because no change may build on it.
-fn look_to_write(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<ObjectType> {
+pub(super) fn look_to_write(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<ObjectType> {
     look_with(keyspace, key, Access { no_touch: true, count: false, allow_stale: false })
 }
 
@@ -181,6 +184,7 @@ fn move_to_database(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<
     let moves = look_to_write(keyspace, from).is_some() && is_free(keyspace, to);
     if moves {
         put_under(keyspace, from, to);
+        call.node.waiting.changed(keyspace, &[*to]);
     }
     call.reply.integer(i64::from(moves));
     Ok(())
@@ -202,9 +206,16 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let copies = look(keyspace, from).is_some() && (options.replace || is_free(keyspace, to));
     if copies {
         keyspace.copy_of(from).into_iter().for_each(|copied| keyspace.put(to, copied));
+        // The engine wakes only the requests that wait in the connection's own database.
+        call.node.waiting.changed(keyspace, &[*to]);
     }
     call.reply.integer(i64::from(copies));
     Ok(())
+}
+
+/// The argument behind the option DB. If DB is given several times, the last one counts.
+fn database_of_copy(args: Args<'_>) -> Option<usize> {
+    (3..args.len()).rev().find(|at| args[*at].eq_ignore_ascii_case(b"DB")).map(|at| at + 1)
 }
 
 impl CopyOptions {

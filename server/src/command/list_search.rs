@@ -81,7 +81,7 @@ pub(super) fn lpos(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(
 }
 
 pub(super) fn lrem(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let count = call.integer_within(2, -i64::MAX..=i64::MAX)?;
+    let count = call.integer(2)?;
     let wanted = call.arg(3);
     // A count of 0 stands for all matches.
     let most = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };

@@ -330,11 +330,16 @@ fn linsert(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
 
 fn ltrim(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let range = IndexRange::parse(call, 2)?;
-    keyspace.update_list(&call.keys[0], false, |list| {
-        let kept = range.elements(list.len());
-        list.remove(kept.end..list.len());
+    let keeps_all = keyspace.update_list(&call.keys[0], false, |list| {
+        let (kept, len) = (range.elements(list.len()), list.len());
+        list.remove(kept.end..len);
         list.remove(0..kept.start);
+        kept.len() == len
     })?;
+    if keeps_all == Some(true) {
+        // As in Redis, WATCH counts this as a write.
+        keyspace.announce(&call.keys[0]);
+    }
     call.reply.ok();
     Ok(())
 }

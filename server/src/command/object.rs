@@ -17,7 +17,7 @@ const SHARED_REFERENCES: i64 = i32::MAX as i64;
 
 pub(super) const TABLE: &[Spec] = &[Spec::new("object", -2, Flags::empty(), Categories::empty())
     .subcommands(&[
-        about_a_key("encoding").on_keys(encoding).docs(
+        about_a_key("encoding").on_keys(encoding).differs("A collection gets the encoding for large ones when its size exceeds the limit. Redis already changes it if a single command names more elements than that, and back after an `SPOP` of nearly all members.").docs(
             "generic",
             "2.2.3",
             "O(1)",

@@ -33,12 +33,16 @@ fn is_hexadecimal(text: &[u8]) -> bool {
     matches!(unsigned(text), [b'0', b'x' | b'X', ..])
 }
 
-/// Reads `0x1f` or `0x1fp-4`. A fraction is not accepted.
+/// Reads `0x1f`, `0x1.8` or `0x1fp-4`.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
     let number = std::str::from_utf8(&unsigned(text)[2..]).ok()?;
     let (digits, exponent) = number.split_once(['p', 'P']).unwrap_or((number, "0"));
-    let magnitude = u64::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))? as f64;
-    let magnitude = magnitude * 2f64.powi(exponent.parse().ok()?);
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let mut values = whole.chars().chain(fraction.chars()).map(|digit| digit.to_digit(16).map(f64::from));
+    let first = values.next()??;
+    let mantissa = values.try_fold(first, |sum, value| Some(sum * 16.0 + value?))?;
+    let exponent = exponent.parse::<i32>().ok()?.checked_sub(i32::try_from(4 * fraction.len()).ok()?)?;
+    let magnitude = mantissa * 2f64.powi(exponent);
     Some(if text.starts_with(b"-") { -magnitude } else { magnitude })
 }
 
@@ -58,6 +62,9 @@ mod tests {
             ("0x10", Some(16.0)),
             ("-0x10", Some(-16.0)),
             ("0x1p3", Some(8.0)),
+            ("0x1.8", Some(1.5)),
+            ("0x10000000000000000", Some(18_446_744_073_709_551_616.0)),
+            ("0x.", None),
             ("inf", Some(f64::INFINITY)),
             ("-Infinity", Some(f64::NEG_INFINITY)),
             ("0e5", Some(0.0)),

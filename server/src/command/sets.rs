@@ -28,7 +28,7 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("sadd", -3, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SET)
         .keys(INSERTED_INTO)
         .load(Load::Before)
-        .on_keys(sadd)
+        .on_keys(sadd).sets(|args| (2..args.len() as u32).collect())
         .docs(
             "set",
             "1.0.0",

@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use forebay_resp::Args;
 use forebay_store::{Keyspace, ValueRef};
 
 use super::call::Call;
@@ -16,8 +17,7 @@ use super::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
 const SORTED: KeySpec = KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS));
 const STORED: KeySpec = KeySpec {
     uses: KeyUse::OW.union(KeyUse::UPDATE),
-    // If the option is repeated, the last one counts.
-    begin: Begin::Keyword { word: "STORE", from: -2 },
+    begin: Begin::Search(destination),
     find: Find::Range { last: 0, step: 1, limit: 0 },
     notes: None,
 };
@@ -60,6 +60,24 @@ pub(super) const TABLE: &[Spec] = &[
         "key [BY by-pattern] [LIMIT offset count] [GET get-pattern [GET get-pattern ...]] [ASC | DESC] [ALPHA]",
     ),
 ];
+
+/// The argument behind the option STORE. If the option is repeated, the last one counts. The word
+/// can also be a pattern or the name of the destination, so the options are read from the start.
+fn destination(args: Args<'_>) -> Option<usize> {
+    let (mut at, mut found) = (2, None);
+    while at + 1 < args.len() {
+        let is = |word: &str| args[at].eq_ignore_ascii_case(word.as_bytes());
+        if is("STORE") {
+            found = Some(at + 1);
+        }
+        at += match () {
+            () if is("LIMIT") => 3,
+            () if is("STORE") || is("BY") || is("GET") => 2,
+            () => 1,
+        };
+    }
+    found
+}
 
 /// The arguments after the key.
 struct Options<'c> {

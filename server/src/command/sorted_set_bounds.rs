@@ -65,7 +65,12 @@ impl Bounds {
             Bounds::Ranks(range) => return range.elements(set.len()),
             Bounds::Scores(lower, upper) => (
                 set.partition_point(|_, score| score < lower.value || (lower.is_excluded && score == lower.value)),
-                set.partition_point(|_, score| score < upper.value || (!upper.is_excluded && score == upper.value)),
+                match upper.is_excluded {
+                    // A small set would be read to its end.
+                    false if upper.value == f64::INFINITY => set.len(),
+                    false => set.partition_point(|_, score| score <= upper.value),
+                    true => set.partition_point(|_, score| score < upper.value),
+                },
             ),
             Bounds::Members(lower, upper) => (
                 set.partition_point(|member, _| lower.is_behind(member, true)),

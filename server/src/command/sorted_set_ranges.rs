@@ -142,11 +142,12 @@ impl Selection {
         at: usize,
         order: Option<Order>,
         is_reversed: Option<bool>,
+        allows_scores: bool,
     ) -> Result<Selection, CommandError> {
         let (mut chosen_order, mut chosen_direction, mut limit, mut with_scores) = (order, is_reversed, None, false);
         let mut option = at + 2;
         while option < call.args.len() {
-            if call.is(option, "WITHSCORES") {
+            if call.is(option, "WITHSCORES") && allows_scores {
                 with_scores = true;
             } else if call.is(option, "LIMIT") && option + 2 < call.args.len() {
                 limit = Some((call.integer(option + 1)?, call.integer(option + 2)?));
@@ -224,7 +225,7 @@ fn reply_with(
     order: Option<Order>,
     is_reversed: Option<bool>,
 ) -> Result<(), CommandError> {
-    let selection = Selection::parse(call, 2, order, is_reversed)?;
+    let selection = Selection::parse(call, 2, order, is_reversed, true)?;
     let Some(set) = keyspace.read_sorted_set(&call.keys[0])? else {
         call.reply.array(0);
         return Ok(());
@@ -240,10 +241,7 @@ fn reply_with(
 }
 
 fn zrangestore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let selection = Selection::parse(call, 3, None, None)?;
-    if selection.with_scores {
-        return Err(CommandError::Syntax);
-    }
+    let selection = Selection::parse(call, 3, None, None, false)?;
     let [destination, source] = [&call.keys[0], &call.keys[1]];
     let selected: Vec<(Vec<u8>, f64)> = match keyspace.read_sorted_set(source)? {
         None => Vec::new(),

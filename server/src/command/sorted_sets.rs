@@ -3,7 +3,9 @@
 //! Every change loads a missing sorted set first. Otherwise the cache would have only the members
 //! that were added, and later reads would take them for the whole set.
 
+use forebay_resp::Args;
 use forebay_store::{Keyspace, SortedSetMut};
+use smallvec::SmallVec;
 
 use super::call::Call;
 use super::error::CommandError;
@@ -11,7 +13,7 @@ use super::random::zrandmember;
 use super::scan::zscan;
 use super::scores::parse_score;
 use super::sorted_set_pop::{zmpop, zpopmax, zpopmin};
-use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
@@ -35,6 +37,7 @@ pub(super) const TABLE: &[Spec] = &[
         .keys(UPDATED)
         .load(Load::Before)
         .on_keys(zadd)
+        .sets(members_of_zadd)
         .docs(
             "sorted-set",
             "1.2.0",
@@ -107,12 +110,12 @@ pub(super) const TABLE: &[Spec] = &[
             "Returns random members.",
             "key [count [WITHSCORES]]",
         ),
-    Spec::new("zrank", 3, FAST_READ, Categories::SORTEDSET).keys(READ_OUT).load(Load::OnMiss).on_keys(zrank).docs(
+    Spec::new("zrank", -3, FAST_READ, Categories::SORTEDSET).keys(READ_OUT).load(Load::OnMiss).on_keys(zrank).docs(
         "sorted-set",
         "2.0.0",
         RANK_COST,
         "Returns the number of members with lower scores.",
-        "key member",
+        "key member [WITHSCORE]",
     ),
     Spec::new("zrem", -3, FAST_WRITE.union(Flags::ONLY_NAMED), Categories::SORTEDSET)
         .keys(DELETED_FROM)
@@ -125,11 +128,17 @@ pub(super) const TABLE: &[Spec] = &[
             "Removes members, and returns how many of them existed. A set without members is removed, too.",
             "key member [member ...]",
         ),
-    Spec::new("zrevrank", 3, FAST_READ, Categories::SORTEDSET)
+    Spec::new("zrevrank", -3, FAST_READ, Categories::SORTEDSET)
         .keys(READ_OUT)
         .load(Load::OnMiss)
         .on_keys(zrevrank)
-        .docs("sorted-set", "2.0.0", RANK_COST, "Returns the number of members with higher scores.", "key member"),
+        .docs(
+            "sorted-set",
+            "2.0.0",
+            RANK_COST,
+            "Returns the number of members with higher scores.",
+            "key member [WITHSCORE]",
+        ),
     Spec::new("zscan", -3, READ, Categories::SORTEDSET)
         .keys(READ_OUT)
         .load(Load::OnMiss)
@@ -166,17 +175,16 @@ struct Options {
 impl Options {
     /// Adds the options of the call. Also returns the position of the first score.
     fn parse(mut self, call: &Call<'_>) -> Result<(Options, usize), CommandError> {
-        let options = &mut self;
         let mut at = 2;
-        while let Some(word) = call.args.get(at) {
-            let option = match word.to_ascii_uppercase().as_slice() {
-                b"NX" => &mut options.only_new,
-                b"XX" => &mut options.only_known,
-                b"GT" => &mut options.only_greater,
-                b"LT" => &mut options.only_less,
-                b"CH" => &mut options.count_changed,
-                b"INCR" => &mut options.increment,
-                _ => break,
+        while at < call.args.len() {
+            let option = match () {
+                () if call.is(at, "NX") => &mut self.only_new,
+                () if call.is(at, "XX") => &mut self.only_known,
+                () if call.is(at, "GT") => &mut self.only_greater,
+                () if call.is(at, "LT") => &mut self.only_less,
+                () if call.is(at, "CH") => &mut self.count_changed,
+                () if call.is(at, "INCR") => &mut self.increment,
+                () => break,
             };
             *option = true;
             at += 1;
@@ -238,6 +246,17 @@ fn zadd(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     add(call, keyspace, Options::default())
 }
 
+/// The members that ZADD sets. With options such as NX, the present score decides whether a member
+/// changes, so there are none.
+fn members_of_zadd(args: Args<'_>) -> Positions {
+    let is_set_anyway = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"ch") || arg.eq_ignore_ascii_case(b"xx");
+    let first = 2 + args.iter().skip(2).take_while(is_set_anyway).count();
+    match args.get(first).and_then(parse_score) {
+        Some(_) => (first as u32 + 1..args.len() as u32).step_by(2).collect(),
+        None => Positions::new(),
+    }
+}
+
 fn zincrby(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     // As in Redis, ZINCRBY also has the options of ZADD.
     add(call, keyspace, Options { increment: true, ..Options::default() })
@@ -248,7 +267,7 @@ fn add(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, options: Options) -> Re
     let (options, at) = options.parse(call)?;
     let pairs = call.args.skip(at);
     let scores = (0..pairs.len()).step_by(2).map(|at| parse_score(&pairs[at]).ok_or(CommandError::NotAFloat));
-    let scores: Vec<f64> = scores.collect::<Result<_, _>>()?;
+    let scores: SmallVec<[f64; 8]> = scores.collect::<Result<_, _>>()?;
     let counted = keyspace.update_sorted_set(&call.keys[0], !options.only_known, |set| {
         let (mut counted, mut last) = (0, None);
         for (number, score) in scores.iter().enumerate() {
@@ -306,20 +325,35 @@ fn write_score(call: &mut Call<'_>, score: Option<f64>) {
 }
 
 fn zrank(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let set = keyspace.read_sorted_set(&call.keys[0])?;
-    write_rank(call, set.and_then(|set| set.rank(call.arg(2))));
-    Ok(())
+    write_rank(call, keyspace, |rank, _| rank)
 }
 
 fn zrevrank(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let set = keyspace.read_sorted_set(&call.keys[0])?;
-    write_rank(call, set.and_then(|set| Some(set.len() - 1 - set.rank(call.arg(2))?)));
-    Ok(())
+    write_rank(call, keyspace, |rank, len| len - 1 - rank)
 }
 
-fn write_rank(call: &mut Call<'_>, rank: Option<usize>) {
-    match rank {
-        Some(rank) => call.reply.integer(rank as i64),
-        None => call.reply.null(),
+/// `counted` gets the member's rank and the size of the set, and returns the rank for the reply.
+fn write_rank(
+    call: &mut Call<'_>,
+    keyspace: &mut Keyspace<'_>,
+    counted: fn(usize, usize) -> usize,
+) -> Result<(), CommandError> {
+    let with_score = match call.args.len() {
+        3 => false,
+        4 if call.is(3, "WITHSCORE") => true,
+        4 => return Err(CommandError::Syntax),
+        _ => return Err(CommandError::Arity(call.command.full_name)),
+    };
+    let (set, member) = (keyspace.read_sorted_set(&call.keys[0])?, call.arg(2));
+    match (set.and_then(|set| Some(counted(set.rank(member)?, set.len()))), with_score) {
+        (None, false) => call.reply.null(),
+        (None, true) => call.reply.null_array(),
+        (Some(rank), false) => call.reply.integer(rank as i64),
+        (Some(rank), true) => {
+            call.reply.array(2);
+            call.reply.integer(rank as i64);
+            write_score(call, set.and_then(|set| set.score(member)));
+        }
     }
+    Ok(())
 }

@@ -5,6 +5,7 @@
 //! because clients depend on them. They are explained at
 //! <https://redis.io/docs/latest/commands/command/>.
 
+mod flags;
 mod keys;
 
 use forebay_resp::Args;
@@ -14,98 +15,8 @@ use smallvec::SmallVec;
 use super::call::{Call, Flow};
 use super::error::CommandError;
 
+pub use flags::{Categories, Flags};
 pub use keys::{Begin, Find, InvalidKeyCount, KeySpec, KeyUse};
-
-bitflags::bitflags! {
-    /// Redis' command flags, and a few of Forebay's own. They describe the effects of a command,
-    /// and the conditions under which it may run.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub struct Flags: u64 {
-        const WRITE = 1 << 0;
-        const READONLY = 1 << 1;
-        /// Refused while memory is above `maxmemory` and eviction cannot make enough room.
-        const DENYOOM = 1 << 2;
-        const ADMIN = 1 << 3;
-        const PUBSUB = 1 << 4;
-        const NOSCRIPT = 1 << 5;
-        const BLOCKING = 1 << 6;
-        const LOADING = 1 << 7;
-        const STALE = 1 << 8;
-        const SKIP_MONITOR = 1 << 9;
-        const SKIP_SLOWLOG = 1 << 10;
-        const ASKING = 1 << 11;
-        const FAST = 1 << 12;
-        /// Allowed before AUTH.
-        const NO_AUTH = 1 << 13;
-        const MAY_REPLICATE = 1 << 14;
-        const NO_ASYNC_LOADING = 1 << 15;
-        const NO_MULTI = 1 << 16;
-        const MOVABLE_KEYS = 1 << 17;
-        const ALLOW_BUSY = 1 << 18;
-        const NO_MANDATORY_KEYS = 1 << 19;
-        /// Refused unless `--enable-debug-command` allows it.
-        const PROTECTED = 1 << 21;
-        /// Changes only those members of a set or a sorted set that its arguments name. Its reply
-        /// depends on no other members.
-        const ONLY_NAMED = 1 << 20;
-        /// Only other nodes may call it. For clients, the command does not exist.
-        const INTERNAL = 1 << 23;
-        /// The reply waits until every replica that can be promoted has the change, even if
-        /// `--min-acks` is lower.
-        const ON_ALL_REPLICAS = 1 << 24;
-        /// Changes only the cache, even if the configuration of the key's group sends other writes
-        /// to the origin, which is the database behind the cache.
-        const CACHE_ONLY = 1 << 25;
-        /// Can create a list, a set or a sorted set, which nodes before release 0.3 cannot store.
-        const COLLECTION = 1 << 26;
-        /// Uses keys that its [`Spec::keys`] cannot declare, because their names depend on values.
-        const OTHER_KEYS = 1 << 27;
-        /// Returns values of its keys, although it may also write. So client tracking remembers
-        /// them.
-        const READS = 1 << 28;
-        /// Runs at once between MULTI and EXEC. Other commands are queued.
-        const IN_TRANSACTION = 1 << 29;
-        /// Changes the meaning of the commands after it in a transaction, although it declares no
-        /// keys.
-        const SPLITS_TRANSACTION = 1 << 30;
-        /// A second run does harm, although only nodes call the command.
-        const ONCE = 1 << 31;
-        /// Refused at the open port while all slots have the same owner, so that client libraries
-        /// use it as a single Redis server.
-        const CLUSTER_MODE = 1 << 32;
-        /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
-        const SYSCMD = 1 << 22;
-    }
-}
-
-bitflags::bitflags! {
-    /// Redis' ACL categories. A row has only those that do not follow from its [`Flags`], and
-    /// [`Spec::acl_categories`] adds the others.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub struct Categories: u32 {
-        const KEYSPACE = 1 << 0;
-        const READ = 1 << 1;
-        const WRITE = 1 << 2;
-        const SET = 1 << 3;
-        const SORTEDSET = 1 << 4;
-        const LIST = 1 << 5;
-        const HASH = 1 << 6;
-        const STRING = 1 << 7;
-        const BITMAP = 1 << 8;
-        const HYPERLOGLOG = 1 << 9;
-        const GEO = 1 << 10;
-        const STREAM = 1 << 11;
-        const PUBSUB = 1 << 12;
-        const ADMIN = 1 << 13;
-        const FAST = 1 << 14;
-        const SLOW = 1 << 15;
-        const BLOCKING = 1 << 16;
-        const DANGEROUS = 1 << 17;
-        const CONNECTION = 1 << 18;
-        const TRANSACTION = 1 << 19;
-        const SCRIPTING = 1 << 20;
-    }
-}
 
 /// When a missing key is loaded from the origin for this command.
 #[derive(Clone, Copy)]
@@ -196,6 +107,11 @@ pub struct Spec {
     /// Returns how the command uses the key at an argument, if that depends on the arguments
     /// ([`KeyUse::VARIABLE_FLAGS`]).
     pub variable_use: fn(Args<'_>, usize) -> KeyUse,
+    /// Finds the fields or members that the command sets, whatever their present value is.
+    pub sets: fn(Args<'_>) -> Positions,
+    /// For a command that can write its last key in another database: finds the argument with the
+    /// number of this database.
+    pub other_database: Option<fn(Args<'_>) -> Option<usize>>,
 }
 
 /// The version that deprecated a command, and the replacement.
@@ -210,8 +126,8 @@ fn read_and_write(_: Args<'_>, _: usize) -> KeyUse {
     KeyUse::RW | KeyUse::ACCESS | KeyUse::UPDATE
 }
 
-/// The default of [`Spec::secrets`].
-fn no_secrets(_: Args<'_>) -> Positions {
+/// The default of [`Spec::secrets`] and [`Spec::sets`].
+fn no_arguments(_: Args<'_>) -> Positions {
     Positions::new()
 }
 
@@ -241,7 +157,9 @@ impl Spec {
             syntax: "",
             differs: "",
             deprecated: None,
-            secrets: no_secrets,
+            secrets: no_arguments,
+            sets: no_arguments,
+            other_database: None,
             variable_use: read_and_write,
         }
     }
@@ -306,6 +224,18 @@ impl Spec {
     /// Sets the function that returns how the keys are used.
     pub const fn variable_use(mut self, variable_use: fn(Args<'_>, usize) -> KeyUse) -> Spec {
         self.variable_use = variable_use;
+        self
+    }
+
+    /// Sets the function that finds the fields or members that the command sets.
+    pub const fn sets(mut self, sets: fn(Args<'_>) -> Positions) -> Spec {
+        self.sets = sets;
+        self
+    }
+
+    /// Sets the function that finds the number of another database.
+    pub const fn other_database(mut self, find: fn(Args<'_>) -> Option<usize>) -> Spec {
+        self.other_database = Some(find);
         self
     }
 
@@ -375,6 +305,12 @@ impl Spec {
             && !self.tips.contains(&"nondeterministic_output")
     }
 
+    /// How the command uses the key at argument `at`, which `keys` has found.
+    #[inline]
+    pub fn use_of(&self, keys: &KeySpec, args: Args<'_>, at: usize) -> KeyUse {
+        if keys.uses.contains(KeyUse::VARIABLE_FLAGS) { (self.variable_use)(args, at) } else { keys.uses }
+    }
+
     /// The keys in `args`, each with the command's use of it.
     ///
     /// # Errors
@@ -384,11 +320,7 @@ impl Spec {
         for spec in self.keys.iter().filter(|spec| !spec.uses.contains(KeyUse::NOT_KEY)) {
             let mut positions = Positions::new();
             spec.collect(args, &mut positions)?;
-            let uses = |at| match spec.uses.contains(KeyUse::VARIABLE_FLAGS) {
-                true => (self.variable_use)(args, at),
-                false => spec.uses,
-            };
-            found.extend(positions.into_iter().map(|at| (at as usize, uses(at as usize))));
+            found.extend(positions.into_iter().map(|at| (at as usize, self.use_of(spec, args, at as usize))));
         }
         Ok(found)
     }
@@ -430,12 +362,6 @@ impl Spec {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_flag_has_a_bit_of_its_own() {
-        let flags = <Flags as bitflags::Flags>::FLAGS;
-        assert_eq!(flags.len() as u32, Flags::all().bits().count_ones());
-    }
 
     type Range = (i64, i64, i64);
 

@@ -212,12 +212,14 @@ impl Argument {
 fn kind_of(name: &str) -> Kind {
     match name {
         "key" | "key1" | "key2" | "newkey" | "destkey" | "destination" | "source" => Kind::Key,
-        "pattern" => Kind::Pattern,
+        "pattern" | "by-pattern" | "get-pattern" => Kind::Pattern,
         "unix-time-seconds" | "unix-time-milliseconds" => Kind::UnixTime,
         "bit" | "client-id" | "count" | "cursor" | "db" | "decrement" | "destination-db" | "end" | "index"
         | "index1" | "index2" | "increment" | "milliseconds" | "min-match-len" | "numkeys" | "offset" | "protover"
-        | "seconds" | "start" | "timeout" => Kind::Integer,
-        "float" => Kind::Double,
+        | "seconds" | "start" | "timeout" | "stop" | "rank" | "num-matches" | "limit" | "weight" | "numreplicas" => {
+            Kind::Integer
+        }
+        "float" | "score" => Kind::Double,
         _ => Kind::String,
     }
 }

@@ -25,6 +25,8 @@ pub struct Command {
     pub has_one_key: bool,
     /// See [`Spec::is_repeatable`].
     pub is_repeatable: bool,
+    /// True if the command or its container has [`Flags::KEEPS_CACHING`].
+    pub keeps_caching: bool,
     pub subcommands: Vec<Command>,
     is_container: bool,
 }
@@ -139,14 +141,14 @@ struct Numbering {
 }
 
 impl Numbering {
-    fn number(&mut self, spec: &'static Spec, container: Option<&str>) -> Command {
+    fn number(&mut self, spec: &'static Spec, container: Option<&Spec>) -> Command {
         let full_name: &'static str = match container {
             None => spec.name,
-            Some(container) => format!("{container}|{}", spec.name).leak(),
+            Some(container) => format!("{}|{}", container.name, spec.name).leak(),
         };
         let id = self.names.len();
         self.names.push(full_name);
-        let subcommands = spec.subcommands.iter().map(|sub| self.number(sub, Some(spec.name))).collect();
+        let subcommands = spec.subcommands.iter().map(|sub| self.number(sub, Some(spec))).collect();
         let is_container = !spec.subcommands.is_empty();
         Command {
             spec,
@@ -154,6 +156,7 @@ impl Numbering {
             full_name,
             has_one_key: spec.has_one_key(),
             is_repeatable: spec.is_repeatable(),
+            keeps_caching: container.unwrap_or(spec).flags.contains(Flags::KEEPS_CACHING),
             subcommands,
             is_container,
         }

@@ -1,12 +1,20 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH. Between MULTI and EXEC, the engine queues the commands
 //! ([`crate::engine`]).
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 const FAST: Flags = ALWAYS.union(Flags::FAST);
+const MULTI: Flags = FAST.union(Flags::IN_TRANSACTION).union(Flags::COLLECTION).union(Flags::CONTINUES_BATCH);
+const EXEC: Flags = ALWAYS
+    .union(Flags::SKIP_SLOWLOG)
+    .union(Flags::IN_TRANSACTION)
+    .union(Flags::CONTINUES_BATCH)
+    .union(Flags::ENDS_TRANSACTION);
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("discard", 1, FAST.union(Flags::IN_TRANSACTION), Categories::TRANSACTION).on_node(discard).docs(
@@ -16,11 +24,13 @@ pub(super) const TABLE: &[Spec] = &[
         "Ends a transaction without running its commands.",
         "",
     ),
-    Spec::new("exec", 1, ALWAYS.union(Flags::SKIP_SLOWLOG).union(Flags::IN_TRANSACTION), Categories::TRANSACTION)
+    Spec::new("exec", 1, EXEC, Categories::TRANSACTION)
         .on_node(exec)
         .differs(
-            "`SELECT`, `SORT` and commands about all keys, such as `FLUSHALL`, divide a transaction: other clients may see the result \
-             of the first part before the second part runs.",
+            "Some commands divide a transaction, so that other clients may see the result of the first part before \
+             the second part runs: `SELECT`, `SORT`, `HELLO`, `CONFIG SET`, `CLIENT TRACKING`, `CLIENT CACHING`, `CLIENT NO-TOUCH`, \
+             and commands about all keys, such as `FLUSHALL`. The commands of a transaction may have 64 MiB. \
+             Above `maxmemory`, a transaction is refused only if one of its commands needs memory.",
         )
         .docs(
             "transactions",
@@ -29,7 +39,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Runs the commands since MULTI, and no others in between.",
             "",
         ),
-    Spec::new("multi", 1, FAST.union(Flags::IN_TRANSACTION).union(Flags::COLLECTION), Categories::TRANSACTION).on_node(multi).docs(
+    Spec::new("multi", 1, MULTI, Categories::TRANSACTION).on_node(multi).docs(
         "transactions",
         "1.2.0",
         "O(1)",
@@ -60,16 +70,17 @@ fn multi(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::text("ERR MULTI calls can not be nested"));
     }
     call.session.is_queueing = true;
+    call.session.client.queued.store(0, Relaxed);
     call.session.transaction.get_or_insert_default();
     call.reply.ok();
     Ok(Flow::Continue)
 }
 
 fn discard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    if !std::mem::take(&mut call.session.is_queueing) {
+    if !call.session.is_queueing {
         return Err(CommandError::text("ERR DISCARD without MULTI"));
     }
-    call.session.transaction = None;
+    call.session.end_transaction();
     call.reply.ok();
     Ok(Flow::Continue)
 }

@@ -20,7 +20,7 @@ use super::forward;
 use super::gates;
 use super::{Engine, Request, Step};
 use crate::clock::Instant;
-use crate::command::spec::{InvalidKeyCount, Run};
+use crate::command::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::command::table::Command;
 use crate::hot::Found;
 use crate::session::ahead::{Ahead, Sent};
@@ -41,6 +41,8 @@ pub struct Batch<'s, 'b> {
     keys: &'s mut Keys<'b>,
     /// The keys of a request that has more keys than a batch can hold.
     many: Vec<Key<'b>>,
+    /// The categories of all commands.
+    categories: Categories,
 }
 
 /// Room for a batch's requests. Requests and keys take some kilobytes. The caller keeps them on its
@@ -75,7 +77,14 @@ impl Engine {
     #[inline]
     pub fn batch<'s, 'b>(&'b self, requests: &'s mut Requests<'b>, keys: &'s mut Keys<'b>) -> Batch<'s, 'b> {
         debug_assert!(requests.is_empty() && keys.is_empty(), "a batch begins without requests");
-        Batch { engine: self, topology: self.node.topology.load(), requests, keys, many: Vec::new() }
+        Batch {
+            engine: self,
+            topology: self.node.topology.load(),
+            requests,
+            keys,
+            many: Vec::new(),
+            categories: Categories::empty(),
+        }
     }
 }
 
@@ -83,7 +92,7 @@ impl<'b> Batch<'_, 'b> {
     /// Adds a request, or leaves it to the next batch if its keys do not fit. Returns true if
     /// another request may be added. Returns false if the batch has no room, or if the request does
     /// not resolve to a command that runs on keys. Other commands may change the session, on which
-    /// later requests depend.
+    /// later requests depend, unless they have [`Flags::CONTINUES_BATCH`].
     #[inline]
     pub fn add(&mut self, session: &Session, args: Args<'b>) -> bool {
         let table = self.engine.table;
@@ -103,7 +112,10 @@ impl<'b> Batch<'_, 'b> {
             },
         };
         self.requests.push(Prepared { args, command: Some(command), keys });
-        matches!(command.spec.run, Run::Keys(_)) && !self.requests.is_full() && !self.keys.is_full()
+        self.categories |= command.spec.categories;
+        let keeps_session =
+            matches!(command.spec.run, Run::Keys(_)) || command.spec.flags.contains(Flags::CONTINUES_BATCH);
+        keeps_session && !self.requests.is_full() && !self.keys.is_full()
     }
 
     #[inline]
@@ -138,6 +150,9 @@ impl<'b> Batch<'_, 'b> {
             session.ahead.as_ref().is_some_and(|ahead| ahead.len() >= self.requests.len() && ahead.are_all_sent());
         if self.keys.len() > 1 && !is_elsewhere {
             self.engine.node.store.prefetch(self.keys);
+            if self.categories.intersects(Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET)) {
+                self.engine.node.store.prefetch_collections(self.keys);
+            }
         }
     }
 

@@ -108,6 +108,10 @@ impl Engine {
                     }
                 }
                 Wait::Loads(_) if !patience.another_run() => {
+                    // Between MULTI and EXEC, only EXEC waits for loads.
+                    if session.is_queueing {
+                        session.end_transaction();
+                    }
                     self.answer_error(&CommandError::Unsettled, reply);
                     return Step::Done;
                 }
@@ -271,7 +275,7 @@ impl Engine {
         if let Err(error) = &done {
             self.answer_error(error, reply);
         }
-        if !command.full_name.starts_with("client") {
+        if !command.keeps_caching {
             session.end_caching();
         }
         self.account(session, command, args, clock, done.is_err());

@@ -51,8 +51,7 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     if !make_room(node, session.now) && flags.contains(Flags::DENYOOM) {
         return Err(CommandError::OutOfMemory);
     }
-    let is_exempt = || flags.contains(Flags::INTERNAL) || command.spec.name == "unpause";
-    Ok(!node.gates.holds(writes(flags), session.now) || is_exempt())
+    Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
 }
 
 /// Waits until a request may run that [`pass`] has held back.

@@ -37,57 +37,71 @@ impl Engine {
     ) -> Step {
         let mark = reply.mark();
         let command = request.command;
-        session.client.last_command.store(command.id as u32, Relaxed);
-        let result = match command.spec.run {
-            Run::Node(handler) => {
-                if let Some(merge) = command.spec.everywhere.filter(|_| self.has_others(session, request)) {
-                    return Step::Wait(Wait::Everywhere(merge));
-                }
-                self.run_on_node(handler, session, request, reply)
-            }
-            Run::Keys(_) => match self.run_on_keys(session, request, reply, load_results) {
-                Ok(Step::Done) => Ok(Flow::Continue),
-                Ok(step) => {
-                    reply.rewind(mark);
-                    return step;
-                }
-                Err(error) => Err(error),
+        if !session.is_internal {
+            session.client.last_command.store(command.id as u32, Relaxed);
+        }
+        let ran = match command.spec.run {
+            Run::Keys(_) => self.run_on_keys(session, request, reply, load_results),
+            Run::Node(handler) => match command.spec.everywhere.filter(|_| self.has_others(session, request)) {
+                Some(merge) => return Step::Wait(Wait::Everywhere(merge)),
+                None => match self.run_on_node(handler, session, request, reply) {
+                    // The reply is written, and is sent after the pause.
+                    Ok(Flow::Sleep(duration)) => {
+                        return Step::Wait(Wait::Sleep(SleepTime { started: *clock, duration }));
+                    }
+                    flow => self.follow(flow, session, request, reply, load_results),
+                },
             },
             Run::Subcommand => unreachable!("the table resolves a container to one of its subcommands"),
         };
-        if let Err(error) = &result {
-            reply.rewind(mark);
-            self.answer_error(error, reply);
+        match ran {
+            Ok(Step::Done) => {
+                self.account(session, command, request.args, clock, false);
+                Step::Done
+            }
+            Ok(Step::Close) => {
+                self.account(session, command, request.args, clock, false);
+                Step::Close
+            }
+            Ok(discarded) => {
+                reply.rewind(mark);
+                discarded
+            }
+            Err(error) => {
+                reply.rewind(mark);
+                match command.is_internal() {
+                    // The client's node counts the error, as one of the client's own command.
+                    true => reply.error(error.line()),
+                    false => self.answer_error(&error, reply),
+                }
+                self.account(session, command, request.args, clock, true);
+                Step::Done
+            }
         }
-        if let Ok(Flow::Sleep(duration)) = result {
-            return Step::Wait(Wait::Sleep(SleepTime { started: *clock, duration }));
-        }
-        if let Ok(Flow::Replicas(goal)) = result {
-            return Step::Wait(Wait::Replicas(goal));
-        }
-        if let Ok(Flow::TrackingReady) = result {
-            return Step::Wait(Wait::TrackingReady);
-        }
-        if let Ok(Flow::Transaction) = result {
-            return Step::Wait(Wait::Transaction);
-        }
-        if let Ok(Flow::Element) = result {
-            return Step::Wait(Wait::Element);
-        }
-        if let Ok(Flow::Unsettled) = result {
-            reply.rewind(mark);
-            return Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 });
-        }
-        let may_end_caching =
-            session.tracks.is_some() && matches!(command.spec.run, Run::Node(_)) && !session.is_queueing;
-        if may_end_caching && !command.full_name.starts_with("client") {
+    }
+
+    /// Takes the step that the handler of a command without keys has asked for.
+    fn follow(
+        &self,
+        flow: Result<Flow, CommandError>,
+        session: &mut Session,
+        request: &Request<'_>,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Result<Step, CommandError> {
+        let step = flow.and_then(|flow| match flow {
+            Flow::Continue | Flow::Sleep(_) => Ok(Step::Done),
+            Flow::Close => Ok(Step::Close),
+            Flow::Replicas(goal) => Ok(Step::Wait(Wait::Replicas(goal))),
+            Flow::TrackingReady => Ok(Step::Wait(Wait::TrackingReady)),
+            Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
+            Flow::Element => Ok(Step::Wait(Wait::Element)),
+            Flow::Unsettled => Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })),
+        });
+        if !matches!(step, Ok(Step::Wait(_))) && !session.is_queueing && !request.command.keeps_caching {
             session.end_caching();
         }
-        self.account(session, command, request.args, clock, result.is_err());
-        match result {
-            Ok(Flow::Close) => Step::Close,
-            Ok(_) | Err(_) => Step::Done,
-        }
+        step
     }
 
     /// True if a command about all keys, such as DBSIZE, must also run on other nodes.
@@ -110,7 +124,7 @@ impl Engine {
     /// Runs a request under the locks of its keys, if this node serves them. If the result is not
     /// [`Step::Done`], the run is discarded, and has changed nothing.
     #[inline]
-    fn run_on_keys(
+    pub(super) fn run_on_keys(
         &self,
         session: &mut Session,
         request: &Request<'_>,

@@ -4,27 +4,31 @@
 //! is routed, loaded and replicated like any other. So all keys are loaded before the first command
 //! runs, no other command runs in between, and replicas get all changes in one record. The other
 //! commands, such as PING, run on this node, and their replies are put in their places.
+//!
+//! Most transactions have only commands on keys. If this node owns the keys, EXEC runs them at once
+//! ([`Engine::exec_here`]), and like any other request it awaits nothing but loads.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::slot_of;
+use forebay_cluster::{Topology, slot_of};
 use forebay_resp::{Args, Reply};
 
+use super::fill::LoadResult;
 use super::forward::{self, ForwardOutcome};
+use super::keys::Keys;
 use super::merge::{number, take_reply, unexpected_reply};
-use super::{Engine, Request, Step, gates, route};
-use crate::command::atomic::{PackedTransaction, QueuedCommand};
+use super::{Engine, Request, Step, Wait, gates, route};
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::error::CommandError;
-use crate::command::spec::{Flags, Run};
-use crate::command::table::Command;
+use crate::command::packed_transaction::{PackedTransaction, QueuedCommand};
+use crate::command::spec::Flags;
 use crate::session::{EntryPort, Session};
 use crate::transaction::{Transaction, WatchedKey};
 
 impl Engine {
     /// Queues a request of a transaction, or runs it if it is about the transaction itself.
-    #[cold]
+    #[inline(never)]
     pub(super) fn queue(
         &self,
         session: &mut Session,
@@ -36,6 +40,7 @@ impl Engine {
         if command.spec.flags.contains(Flags::IN_TRANSACTION) {
             return self.run(session, request, reply, &[], clock);
         }
+        session.client.last_command.store(command.id as u32, Relaxed);
         if command.spec.flags.contains(Flags::NO_MULTI) {
             session.abort_transaction();
             self.answer_error(&CommandError::text("ERR Command not allowed inside a transaction"), reply);
@@ -55,16 +60,80 @@ impl Engine {
             true => BlockingRequest::parse(args).ok().map(|request| request.attempt(None, Phase::First)),
             false => None,
         };
-        let args = attempt.unwrap_or_else(|| args.iter().map(<[u8]>::to_vec).collect());
+        let queue = |transaction: &mut Transaction| match &attempt {
+            Some(attempt) => transaction.queue(attempt.iter().map(Vec::as_slice)),
+            None => transaction.queue(args.iter()),
+        };
         if let Some(error) = refused {
             transaction.is_aborted = true;
             self.answer_error(&error, reply);
-        } else if transaction.queue(args) {
-            reply.simple("QUEUED");
+        } else if queue(transaction) {
+            session.client.queued.store(session.client.queued.load(Relaxed) + 1, Relaxed);
+            reply.raw(b"+QUEUED\r\n");
         } else {
             self.answer_error(&CommandError::text("ERR the transaction is too large"), reply);
         }
         Step::Done
+    }
+
+    /// Runs EXEC on this node, if the transaction can be one request and this node serves its keys.
+    /// Returns [`Wait::Transaction`] if not, and for WATCH. If the result is a wait, nothing has run,
+    /// and the session still has its transaction.
+    #[inline(never)]
+    pub(super) fn exec_here(
+        &self,
+        session: &mut Session,
+        topology: &Topology,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Result<Step, CommandError> {
+        let Some(transaction) = session.transaction.as_deref().filter(|_| session.is_queueing) else {
+            return Ok(Step::Wait(Wait::Transaction));
+        };
+        // A peer's request is never forwarded. So nothing is sent if the slot moves meanwhile.
+        let mut own = session.for_a_part(EntryPort::Peer, session.now);
+        match self.run_as_one(&mut own, transaction, topology, reply, load_results) {
+            Some(ended @ (Ok(Step::Done) | Err(_))) => {
+                session.end_transaction();
+                self.absorb(session, own);
+                ended
+            }
+            Some(Ok(loads @ Step::Wait(Wait::Loads(_)))) => Ok(loads),
+            Some(Ok(_)) | None => Ok(Step::Wait(Wait::Transaction)),
+        }
+    }
+
+    /// One run of the transaction as a single request. `None` if [`Engine::exec`] has to run it, or
+    /// to refuse it.
+    fn run_as_one(
+        &self,
+        own: &mut Session,
+        transaction: &Transaction,
+        topology: &Topology,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Option<Result<Step, CommandError>> {
+        let arguments = transaction.arguments();
+        let queued = QueuedCommand::all_in(&arguments);
+        let is_one_request = queued.iter().all(|queued| queued.uses_keys() && !queued.is_about_all_keys())
+            && transaction.watched.iter().all(|key| key.db == own.db);
+        if transaction.is_aborted || queued.is_empty() || !is_one_request || self.is_paused(&queued, own) {
+            return None;
+        }
+        let mut packed = PackedTransaction::new(&queued, &transaction.watched);
+        check_slots(topology, packed.keys()).ok()?;
+        let keys: Keys<'_> = packed.keys().iter().map(|key| self.key(own.db, key)).collect();
+        let args = packed.args();
+        let args = Args::from(&args[..]);
+        let command = self.resolved(args);
+        gates::pass(&self.node, own, command).ok().filter(|may_run| *may_run)?;
+        Some(self.run_on_keys(own, &Request { command, args, keys: Ok(&keys), topology }, reply, load_results))
+    }
+
+    /// True if `CLIENT PAUSE` holds back one of the commands.
+    fn is_paused(&self, queued: &[QueuedCommand<'_>], session: &Session) -> bool {
+        let writes = queued.iter().any(|queued| gates::writes(queued.command.spec.flags));
+        self.node.gates.holds(writes, session.now)
     }
 
     /// Runs EXEC or WATCH.
@@ -74,9 +143,10 @@ impl Engine {
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        if !std::mem::take(&mut session.is_queueing) {
+        if !session.is_queueing {
             return self.watch(session, args, reply).await;
         }
+        session.stop_queueing();
         let transaction = session.transaction.take().map(|transaction| *transaction).unwrap_or_default();
         if transaction.is_aborted {
             return Err(CommandError::text("EXECABORT Transaction discarded because of previous errors."));
@@ -104,51 +174,48 @@ impl Engine {
         transaction: &Transaction,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        let queued: Vec<_> = transaction.queued.iter().map(|args| self.queued(args)).collect();
-        let flags = queued.iter().fold(Flags::empty(), |all, queued| all.union(queued.command.spec.flags));
-        if self.node.gates.holds(gates::writes(flags), session.now) {
+        let arguments = transaction.arguments();
+        let queued = QueuedCommand::all_in(&arguments);
+        if self.is_paused(&queued, session) {
             session.client.blocked.store(true, Relaxed);
             self.node.gates.unpaused(&self.node.clock).await;
             session.client.blocked.store(false, Relaxed);
         }
         let mut replies = vec![Bytes::new(); queued.len()];
         let mut watched: Vec<&WatchedKey> = transaction.watched.iter().collect();
-        let mut begin = 0;
-        while begin < queued.len() || !watched.is_empty() {
-            let rest = &queued[begin..];
-            let len = rest.iter().position(|queued| is_about_all_keys(queued.command)).unwrap_or(rest.len());
-            let together = &rest[..len];
-            let ran = self.run_together(session, together, &mut watched, &mut replies[begin..begin + len], reply).await;
-            match ran {
+        // True until a command on keys, or another write, has run. So long, EXEC can fail as a whole.
+        let (mut begin, mut may_fail) = (0, true);
+        loop {
+            let (together, alone) = next_part(&queued[begin..]);
+            let end = begin + together.len();
+            match self.run_together(session, together, &watched, &mut replies[begin..end], reply).await {
                 Ok(true) => {}
                 Ok(false) => {
                     reply.null_array();
                     return Ok(());
                 }
-                Err(CommandError::Other(text)) if begin == 0 && text.starts_with("OOM") => {
-                    return Err(CommandError::from(format!("EXECABORT Transaction discarded because of: {text}")));
+                Err(CommandError::Other(text)) if may_fail && text.starts_with("OOM") => {
+                    return Err(CommandError::discarded(&text));
                 }
-                Err(error) if begin == 0 => return Err(error),
-                // The first part has run, so EXEC itself must not fail.
-                Err(error) => {
-                    let line = Bytes::from([b"-", &error.line()[..], b"\r\n"].concat());
-                    replies[begin..begin + len].fill(line);
-                }
+                Err(error) if may_fail => return Err(error),
+                Err(error) => replies[begin..end].fill(Bytes::from([b"-", &error.line()[..], b"\r\n"].concat())),
             }
-            let others = together.iter().enumerate().filter(|(_, queued)| !uses_keys(queued));
-            for (at, queued) in others.chain(rest.get(len).map(|queued| (len, queued))) {
-                replies[begin + at] = self.run_alone(session, queued, reply).await;
+            let others = (begin..end).filter(|at| !queued[*at].uses_keys());
+            for at in others.chain(alone.map(|_| end)) {
+                replies[at] = self.run_alone(session, &queued[at], reply).await;
             }
-            begin = (begin + len + 1).min(queued.len());
+            begin = end + 1;
+            if begin >= queued.len() {
+                break;
+            }
+            may_fail &= together.is_empty() && !alone.is_some_and(|alone| gates::writes(alone.command.spec.flags));
+            if !may_fail {
+                watched.clear();
+            }
         }
         reply.array(replies.len());
         replies.into_iter().for_each(|content| forward::conclude(reply, content));
         Ok(())
-    }
-
-    fn queued<'t>(&self, args: &'t [Vec<u8>]) -> QueuedCommand<'t> {
-        let slices: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        QueuedCommand { command: self.resolved(Args::from(&slices[..])), args }
     }
 
     /// Runs the commands that use keys as one request, and checks the watched keys. Returns false
@@ -157,12 +224,12 @@ impl Engine {
         &self,
         session: &mut Session,
         queued: &[QueuedCommand<'_>],
-        watched: &mut Vec<&WatchedKey>,
+        watched: &[&WatchedKey],
         replies: &mut [Bytes],
         reply: &Reply,
     ) -> Result<bool, CommandError> {
         // Keys of other databases are checked first, each by a request of its own.
-        let (here, elsewhere): (Vec<_>, Vec<_>) = watched.drain(..).partition(|key| key.db == session.db);
+        let (here, elsewhere): (Vec<_>, Vec<_>) = watched.iter().copied().partition(|key| key.db == session.db);
         for key in elsewhere {
             let db = std::mem::replace(&mut session.db, key.db);
             let unchanged = self.run_packed(session, &[], &[key], reply).await;
@@ -171,8 +238,8 @@ impl Engine {
                 return Ok(false);
             }
         }
-        let (places, commands): (Vec<usize>, Vec<&QueuedCommand<'_>>) =
-            queued.iter().enumerate().filter(|(_, queued)| uses_keys(queued)).unzip();
+        let (places, commands): (Vec<usize>, Vec<QueuedCommand<'_>>) =
+            queued.iter().copied().enumerate().filter(|(_, queued)| queued.uses_keys()).unzip();
         match self.run_packed(session, &commands, &here, reply).await? {
             None => Ok(false),
             Some(parts) => {
@@ -186,35 +253,22 @@ impl Engine {
     async fn run_packed(
         &self,
         session: &mut Session,
-        commands: &[&QueuedCommand<'_>],
+        commands: &[QueuedCommand<'_>],
         watched: &[&WatchedKey],
         reply: &Reply,
     ) -> Result<Option<Vec<Bytes>>, CommandError> {
-        let Some(packed) = PackedTransaction::new(commands, watched) else { return Ok(Some(Vec::new())) };
-        let args = packed.args();
-        self.check_slots(&args)?;
-        let mut content = self.run_for_transaction(session, &args, reply).await?;
+        let mut packed = PackedTransaction::new(commands, watched.iter().copied());
+        if packed.keys().is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        check_slots(&self.node.topology.load(), packed.keys())?;
+        let mut content = self.run_for_transaction(session, &packed.args(), reply).await?;
         match number(&mut content, b'*') {
             Some(count) if count == commands.len() as i64 => {
                 let parts = (0..count).map(|_| take_reply(&mut content)).collect::<Option<_>>();
                 parts.map(Some).ok_or_else(unexpected_reply)
             }
             _ => Ok(None),
-        }
-    }
-
-    /// The keys of a transaction must share a slot, unless one node owns all slots. Otherwise their
-    /// owners could differ after a failure, and only some of the changes might survive it.
-    fn check_slots(&self, args: &[&[u8]]) -> Result<(), CommandError> {
-        let topology = self.node.topology.load();
-        if topology.is_alone() || topology.is_together() {
-            return Ok(());
-        }
-        let keys = forebay_store::parse_integer(args[1]).unwrap_or_default() as usize;
-        let (first, others) = args[2..2 + keys].split_first().expect("a packed transaction has keys");
-        match others.iter().find(|key| slot_of(key) != slot_of(first)) {
-            None => Ok(()),
-            Some(other) => Err(CommandError::cross_slot(first, other)),
         }
     }
 
@@ -240,13 +294,24 @@ impl Engine {
 
     /// Runs a command that uses no keys, or all of them.
     async fn run_alone(&self, session: &mut Session, queued: &QueuedCommand<'_>, reply: &mut Reply) -> Bytes {
-        let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
         let mut own = Reply::new();
         own.set_protocol(reply.protocol());
-        let _step = Box::pin(self.execute(session, Args::from(&args[..]), &mut own)).await;
+        let _step = Box::pin(self.execute(session, queued.args(), &mut own)).await;
+        // HELLO changes the protocol.
+        reply.set_protocol(own.protocol());
         let len = own.remaining();
         own.copy_to_bytes(len)
     }
+}
+
+/// The first commands that run together, and the command behind them, which runs alone. Commands
+/// without keys run after the others of their part. So a part does not begin with one.
+fn next_part<'q, 't>(queued: &'q [QueuedCommand<'t>]) -> (&'q [QueuedCommand<'t>], Option<&'q QueuedCommand<'t>>) {
+    let len = match queued.first().is_some_and(QueuedCommand::uses_keys) {
+        true => queued.iter().position(QueuedCommand::is_about_all_keys).unwrap_or(queued.len()),
+        false => 0,
+    };
+    (&queued[..len], queued.get(len))
 }
 
 /// The reply of an internal request.
@@ -256,16 +321,14 @@ pub(super) fn content_of(outcome: ForwardOutcome) -> Result<Bytes, CommandError>
     Ok(content)
 }
 
-/// False also for a command whose keys cannot be found, because its number of keys is invalid. Then
-/// it runs alone, and returns the error.
-fn uses_keys(queued: &QueuedCommand<'_>) -> bool {
-    let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-    let keys = queued.command.spec.key_positions(Args::from(&args[..]));
-    matches!(queued.command.spec.run, Run::Keys(_)) && keys.is_ok_and(|keys| !keys.is_empty())
-}
-
-/// True if the command uses keys that it does not declare, so it cannot run together with others.
-fn is_about_all_keys(command: &Command) -> bool {
-    command.spec.everywhere.is_some()
-        || command.spec.flags.intersects(Flags::SPLITS_TRANSACTION.union(Flags::OTHER_KEYS))
+/// The keys of a transaction must share a slot, unless one node owns all slots. Otherwise their
+/// owners could differ after a failure, and only some of the changes might survive it.
+fn check_slots(topology: &Topology, keys: &[&[u8]]) -> Result<(), CommandError> {
+    if topology.is_alone() || topology.is_together() {
+        return Ok(());
+    }
+    match keys.windows(2).find(|pair| slot_of(pair[0]) != slot_of(pair[1])) {
+        None => Ok(()),
+        Some(pair) => Err(CommandError::cross_slot(keys[0], pair[1])),
+    }
 }

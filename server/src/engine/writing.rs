@@ -68,7 +68,7 @@ impl Engine {
         }
         let has_origin_writes = |key: &Key<'_>| origin.writes_of(key.bytes()).is_some();
         // A transaction, or an attempt to take an element, cannot run on a copy of the entry.
-        let runs_in_place = command.spec.name == "move" || command.is_internal();
+        let runs_in_place = command.spec.other_database.is_some() || command.is_internal();
         if let ([key], false) = (keys, runs_in_place) {
             return Ok(has_origin_writes(key).then_some(Wait::Origin));
         }
@@ -80,10 +80,10 @@ impl Engine {
                 Some(merge) => Ok(Some(Wait::KeyByKey(merge))),
                 None => Err(CommandError::from(format!(
                     "ERR {} is not possible with '{}', whose group is written to the origin",
-                    match command.spec.name {
-                        "forebay.take" => "waiting for an element".to_owned(),
-                        _ if command.is_internal() => "a transaction".to_owned(),
-                        name => format!("'{name}'"),
+                    match (command.is_internal(), command.spec.flags.contains(Flags::BLOCKING)) {
+                        (true, true) => "waiting for an element".to_owned(),
+                        (true, false) => "a transaction".to_owned(),
+                        (false, _) => format!("'{}'", command.full_name),
                     },
                     String::from_utf8_lossy(key.bytes()),
                 ))),

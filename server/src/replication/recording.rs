@@ -354,16 +354,7 @@ fn written<'w>(write: &'w Write<'w>) -> impl Iterator<Item = &'w Key<'w>> {
 /// The other database in which MOVE or COPY has written the last key. `None` if the command names
 /// no other database.
 fn other_database(write: &Write<'_>) -> Option<u16> {
-    let args = write.args;
-    let number = match write.spec.name {
-        "move" => args.get(2)?,
-        "copy" => {
-            // If DB is given several times, the last one counts.
-            let at = (3..args.len()).rev().find(|at| args[*at].eq_ignore_ascii_case(b"DB"))?;
-            args.get(at + 1)?
-        }
-        _ => return None,
-    };
+    let number = write.args.get(write.spec.other_database?(write.args)?)?;
     u16::try_from(parse_integer(number)?).ok()
 }
 
@@ -380,9 +371,7 @@ fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::spec::{Categories, Flags};
-
-    static COPY: Spec = Spec::new("copy", -3, Flags::WRITE, Categories::empty());
+    use crate::command::table::Table;
 
     #[test]
     fn the_last_database_of_a_copy_counts() {
@@ -393,7 +382,12 @@ mod tests {
             (&["COPY", "a", "b", "DB", "1", "REPLACE", "DB", "2"], Some(2)),
         ] {
             let bytes: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-            let write = Write { spec: &COPY, args: Args::from(&bytes[..]), keys: &[], replayed: &[] };
+            let write = Write {
+                spec: Table::get().by_name(b"copy").unwrap().spec,
+                args: Args::from(&bytes[..]),
+                keys: &[],
+                replayed: &[],
+            };
             assert_eq!(other_database(&write), db, "{args:?}");
         }
     }

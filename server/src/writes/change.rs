@@ -7,7 +7,7 @@ use forebay_resp::Args;
 use super::fields;
 use super::scratch::Ran;
 use crate::command::error::CommandError;
-use crate::command::spec::Spec;
+use crate::command::spec::{Flags, Spec};
 
 /// The change to write for a command that has run. `None` if there is nothing to write.
 ///
@@ -71,5 +71,5 @@ fn wrong_type(group: &Group) -> CommandError {
 /// True if the command removes the key's row at the origin, even if the cache has no value for the
 /// key.
 pub fn is_removal(spec: &Spec) -> bool {
-    matches!(spec.name, "del" | "unlink")
+    spec.flags.contains(Flags::REMOVES_ROW)
 }

@@ -7,7 +7,6 @@ use forebay_origin::Value;
 use forebay_resp::Args;
 use forebay_store::{Key, Keyspace, ObjectType, ValueRef};
 
-use crate::command::scores::parse_score;
 use crate::command::spec::{Flags, Spec};
 
 /// A field with its new value, as in [`forebay_origin::NewValue::Fields`]. `None` removes the
@@ -29,20 +28,7 @@ pub fn changed(spec: &Spec, args: Args<'_>, before: Option<&Value>, after: Optio
 /// The fields or members that the request sets. They are written even if the cache has the same
 /// value, because the cached value may be outdated.
 pub fn set<'a>(spec: &Spec, args: Args<'a>) -> HashSet<&'a [u8]> {
-    match spec.name {
-        "hset" | "hmset" => args.iter().skip(2).step_by(2).collect(),
-        "sadd" => args.iter().skip(2).collect(),
-        "zadd" => {
-            // With other options, such as NX, the present score decides whether the member changes.
-            let is_set_anyway = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"ch") || arg.eq_ignore_ascii_case(b"xx");
-            let first = 2 + args.iter().skip(2).take_while(is_set_anyway).count();
-            match args.get(first).is_some_and(|score| parse_score(score).is_some()) {
-                true => args.iter().skip(first + 1).step_by(2).collect(),
-                false => HashSet::new(),
-            }
-        }
-        _ => HashSet::new(),
-    }
+    (spec.sets)(args).into_iter().filter_map(|at| args.get(at as usize)).collect()
 }
 
 /// Changes these fields of the key's value. Does nothing if the key has no value.

@@ -96,7 +96,8 @@ impl Display for Line<'_> {
         write!(f, "id={} addr={} laddr={} fd={}", client.id, client.peer, client.local, client.descriptor)?;
         write!(f, " name={} age={}", labels.name, (now - client.connected_at) / 1000)?;
         write!(f, " idle={} flags={}", (now - client.last_active_at.load(Relaxed)) / 1000, Flags(client))?;
-        write!(f, " db={} sub={subscriptions} psub=0 ssub=0 multi=-1", client.db.load(Relaxed))?;
+        write!(f, " db={} sub={subscriptions} psub=0 ssub=0 ", client.db.load(Relaxed))?;
+        write!(f, "multi={}", client.queued.load(Relaxed))?;
         write!(f, " qbuf={query} qbuf-free={} argv-mem=0 multi-mem=0", capacity.saturating_sub(query))?;
         write!(f, " rbs=0 rbp=0 obl={replies} oll=0 omem=0 tot-mem={}", client.memory())?;
         write!(
@@ -127,6 +128,7 @@ impl Display for Flags<'_> {
         let terms = client.tracking.lock().clone();
         let letters = [
             ('P', client.is_subscribed()),
+            ('x', client.queued.load(Relaxed) >= 0),
             ('b', client.blocked.load(Relaxed)),
             ('t', terms.is_some()),
             ('R', terms.as_ref().is_some_and(|terms| terms.is_broken)),

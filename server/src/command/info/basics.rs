@@ -65,13 +65,9 @@ pub(super) fn clients(report: &mut Report<'_>) {
     report.field("blocked_clients", clients.iter().filter(|client| client.blocked.load(Relaxed)).count());
     report.field("tracking_clients", node.tracking.clients());
     report.field("pubsub_clients", clients.iter().filter(|client| client.is_subscribed()).count());
-    report.zeros(&[
-        "watching_clients",
-        "clients_in_timeout_table",
-        "total_watched_keys",
-        "total_blocking_keys",
-        "total_blocking_keys_on_nokey",
-    ]);
+    report.zeros(&["watching_clients", "clients_in_timeout_table", "total_watched_keys"]);
+    report.field("total_blocking_keys", node.waiting.keys());
+    report.field("total_blocking_keys_on_nokey", 0);
     pause(report);
 }
 

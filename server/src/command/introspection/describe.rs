@@ -117,7 +117,10 @@ fn key_spec(reply: &mut Reply, keys: &KeySpec) {
     reply.bulk(b"begin_search");
     begin(reply, keys.begin);
     reply.bulk(b"find_keys");
-    find(reply, keys.find);
+    match keys.begin {
+        Begin::Index(_) => find(reply, keys.find),
+        Begin::Search(_) => typed(reply, "unknown", 0),
+    }
 }
 
 fn begin(reply: &mut Reply, begin: Begin) {
@@ -126,11 +129,7 @@ fn begin(reply: &mut Reply, begin: Begin) {
             typed(reply, "index", 1);
             number(reply, "index", i64::from(index));
         }
-        Begin::Keyword { word, from } => {
-            typed(reply, "keyword", 2);
-            text(reply, "keyword", word);
-            number(reply, "startfrom", i64::from(from));
-        }
+        Begin::Search(_) => typed(reply, "unknown", 0),
     }
 }
 

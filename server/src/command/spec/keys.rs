@@ -19,9 +19,9 @@ pub struct KeySpec {
 pub enum Begin {
     /// At this argument. The command's name is argument 0.
     Index(u16),
-    /// At the argument after this word. The search for the word starts at argument `from`. A
-    /// negative `from` counts from the end, and the search then goes backwards.
-    Keyword { word: &'static str, from: i16 },
+    /// At the argument that this function finds, if any. `COMMAND` returns the type `unknown`, so
+    /// clients ask `COMMAND GETKEYS`.
+    Search(fn(Args<'_>) -> Option<usize>),
 }
 
 /// The extent of a series of keys.
@@ -133,17 +133,7 @@ impl Begin {
     fn resolve(self, args: Args<'_>) -> Option<usize> {
         match self {
             Begin::Index(index) => Some(usize::from(index)).filter(|&index| index < args.len()),
-            Begin::Keyword { word, from } => {
-                let matches = |&at: &usize| args[at].eq_ignore_ascii_case(word.as_bytes());
-                let found = match from {
-                    0.. => (from as usize..args.len()).find(matches),
-                    negative => {
-                        let last = args.len().checked_sub(usize::from(negative.unsigned_abs()))?;
-                        (1..=last).rev().find(matches)
-                    }
-                };
-                found.map(|at| at + 1)
-            }
+            Begin::Search(search) => search(args),
         }
     }
 }

@@ -1,0 +1,64 @@
+//! Counts commands with their time and their errors, and notes slow commands.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use forebay_resp::{Args, Reply};
+
+use super::error::CommandError;
+use super::spec::Flags;
+use super::table::Command;
+use crate::clock::Instant;
+use crate::node::Node;
+use crate::session::Session;
+use crate::telemetry::slowlog::Slow;
+
+/// Counts a command that began at `clock`, and sets `clock` to its end.
+#[inline]
+pub(crate) fn count(
+    node: &Node,
+    session: &Session,
+    command: &Command,
+    args: Args<'_>,
+    clock: &mut Instant,
+    failed: bool,
+) {
+    let ended = node.clock.instant();
+    let nanos = node.clock.nanos_between(std::mem::replace(clock, ended), ended);
+    node.telemetry.workers.of(session.worker).ran(command.id, nanos, failed);
+    if node.settings.is_slow(nanos / 1_000) || node.settings.is_spike(nanos / 1_000_000) {
+        note_slow(node, session, command, args, nanos);
+    }
+}
+
+/// Writes an error reply and counts it.
+#[cold]
+pub(crate) fn answer_error(node: &Node, error: &CommandError, reply: &mut Reply) {
+    let line = error.line();
+    node.telemetry.errors.count(CommandError::code(&line));
+    reply.error(&line);
+}
+
+#[cold]
+fn note_slow(node: &Node, session: &Session, command: &Command, args: Args<'_>, nanos: u64) {
+    let micros = nanos / 1_000;
+    if node.settings.is_slow(micros) && !command.spec.flags.contains(Flags::SKIP_SLOWLOG) {
+        log_slow(node, session, command, args, micros);
+    }
+    let event = if command.spec.flags.contains(Flags::FAST) { "fast-command" } else { "command" };
+    node.note_latency(event, Duration::from_nanos(nanos), session.now);
+}
+
+fn log_slow(node: &Node, session: &Session, command: &Command, args: Args<'_>, micros: u64) {
+    let secrets = (command.spec.secrets)(args);
+    let slow = Slow {
+        args,
+        secrets: &secrets,
+        at: session.now / 1000,
+        micros,
+        peer: session.client.peer.to_string(),
+        client_name: session.client.labels.lock().name.clone(),
+    };
+    let limit = node.settings.slowlog_max_len.load(Relaxed);
+    node.telemetry.slowlog.add(slow, limit);
+}
