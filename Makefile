@@ -7,7 +7,7 @@ help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
 	@echo "make test-cluster    run the tests of clusters and of memory limits, with a release build"
 	@echo "make test-applications  run programs in Python, Go and Java, with the default settings of their libraries, while nodes are killed"
-	@echo "make test-upgrade    upgrade a cluster from release 0.1 under load and downgrade it, and open data directories of release 0.1"
+	@echo "make test-upgrade    upgrade clusters of earlier releases under load, downgrade them, and open their data (FROM=COMMIT for one release)"
 	@echo "make check           check the format and the generated code, and lint everything"
 	@echo "make proto           generate the Rust code from the .proto files"
 	@echo "make test-upstream   run Redis' own test suite against Forebay (UNIT=type/string for one unit)"
@@ -35,10 +35,14 @@ test-applications: setup
 	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,cluster_applications)
 
+# The commits of release 0.1 and of the release before the present one.
+FROM ?= cf5729d e5533a2d
 test-upgrade: setup
 	cargo build --release -p forebay
-	old=$$(redis-tests/scripts/old-release) && \
-		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade)
+	for commit in $(FROM); do \
+		old=$$(redis-tests/scripts/old-release $$commit) && \
+		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) || exit; \
+	done
 
 check: setup
 	cargo fmt --all --check

@@ -270,8 +270,7 @@ pub fn forebay_binary() -> PathBuf {
     built
 }
 
-/// Returns the path in `FOREBAY_OLD_BIN`: the program of the oldest release from which a cluster
-/// can be upgraded.
+/// Returns the path in `FOREBAY_OLD_BIN`: the program of an earlier release.
 ///
 /// # Panics
 /// When the variable is not set.

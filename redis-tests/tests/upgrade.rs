@@ -1,7 +1,8 @@
-//! A cluster of release 0.1 is upgraded node by node while clients use it, and downgraded the same
-//! way. The present release also opens data directories of release 0.1.
+//! A cluster of an earlier release is upgraded node by node while clients use it, and downgraded the
+//! same way. The present release also opens data directories of the earlier release.
 
 use std::path::Path;
+use std::process::Command;
 
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
 use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
@@ -16,8 +17,14 @@ use forebay_redis_tests::sizes;
 /// The number of keys that are written before the upgrade, and must survive it and the downgrade.
 const KEPT: u32 = 2_000;
 
+/// The first release with lists, sets, sorted sets and transactions.
+const FIRST_WITH_COLLECTIONS: (u32, u32) = (0, 3);
+
+/// The number of collections of each type that change during the upgrade.
+const COLLECTIONS: usize = 50;
+
 #[test]
-#[ignore = "needs the program of release 0.1: run it by make test-upgrade"]
+#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
     let options = LoadOptions {
         clients: sizes::clients(),
@@ -32,6 +39,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
     cluster.await_settled();
     origin.warm(&mut cluster.nodes[0].connect());
     write_kept(&cluster.nodes[0]);
+    let mut rounds = 0;
 
     let load = Load::start(&options, &cluster.addresses());
     let mut watch = origin.watch(Table::Lasting, &load);
@@ -43,6 +51,10 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
             cluster.await_settled();
             load.await_right(sizes::answers() / 2, TIMEOUT);
             println!("{direction} of {}: {}", cluster.nodes[node], watch.interval());
+            if old_release() >= FIRST_WITH_COLLECTIONS {
+                rounds += 1;
+                change_collections(&cluster.nodes[node], rounds);
+            }
         }
         assert_kept(&cluster.nodes[0]);
     }
@@ -53,7 +65,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 }
 
 #[test]
-#[ignore = "needs the program of release 0.1: run it by make test-upgrade"]
+#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
@@ -65,11 +77,22 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
         replace(&mut cluster.nodes[node], &forebay_binary());
         cluster.await_settled();
     }
-    let refused = finish(&mut cluster, 0).expect_err("node 3 is of release 0.1");
-    assert!(refused.contains("has version 0.1.0") && refused.contains("hint:"), "{refused}");
+    let old = format!("{}.{}", old_release().0, old_release().1);
+    let has_old_version = format!("has version {old}.");
+    let refused = finish(&mut cluster, 0).expect_err("node 3 is of the earlier release");
+    assert!(refused.contains(&has_old_version) && refused.contains("hint:"), "{refused}");
+    let refused = cluster.forebay(0, &["cluster", "placement", "together"]).expect_err("node 3 lacks the placement");
+    assert!(refused.contains(&has_old_version), "{refused}");
+    if old_release() < FIRST_WITH_COLLECTIONS {
+        for command in ["RPUSH new a", "SADD new a", "ZADD new 1 a", "MULTI"] {
+            let refused = cluster.nodes[0].connect().command(command);
+            assert!(refused.is_error("ERR") && refused.to_string().contains(&has_old_version), "{command}: {refused}");
+        }
+    }
     replace(&mut cluster.nodes[2], &forebay_binary());
     cluster.await_settled();
-    assert!(!cluster.nodes[0].data().join("release").exists(), "the upgrade has finished itself");
+    let needed = std::fs::read_to_string(cluster.nodes[0].data().join("release"));
+    assert!(needed.ok().is_none_or(|needed| needed.trim() == old), "the upgrade has finished itself");
     let status = cluster.forebay(0, &["cluster", "status"]).expect("a status");
     assert!(status.contains("run `forebay cluster finish-upgrade`"), "{status}");
     cluster.frontends[frontend].assert_serves();
@@ -77,7 +100,8 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
     assert!(finished.contains("release 0.4"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend].await_words(&["uses formats of release 0.4", "this frontend is of release 0.1"]);
+    cluster.frontends[frontend]
+        .await_words(&["uses formats of release 0.4", &format!("this frontend is of release {old}")]);
     let needed = cluster.nodes[2].data().join("release");
     assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.4\n")));
 
@@ -85,7 +109,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["uses formats of release 0.4", "has version 0.1.0"]);
+    cluster.nodes[2].await_words(&["release 0.4", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());
@@ -93,13 +117,14 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     }
     cluster.await_settled();
     cluster.frontends[frontend].assert_serves();
+    change_collections(&cluster.nodes[2], 1);
 }
 
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not
 /// have yet.
 #[test]
-#[ignore = "needs the program of release 0.1: run it by make test-upgrade"]
-fn data_of_release_0_1_opens_with_its_pending_writes_and_groups() {
+#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+fn data_of_an_earlier_release_opens_with_its_pending_writes_and_groups() {
     const GROUPS: &str = r#"
 [[group]]
 name = "counter"
@@ -138,7 +163,38 @@ remove = "DELETE FROM counters WHERE id = $1"
     assert_eq!(cluster.nodes[1].connect().command("GET total:7"), Reply::bulk("7"));
 }
 
-/// Creates nodes that run release 0.1.
+/// The first two numbers of the earlier release's version.
+fn old_release() -> (u32, u32) {
+    let printed =
+        Command::new(old_forebay_binary()).arg("--version").output().expect("the earlier release runs").stdout;
+    let printed = String::from_utf8_lossy(&printed);
+    let mut numbers = printed.split([' ', '.']).filter_map(|word| word.parse().ok());
+    numbers.next().zip(numbers.next()).unwrap_or_else(|| panic!("no version in `{printed}`"))
+}
+
+/// Adds one element to each collection by a transaction, and checks that no earlier one is lost.
+/// The elements are long, so that replicas get whole values at first, and commands later.
+fn change_collections(node: &Node, round: i64) {
+    let mut client = node.connect();
+    let element = format!("{round:0300}");
+    for number in 0..COLLECTIONS {
+        let [list, set, board] = ["list", "set", "board"].map(|name| format!("{{{number}}}:{name}"));
+        assert_eq!(client.command("MULTI"), Reply::ok());
+        for command in [
+            format!("RPUSH {list} {element}"),
+            format!("SADD {set} {element}"),
+            format!("ZADD {board} {round} {element}"),
+            format!("SCARD {set}"),
+            format!("ZCARD {board}"),
+        ] {
+            client.command(&command);
+        }
+        let expected = [round, 1, 1, round, round].map(Reply::Integer);
+        assert_eq!(client.command("EXEC").items(), Some(&expected[..]), "collections {number} at {node}");
+    }
+}
+
+/// Creates nodes that run the earlier release.
 fn prepare(options: ClusterOptions) -> Cluster {
     let mut cluster = Cluster::prepare(options);
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
