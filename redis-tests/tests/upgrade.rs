@@ -1,5 +1,5 @@
-//! A cluster of an earlier release is upgraded node by node while clients use it, and downgraded the
-//! same way. The present release also opens data directories of the earlier release.
+//! A cluster of an earlier release is upgraded node by node while clients use it, and downgraded
+//! the same way. The present release also opens data directories of the earlier release.
 
 use std::path::Path;
 use std::process::Command;

@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use forebay::memory::CountingAllocator;
+use forebay::node::memory::CountingAllocator;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    forebay::program::main()
+    forebay::start::program::main()
 }

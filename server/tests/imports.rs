@@ -2,8 +2,8 @@
 //! without the code that uses it.
 //!
 //! The state of a node ([`forebay::node`]) is below the code that works on it. Files of one folder
-//! may import each other. Re-exports (`pub use`) do not count, because the file itself does not use
-//! them.
+//! may import each other, unless the folder only sorts them by topic. Re-exports (`pub use`) do not
+//! count, because the file itself does not use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,6 +11,9 @@ use std::path::Path;
 
 /// The path of a module, such as `["engine", "run"]`.
 type Module = Vec<String>;
+
+/// Folders that sort independent parts by topic.
+const TOPICS: [&str; 6] = ["cli", "client", "database", "node", "start", "upkeep"];
 
 #[test]
 fn imports_form_no_circle_between_folders() {
@@ -110,6 +113,11 @@ fn resolve<'s>(module: &Module, path: &Module, sources: &'s BTreeMap<Module, Str
     (1..=full.len()).rev().find_map(|length| sources.get_key_value(&full[..length])).map(|(module, _)| module)
 }
 
+/// The folder or file within which imports may form a circle.
+fn part_of(module: &Module) -> &[String] {
+    &module[..module.len().min(if TOPICS.contains(&module[0].as_str()) { 2 } else { 1 })]
+}
+
 /// A way from the module to itself that leaves its folder, if there is one.
 fn circle(start: &Module, imports: &BTreeMap<&Module, BTreeSet<&Module>>) -> Option<String> {
     let mut came_from: BTreeMap<&Module, &Module> = BTreeMap::new();
@@ -118,7 +126,7 @@ fn circle(start: &Module, imports: &BTreeMap<&Module, BTreeSet<&Module>>) -> Opt
         for import in &imports[module] {
             if *import == start {
                 let way: Vec<&Module> = std::iter::successors(Some(module), |at| came_from.get(at).copied()).collect();
-                if way.iter().any(|at| at[0] != start[0]) {
+                if way.iter().any(|at| part_of(at) != part_of(start)) {
                     let names = way.iter().rev().chain([&start]).map(|module| module.join("::"));
                     return Some(names.collect::<Vec<_>>().join(" -> "));
                 }

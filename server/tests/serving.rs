@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay::app::App;
 use forebay::config::{Config, Invocation};
+use forebay::start::app::App;
 use forebay_origin::EmbeddedDatabase;
 use futures_util::FutureExt;
 use tempfile::TempDir;

@@ -11,9 +11,9 @@ use forebay_cluster::state::{Applied, Change, ClusterState, Position, SlotSet};
 use tracing::{debug, warn};
 
 use super::follow::role;
-use crate::groups;
+use crate::database::groups;
 use crate::node::Node;
-use crate::roles::Role;
+use crate::node::roles::Role;
 
 /// The most slots that are handed over at the same time. Requests for these slots wait until the
 /// cluster has agreed on the new owner.

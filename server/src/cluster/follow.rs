@@ -12,11 +12,11 @@ use forebay_store::Keyspace;
 use tracing::debug;
 
 use super::replication::ReplicationHost;
-use crate::groups::{self, Follower};
+use crate::database::groups::{self, Follower};
+use crate::database::writes::behind;
 use crate::node::Node;
+use crate::node::roles::Role;
 use crate::replication::{Duty, Host, Replication};
-use crate::roles::Role;
-use crate::writes::behind;
 
 /// Applies each new state, for ever.
 pub async fn follow(node: Arc<Node>, membership: Arc<Membership>, replication: Arc<Replication>) -> Infallible {

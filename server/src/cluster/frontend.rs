@@ -5,7 +5,7 @@
 //! forwards each request with keys, as a node does for other nodes' keys.
 //!
 //! **Invariant.** *Nothing is ever written to a frontend's store.* Its role in every slot is
-//! [`Away`](crate::roles::Role::Away), because only members set other roles
+//! [`Away`](crate::node::roles::Role::Away), because only members set other roles
 //! ([`follow`](super::follow), [`duties`](super::duties)). In a slot with this role, a process runs
 //! no commands on keys. A frontend has no origin, so it loads nothing. It has no listener for other
 //! nodes, so none can send it replicas. DEBUG, which could write in other ways, is disabled.
@@ -23,9 +23,9 @@ use tokio::task::JoinSet;
 
 use super::follow::publish;
 use super::{Cluster, Participant, PeerThread};
-use crate::app::StartError;
 use crate::config::FrontendConfig;
 use crate::node::Node;
+use crate::start::app::StartError;
 
 /// Creates the [`Cluster`] of a frontend. The frontend looks for a member as soon as
 /// [`follow_as_frontend`] has started its tasks. `workers` is the number of worker threads.

@@ -13,13 +13,13 @@ use forebay_resp::{Args, Reply};
 use forebay_store::{EvictionObserver, Garbage, Keyspace, Store, UnixMillis};
 use tracing::debug;
 
-use crate::clients::Client;
+use crate::client::clients::Client;
+use crate::client::session::{EntryPort, Session};
 use crate::command::call::Call;
 use crate::command::spec::Run;
 use crate::command::table::Table;
 use crate::node::Node;
 use crate::replication::{Feed, Host, Opener, Replication};
-use crate::session::{EntryPort, Session};
 
 /// The owner proposes that the cluster counts complete replicas as in sync. This is the pause
 /// between two proposals. All replicas on a node that become complete during the pause share one

@@ -18,17 +18,17 @@ use tracing::{info, warn};
 
 use super::replication::{self, FeedOpener, ReplicationHost};
 use super::{Cluster, Member, Participant, PeerThread, duties, follow};
-use crate::app::{Ports, StartError};
 use crate::config::{ClusterConfig, Config};
-use crate::data_dir;
+use crate::database::groups::GroupsService;
 use crate::engine::Engine;
 use crate::engine::peers::PeerRequests;
-use crate::groups::GroupsService;
 use crate::hot::{self, Hot};
-use crate::listeners::{ClusterListeners, port_of};
 use crate::node::Node;
-use crate::node_address::NodeAddress;
 use crate::replication::{Host, Replication};
+use crate::start::app::{Ports, StartError};
+use crate::start::data_dir;
+use crate::start::listeners::{ClusterListeners, port_of};
+use crate::start::node_address::NodeAddress;
 
 /// How long the start of a single node waits until the node has formed its cluster. After this
 /// time, the start continues, and the cluster forms in the background.

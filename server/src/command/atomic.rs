@@ -14,9 +14,9 @@ use super::packed_transaction::WATCHED;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use super::statistics;
 use super::table::{Command, Table};
-use crate::freshness::Guard;
+use crate::client::session::ReplayedCommand;
+use crate::database::freshness::Guard;
 use crate::replication::{self, Write};
-use crate::session::ReplayedCommand;
 
 /// These commands exist since the release that also has collections.
 const READ: Flags = Flags::READONLY.union(Flags::INTERNAL).union(Flags::COLLECTION);

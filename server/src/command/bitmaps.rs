@@ -173,7 +173,7 @@ fn count_ones(call: &Call<'_>, bytes: &[u8]) -> Result<u64, CommandError> {
     if range.is_reversed_from_the_end() {
         return Ok(0);
     }
-    Ok(bits::count_ones(bytes, Unit::parse(call, 4)?.bits_within(range, bytes.len())) as u64)
+    Ok(bits::count_ones(bytes, Unit::parse(call, 4)?.bits_within(range, bytes.len())))
 }
 
 /// The arguments of BITPOS.

@@ -2,7 +2,7 @@
 //!
 //! The node of the client sends `FOREBAY.TAKE` to the owner of the keys, again and again, until it
 //! returns an element or the time is over ([`crate::engine`]). Between two attempts, the owner
-//! holds the request until one of the keys changes ([`crate::waiting`]).
+//! holds the request until one of the keys changes ([`crate::client::waiting`]).
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::error::CommandError;
 use super::keys::look_to_write;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use super::{list_transfer, lists, scores, sorted_set_pop};
-use crate::waiting::{Awaited, Ticket};
+use crate::client::waiting::{Awaited, Ticket};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::COLLECTION).union(Flags::BLOCKING);
 const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);

@@ -9,8 +9,8 @@ use forebay_store::{Expiry, Key, Keyspace, UnixMillis};
 use super::error::CommandError;
 use super::spec::Run;
 use super::table::Command;
+use crate::client::session::{ReplayedCommand, Session};
 use crate::node::Node;
-use crate::session::{ReplayedCommand, Session};
 
 /// One run of a command.
 pub struct Call<'c> {

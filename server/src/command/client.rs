@@ -11,7 +11,7 @@ use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::help;
 use super::spec::{Categories, Flags, Spec};
-use crate::session::Replies;
+use crate::client::session::Replies;
 pub(super) use tracking::end as end_tracking;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);

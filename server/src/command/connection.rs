@@ -7,8 +7,8 @@ use forebay_resp::Protocol;
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
-use crate::identity::REDIS_VERSION;
-use crate::session::Replies;
+use crate::client::session::Replies;
+use crate::node::identity::REDIS_VERSION;
 
 /// Flags of commands that may always run, even before the connection has authenticated, and while
 /// data is loading.

@@ -17,9 +17,9 @@ use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::help;
 use super::spec::{Categories, Flags, Spec};
-use crate::freshness::Guard;
-use crate::settings::Settings;
-use crate::size::parse_size;
+use crate::config::size::parse_size;
+use crate::database::freshness::Guard;
+use crate::node::settings::Settings;
 
 const FLAGS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)

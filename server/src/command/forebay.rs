@@ -10,8 +10,8 @@ use forebay_store::{Access, Key, Keyspace, Presence};
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
-use crate::freshness::{self, KeyHistory, ReportedChange};
-use crate::writes::behind;
+use crate::database::freshness::{self, KeyHistory, ReportedChange};
+use crate::database::writes::behind;
 
 /// The flags of commands that nodes send to each other. Clients cannot call these commands.
 const OF_NODES: Flags = Flags::FAST.union(Flags::INTERNAL);

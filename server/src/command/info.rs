@@ -14,8 +14,8 @@ use std::fmt::Write;
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
+use crate::client::session::EntryPort;
 use crate::node::Node;
-use crate::session::EntryPort;
 
 pub(super) const TABLE: &[Spec] = &[Spec::new("info", -1, Flags::LOADING.union(Flags::STALE), Categories::DANGEROUS)
     .on_node(info)

@@ -8,7 +8,7 @@ use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::help;
 use super::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
-use crate::memory;
+use crate::node::memory;
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::spec::{Flags, KeyUse, Run};
 use super::table::{Command, Table};
-use crate::transaction::WatchedKey;
+use crate::client::transaction::WatchedKey;
 
 /// Bytes of a watched key in the argument `versions`: the key's index and its version.
 pub(super) const WATCHED: usize = 16;
@@ -26,7 +26,7 @@ pub(crate) struct QueuedCommand<'t> {
 }
 
 impl<'t> QueuedCommand<'t> {
-    /// The commands in [`Transaction::arguments`](crate::transaction::Transaction::arguments).
+    /// The commands in the result of `Transaction::arguments`.
     pub(crate) fn all_in(mut arguments: &'t [&'t [u8]]) -> SmallVec<[QueuedCommand<'t>; FEW]> {
         let (table, mut commands) = (Table::get(), SmallVec::new());
         while let Some(count) = arguments.first().and_then(|count| parse_integer(count)) {
@@ -137,7 +137,7 @@ impl<'t> PackedTransaction<'t> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::Transaction;
+    use crate::client::transaction::Transaction;
 
     /// The request for these commands, with blanks between its arguments.
     fn packed(commands: &[String]) -> String {

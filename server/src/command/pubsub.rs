@@ -6,7 +6,7 @@ use forebay_resp::Protocol;
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
-use crate::tracking::mailbox::CHANNEL;
+use crate::client::tracking::mailbox::CHANNEL;
 
 const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 

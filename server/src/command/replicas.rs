@@ -50,7 +50,7 @@ fn digest(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let mut slots = Vec::new();
     for slot in 0..forebay_cluster::SLOT_COUNT {
         let role = call.node.roles.get(slot);
-        if role == crate::roles::Role::Away {
+        if role == crate::node::roles::Role::Away {
             continue;
         }
         let keyspace = call.node.store.lock(slot, call.now);

@@ -8,9 +8,9 @@ use forebay_resp::{Args, Reply};
 use super::error::CommandError;
 use super::spec::Flags;
 use super::table::Command;
-use crate::clock::Instant;
+use crate::client::session::Session;
 use crate::node::Node;
-use crate::session::Session;
+use crate::node::clock::Instant;
 use crate::telemetry::slowlog::Slow;
 
 /// Counts a command that began at `clock`, and sets `clock` to its end.

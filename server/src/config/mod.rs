@@ -10,6 +10,7 @@ mod origin_url;
 mod parse;
 mod reader;
 mod setting;
+pub mod size;
 mod table;
 mod task;
 
@@ -23,8 +24,8 @@ use forebay_cluster::{NodeId, PeerTlsFiles};
 use forebay_origin::{Fault, GroupConfig, OriginConfig, TableSelection, TextFileError, read_text_file};
 use forebay_store::EvictionPolicy;
 
-use crate::ecs;
-use crate::identity::DebugCommands;
+use crate::node::identity::DebugCommands;
+use crate::start::ecs;
 use command_line::CommandLine;
 use file::ConfigFile;
 use origin::{read_groups, read_origin, read_tables};

@@ -3,12 +3,12 @@
 use forebay_resp::{Args, Reply};
 
 use super::Engine;
-use crate::clock::Instant;
+use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::spec::Flags;
 use crate::command::statistics;
 use crate::command::table::{Command, Unresolved};
-use crate::session::{EntryPort, Session};
+use crate::node::clock::Instant;
 
 impl Engine {
     /// Counts a command that began at `clock`, and sets `clock` to its end.

@@ -10,9 +10,9 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 
 use super::forward::{self, ForwardOutcome};
+use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState};
 use crate::command::table::Command;
 use crate::hot::Grant;
-use crate::session::ahead::{Ahead, Bundle, BundleState, RequestState};
 
 /// The engine's next step for a request.
 pub(super) enum Next {

@@ -19,12 +19,12 @@ use smallvec::SmallVec;
 use super::forward;
 use super::gates;
 use super::{Engine, Request, Step};
-use crate::clock::Instant;
+use crate::client::session::ahead::{Ahead, Sent};
+use crate::client::session::{EntryPort, Session};
 use crate::command::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::command::table::Command;
 use crate::hot::Found;
-use crate::session::ahead::{Ahead, Sent};
-use crate::session::{EntryPort, Session};
+use crate::node::clock::Instant;
 
 /// The most requests in one batch.
 pub const BATCH_REQUESTS: usize = 64;

@@ -1,12 +1,12 @@
 //! Requests that wait for an element of a list or of a sorted set (BLPOP and similar commands).
 //!
 //! The client's node sends the owner one attempt after another. The owner holds an attempt until
-//! one of its keys changes, or for [`ATTEMPT`]. [`crate::waiting`] explains the order of the
-//! requests.
+//! one of its keys changes, or for [`ATTEMPT`]. [`crate::client::waiting`] explains the order of
+//! the requests.
 //!
 //! **No element is lost when the client stops waiting.** An attempt may have taken an element whose
-//! reply is still under way. So the node does not drop the attempt. It asks the owner to end it, and
-//! waits for its reply.
+//! reply is still under way. So the node does not drop the attempt. It asks the owner to end it,
+//! and waits for its reply.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::transaction::content_of;
 use super::{Engine, forward};
-use crate::clients::{Client, Order, Unblocked};
+use crate::client::clients::{Client, Order, Unblocked};
+use crate::client::session::Session;
+use crate::client::waiting::{Ticket, WaitingRequest};
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::error::CommandError;
-use crate::session::Session;
-use crate::waiting::{Ticket, WaitingRequest};
 
 /// The longest time that an owner holds an attempt. After that, the client's node sends the next
 /// one to the present owner of the keys.

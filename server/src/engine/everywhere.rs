@@ -12,9 +12,9 @@ use super::merge::Merged;
 use super::part;
 use super::patience::Patience;
 use super::unsure;
+use crate::client::session::Session;
 use crate::command::error::CommandError;
 use crate::command::spec::{Flags, Merge};
-use crate::session::Session;
 
 impl Engine {
     /// Runs a request on every member, this node included. RANDOMKEY asks one member after the

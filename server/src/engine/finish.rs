@@ -13,15 +13,15 @@ use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
 use super::{Engine, Request, Step, ahead, gates};
-use crate::clock::Instant;
+use crate::client::session::ahead::Sent;
+use crate::client::session::{EntryPort, Session};
+use crate::client::waiting::WaitingRequest;
 use crate::command::call::ReplicaWait;
 use crate::command::error::CommandError;
 use crate::command::spec::{Flags, Merge};
 use crate::command::table::Command;
 use crate::hot::Grant;
-use crate::session::ahead::Sent;
-use crate::session::{EntryPort, Session};
-use crate::waiting::WaitingRequest;
+use crate::node::clock::Instant;
 
 /// The event that a request waits for.
 pub enum Wait {

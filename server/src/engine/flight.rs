@@ -30,11 +30,13 @@
 //!   the origin answers. So if the owner dies afterwards, its successor has no older value.
 //! - *No value that a replaced group has loaded is stored or returned.* A change of the groups
 //!   first replaces all of them at once. Then it marks each slot as needing revalidation, under its
-//!   shard's lock, and checks the slot's entries ([`crate::groups`]). Before a flight stores its
-//!   value, it looks under that lock whether its group still serves the key. If it does, the slot
-//!   can be marked only after the value is stored, so the check of the entries finds the value. If
-//!   it does not, the key's present group repeats the load. A value that is used once is checked
-//!   again, under the locks of the run ([`fill::use_once`]).
+//!   shard's lock, and checks the slot's entries ([`crate::database::groups`]). Before a flight
+//!   stores its value, it looks under that lock whether its group still serves the key. If it does,
+//!   the slot can be marked only after the value is stored, so the check of the entries finds the
+//!   value. If it does not, the key's present group repeats the load. A value that is used once is
+//!   checked again, under the locks of the run ([`fill::use_once`]).
+
+mod rounds;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering, Ordering::Relaxed};
@@ -43,17 +45,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
-use forebay_origin::{GroupId, LoadError, Loaded, Origin, PendingLoad, Rules, WriteStrategy};
-use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
+use forebay_origin::{GroupId, LoadError, Origin, PendingLoad};
+use forebay_store::{Fence, Key, Presence, UnixMillis};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 
 use super::fill::{self, LoadOutcome, LoadResult};
-use super::gates;
 use crate::command::error::CommandError;
-use crate::freshness::{Freshness, Guard, Load};
 use crate::node::Node;
 use crate::replication::Recorded;
 
@@ -62,10 +62,6 @@ const MAX_FLIGHTS: usize = 100_000;
 
 /// The most requests that may wait for flights at the same time.
 const MAX_WAITING: u64 = 200_000;
-
-/// The most rounds of one flight. After the last round, the waiting requests get the result even if
-/// it is void, and each request decides if it may use it.
-const MAX_ROUNDS: u32 = 3;
 
 /// The flights under way.
 pub(super) struct Flights {
@@ -79,13 +75,6 @@ struct Inner {
     by_key: DashMap<Bytes, Arc<Flight>>,
     /// The length of `by_key`: `DashMap::len` would lock all of its shards.
     under_way: AtomicUsize,
-}
-
-/// Ends a flight even if its task panics or is cancelled. Otherwise later requests for the key
-/// would wait for ever.
-struct EndGuard<'f> {
-    inner: &'f Inner,
-    flight: &'f Arc<Flight>,
 }
 
 /// The load of one key, in one or more rounds.
@@ -310,152 +299,6 @@ impl Inner {
         })
     }
 
-    /// Removes the old entry before an early refresh is stored. This is necessary only if there are
-    /// replicas, and if changes of the database invalidate the group.
-    fn remove_old(&self, key: &Key<'_>, group: GroupId, mut replicated: Recorded) -> Recorded {
-        let rules = self.origin().rules(group, key.bytes());
-        let is_followed = rules.is_some_and(|rules| !rules.group.invalidated_by.is_empty());
-        if let Some(member) = self.node.member().filter(|_| is_followed && !replicated.is_empty()) {
-            let mut keyspace = self.node.store.lock(key.slot(), self.node.clock.unix_millis());
-            if keyspace.peek(key).is_some_and(|entry| entry.fill().is_some()) {
-                keyspace.discard(key);
-                member.replication.record_eviction(key.slot(), key.db(), key.bytes());
-                member.replication.seen(key.slot(), &mut replicated);
-            }
-        }
-        replicated
-    }
-
-    /// Waits until no replica that can be promoted holds the key's old value. False if this node no
-    /// longer owns the slot.
-    ///
-    /// # Errors
-    /// When a replica does not answer in time, and the cluster still counts it as in sync.
-    async fn is_gone_on_replicas(&self, replicated: &Recorded) -> Result<bool, LoadError> {
-        let waits = !replicated.is_empty() && self.node.freshness.guards.has(Guard::Replicas);
-        let Some(member) = self.node.member().filter(|_| waits) else { return Ok(true) };
-        let limit = self.load_timeout();
-        let gone = tokio::time::timeout(limit, member.replication.held_by_all(replicated)).await;
-        gone.map_err(|_| LoadError::Timeout { limit })
-    }
-
-    /// Loads the key, and stores the value if the fence is still valid. Repeats both if the round
-    /// was voided or the group was replaced, and the key is still missing.
-    async fn run(&self, flight: &Arc<Flight>, query: Query) {
-        let guard = EndGuard { inner: self, flight };
-        let mut outcome = self.run_round(flight, query).await;
-        for round in 1..MAX_ROUNDS {
-            if !matches!(outcome, LoadOutcome::Loaded { voided: Some(_), .. } | LoadOutcome::Replaced) {
-                break;
-            }
-            // Store the new number before taking the new round's fence. So a request that reads the
-            // old number has joined before the new load.
-            flight.round.store(round, Ordering::Release);
-            outcome = match self.begin_next_round(flight) {
-                Some(query) => self.run_round(flight, query).await,
-                None => LoadOutcome::Present,
-            };
-        }
-        guard.finish(outcome);
-    }
-
-    /// Begins another round, if the key still has to be loaded.
-    fn begin_next_round(&self, flight: &Flight) -> Option<Query> {
-        let key = self.key_of(flight);
-        let group = self.group_of(&key)?;
-        let start = self.begin_load(&key, LoadReason::Missing, self.node.clock.unix_millis())?;
-        let began = Instant::now();
-        // Ask the primary, because a lagging read replica may be the reason for another round.
-        let load = self.origin().begin_at_primary(group, flight.key.clone());
-        Some(Query { group, start, load, began })
-    }
-
-    async fn run_round(&self, flight: &Arc<Flight>, query: Query) -> LoadOutcome {
-        let Query { group, start: LoadStart { fence, replicated }, load, began } = query;
-        let key = self.key_of(flight);
-        self.node.telemetry.loads.loads.fetch_add(1, Relaxed);
-        let loaded = match load.result().await {
-            Ok(loaded) => {
-                let replicated = self.remove_old(&key, group, replicated);
-                self.is_gone_on_replicas(&replicated).await.map(|is_gone| (loaded, is_gone))
-            }
-            Err(error) => Err(error),
-        };
-        match loaded {
-            Ok((loaded, is_gone)) => {
-                let now = self.node.clock.unix_millis();
-                let room = gates::make_room(&self.node, now) && gates::may_store(&self.node, loaded.value.as_ref());
-                let mut keyspace = self.node.store.lock(key.slot(), now);
-                if !is_gone || !self.node.roles.get(key.slot()).serves() {
-                    // The slot has moved to another node. The waiting requests will be forwarded to
-                    // it.
-                    let _kept_out = keyspace.end_load(&key, &fence);
-                    return LoadOutcome::Present;
-                }
-                // Check the group under the lock; see the invariants.
-                let Some(group_now) = self.origin().rules(group, key.bytes()) else {
-                    let _kept_out = keyspace.end_load(&key, &fence);
-                    return LoadOutcome::Replaced;
-                };
-                let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room);
-                let stored = match self.has_seen_all(&group_now, flight, key.slot(), &loaded, began) {
-                    true => fill::store(&mut keyspace, &key, loaded.value.as_ref(), rules, &fence),
-                    false => {
-                        self.node.freshness.counts.late.fetch_add(1, Relaxed);
-                        let _late = keyspace.end_load(&key, &fence);
-                        FillOutcome::Fenced
-                    }
-                };
-                if stored == FillOutcome::Stored {
-                    self.finish_load(&mut keyspace, &key, &loaded, rules.keeps());
-                }
-                drop(keyspace);
-                let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
-                let is_stored = stored == FillOutcome::Stored && rules.keeps();
-                LoadOutcome::Loaded { loaded: Arc::new(loaded), group, fill: rules.fill, voided, is_stored }
-            }
-            Err(error) => {
-                self.node.store.lock(key.slot(), self.node.clock.unix_millis()).end_load(&key, &fence);
-                if self.origin().rules(group, key.bytes()).is_none() {
-                    // The group was replaced, so its error does not matter.
-                    return LoadOutcome::Replaced;
-                }
-                self.node.telemetry.loads.failed.fetch_add(1, Relaxed);
-                LoadOutcome::Failed(Arc::new(error))
-            }
-        }
-    }
-
-    /// Remembers which load the key's entry came from, and sends the replicas the key's present
-    /// state. Called if no fence has rejected the loaded value. If the value is not kept, this
-    /// removes an older entry of the key, because that entry may lack a change that the load has
-    /// seen.
-    fn finish_load(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, loaded: &Loaded, is_kept: bool) {
-        let memory = &self.node.freshness.memory;
-        match is_kept {
-            true => memory.stored(key.slot(), key.bytes(), loaded, Instant::now()),
-            false => {
-                memory.removed(key.slot(), key.bytes());
-                if keyspace.filled_by(key).is_some() {
-                    keyspace.discard(key);
-                }
-            }
-        }
-        if let Some(member) = self.node.member() {
-            member.replication.record_fill(keyspace, key);
-        }
-    }
-
-    /// True if a load has seen every change of its key that was reported to this node. The node
-    /// forgets old changes, so the load must also be new enough to have seen those
-    /// ([`crate::freshness`]). Call it under the lock of the key's shard.
-    fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
-        let Freshness { memory, guards, .. } = &self.node.freshness;
-        let load = Load { loaded, began };
-        let is_invalidated = !group.group.invalidated_by.is_empty() || group.group.write != WriteStrategy::None;
-        !is_invalidated || memory.admits(slot, &flight.key, load, guards, Instant::now())
-    }
-
     fn origin(&self) -> &Origin {
         match &self.node.origin {
             Some(origin) => origin,
@@ -473,19 +316,6 @@ impl Inner {
         self.by_key.remove(&flight.key);
         self.under_way.fetch_sub(1, Relaxed);
         flight.outcome.send_replace(Some(outcome));
-    }
-}
-
-impl EndGuard<'_> {
-    fn finish(self, outcome: LoadOutcome) {
-        self.inner.finish(self.flight, outcome);
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for EndGuard<'_> {
-    fn drop(&mut self) {
-        self.inner.finish(self.flight, LoadOutcome::Failed(Arc::new(LoadError::Closed)));
     }
 }
 

@@ -15,11 +15,11 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
 use super::unsure;
+use crate::client::session::Session;
 use crate::command::error::CommandError;
 use crate::command::spec::Flags;
 use crate::command::table::Command;
 use crate::node::Node;
-use crate::session::Session;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do
 /// not count as use of a key. `CAN_CACHE`: the sender can cache replies.
@@ -27,7 +27,8 @@ const RESP3: u8 = 1;
 const NO_TOUCH: u8 = 2;
 const CAN_CACHE: u8 = 4;
 /// The client uses `CLIENT TRACKING`. Two numbers follow the header: the token by which the owner
-/// knows the sender ([`crate::tracking`]), and the client's id if it uses NOLOOP, otherwise 0.
+/// knows the sender ([`crate::client::tracking`]), and the client's id if it uses NOLOOP, otherwise
+/// 0.
 const TRACKS: u8 = 8;
 /// The owner remembers the keys that this bundle reads, to send the client invalidations. Not set
 /// with `CLIENT TRACKING … BCAST`, for example.

@@ -6,21 +6,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_origin::Value;
 use forebay_store::UnixMillis;
 
+use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::pubsub::check_while_subscribed;
 use crate::command::spec::Flags;
 use crate::command::table::Command;
-use crate::identity::DebugCommands;
 use crate::node::Node;
-use crate::session::{EntryPort, Session};
-use crate::{eviction, memory};
+use crate::node::identity::DebugCommands;
+use crate::node::memory;
+use crate::upkeep::eviction;
 
 /// Entries that are evicted between two checks of memory. With fewer, more time would go into
 /// choosing shards of this node's store and taking their locks.
 const EVICTIONS_IN_A_ROW: usize = 16;
 
 /// The most entries that one request evicts to make room for itself, which takes about a
-/// millisecond. Later requests and the first worker ([`crate::eviction`]) evict the rest.
+/// millisecond. Later requests and the first worker ([`crate::upkeep::eviction`]) evict the rest.
 const EVICTIONS_PER_REQUEST: usize = 1024;
 
 /// While eviction is under way, memory may exceed `maxmemory` by one sixteenth of it before writes

@@ -10,11 +10,11 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Keyspace;
 
 use super::{Engine, Request};
+use crate::client::session::{EntryPort, Session};
 use crate::cluster::Member;
 use crate::command::table::Command;
 use crate::hot::{Asker, Found, Grant, LONGEST, MAX_REPLY, Wanted};
 use crate::node::Node;
-use crate::session::{EntryPort, Session};
 
 /// Called each time that a request has run on keys of this node, while the keys are still locked.
 /// If a key has changed, the revocation of its leases has already begun. Makes the session's reply

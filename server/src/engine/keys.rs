@@ -6,9 +6,9 @@ use smallvec::SmallVec;
 
 use super::flight::FlightBatch;
 use super::{Engine, Request};
+use crate::client::session::Session;
 use crate::command::spec::{InvalidKeyCount, Load};
 use crate::command::table::Command;
-use crate::session::Session;
 
 /// The keys of one request; most have one.
 pub(super) type Keys<'a> = SmallVec<[Key<'a>; 8]>;

@@ -39,12 +39,12 @@ use forebay_cluster::Topology;
 use forebay_resp::{Args, Reply};
 use forebay_store::Key;
 
-use crate::clock::Instant;
+use crate::client::session::{Session, Unacknowledged};
 use crate::command::spec::InvalidKeyCount;
 use crate::command::table::{Command, Table};
-use crate::freshness::Guard;
+use crate::database::freshness::Guard;
 use crate::node::Node;
-use crate::session::{Session, Unacknowledged};
+use crate::node::clock::Instant;
 use flight::Flights;
 
 pub use batch::{BATCH_REQUESTS, Batch, Keys as BatchKeys, Requests};

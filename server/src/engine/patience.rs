@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::blocking::ATTEMPT;
 use super::{Engine, MAX_RUNS};
-use crate::session::EntryPort;
+use crate::client::session::EntryPort;
 
 /// The longest time that a request waits until the owners of its keys can be reached. After that
 /// the request is refused. The limit is longer than the cluster takes to replace a failed owner.

@@ -13,15 +13,15 @@ use tokio::runtime::Handle;
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
 use super::{Engine, Step};
-use crate::clients::Client;
+use crate::client::clients::Client;
+use crate::client::session::{EntryPort, Session};
+use crate::client::tracking::message::LISTEN;
+use crate::client::tracking::{Mode, Tracks, answer_listener};
 use crate::cluster::replication::ReplicationHost;
 use crate::command::spec::Flags;
 use crate::command::table::Command;
-use crate::freshness::meter::{self, LOOK};
+use crate::database::freshness::meter::{self, LOOK};
 use crate::hot::{self, Asker, REVOKE};
-use crate::session::{EntryPort, Session};
-use crate::tracking::message::LISTEN;
-use crate::tracking::{Mode, Tracks, answer_listener};
 
 /// Handles the calls of other nodes.
 pub struct PeerRequests {

@@ -6,12 +6,12 @@ use forebay_cluster::{Node as Member, Topology};
 use forebay_store::Key;
 
 use super::{Step, Wait, forward};
+use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::spec::Flags;
 use crate::command::table::Command;
 use crate::node::Node;
-use crate::roles::Role;
-use crate::session::{EntryPort, Session};
+use crate::node::roles::Role;
 
 /// The decision about a request if another node may own some of its keys.
 pub(super) enum Route<'t> {

@@ -11,18 +11,18 @@ use super::fill::{self, LoadResult};
 use super::keys::Keys;
 use super::route::{self, Route};
 use super::{Engine, Loads, Request, SleepTime, Step, Wait, forward, hot};
-use crate::clock::Instant;
+use crate::client::session::ahead::Sent;
+use crate::client::session::{EntryPort, Session};
+use crate::client::tracking::{Burst, Tracks, Writing};
 use crate::cluster::Member;
 use crate::command::blocking::ticket_of;
 use crate::command::call::{Call, Flow};
 use crate::command::error::CommandError;
 use crate::command::spec::{Flags, Load, Run};
-use crate::groups;
+use crate::database::groups;
 use crate::hot::Found;
+use crate::node::clock::Instant;
 use crate::replication::Write;
-use crate::session::ahead::Sent;
-use crate::session::{EntryPort, Session};
-use crate::tracking::{Burst, Tracks, Writing};
 
 impl Engine {
     /// Runs a request once. `clock` holds its start time, and afterwards its end time.

@@ -23,9 +23,9 @@ use super::everywhere::{Parts, may_own};
 use super::forward;
 use super::merge::{number, unexpected_reply};
 use super::patience::Patience;
+use crate::client::session::Session;
 use crate::command::error::CommandError;
 use crate::command::scan::{PROCESS_BITS, parse_cursor};
-use crate::session::Session;
 
 /// The point that a scan has reached. Encoded as a number it has 53 bits, because JavaScript's
 /// numbers hold no more.

@@ -11,10 +11,10 @@ use super::merge::Merged;
 use super::part;
 use super::patience::Patience;
 use super::unsure;
+use crate::client::session::Session;
 use crate::command::error::CommandError;
 use crate::command::spec::{Find, Flags, Merge};
 use crate::command::table::Command;
-use crate::session::Session;
 
 /// The keys of a request that one node owns, as indexes among all keys of the request.
 struct OwnerPart {

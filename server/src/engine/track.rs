@@ -5,10 +5,10 @@ use forebay_resp::Args;
 use forebay_store::Key;
 
 use super::Engine;
+use crate::client::session::Session;
+use crate::client::tracking::{Mode, Tracks};
 use crate::command::spec::Flags;
 use crate::command::table::Command;
-use crate::session::Session;
-use crate::tracking::{Mode, Tracks};
 
 impl Engine {
     /// Remembers that the session has read the keys. Called after the command, while the keys are

@@ -19,12 +19,12 @@ use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
 use super::merge::{number, take_reply, unexpected_reply};
 use super::{Engine, Request, Step, Wait, gates, route};
+use crate::client::session::{EntryPort, Session};
+use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::error::CommandError;
 use crate::command::packed_transaction::{PackedTransaction, QueuedCommand};
 use crate::command::spec::Flags;
-use crate::session::{EntryPort, Session};
-use crate::transaction::{Transaction, WatchedKey};
 
 impl Engine {
     /// Queues a request of a transaction, or runs it if it is about the transaction itself.
@@ -34,7 +34,7 @@ impl Engine {
         session: &mut Session,
         request: &Request<'_>,
         reply: &mut Reply,
-        clock: &mut crate::clock::Instant,
+        clock: &mut crate::node::clock::Instant,
     ) -> Step {
         let Request { command, args, topology, .. } = *request;
         if command.spec.flags.contains(Flags::IN_TRANSACTION) {
@@ -77,8 +77,8 @@ impl Engine {
     }
 
     /// Runs EXEC on this node, if the transaction can be one request and this node serves its keys.
-    /// Returns [`Wait::Transaction`] if not, and for WATCH. If the result is a wait, nothing has run,
-    /// and the session still has its transaction.
+    /// Returns [`Wait::Transaction`] if not, and for WATCH. If the result is a wait, nothing has
+    /// run, and the session still has its transaction.
     #[inline(never)]
     pub(super) fn exec_here(
         &self,
@@ -183,7 +183,8 @@ impl Engine {
         }
         let mut replies = vec![Bytes::new(); queued.len()];
         let mut watched: Vec<&WatchedKey> = transaction.watched.iter().collect();
-        // True until a command on keys, or another write, has run. So long, EXEC can fail as a whole.
+        // True until a command on keys, or another write, has run. So long, EXEC can fail as a
+        // whole.
         let (mut begin, mut may_fail) = (0, true);
         loop {
             let (together, alone) = next_part(&queued[begin..]);

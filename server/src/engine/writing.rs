@@ -1,5 +1,5 @@
 //! Runs the writes that must also reach the origin, because the key's group has a write strategy
-//! ([`crate::writes`]).
+//! ([`crate::database::writes`]).
 
 use std::sync::Arc;
 
@@ -20,14 +20,14 @@ use super::run::record;
 use super::split::{KeyArgs, units};
 use super::unsure;
 use super::{Engine, MAX_RUNS, Request, Step, hot};
+use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::spec::{Flags, KeyUse, Merge};
 use crate::command::table::Command;
-use crate::groups;
-use crate::session::{EntryPort, Session};
-use crate::writes::scratch::{self, Copied};
-use crate::writes::store::{After, Change, Settled, settle};
-use crate::writes::{behind, change};
+use crate::database::groups;
+use crate::database::writes::scratch::{self, Copied};
+use crate::database::writes::store::{After, Change, Settled, settle};
+use crate::database::writes::{behind, change};
 
 /// The most keys of one request that are written at the same time.
 const MAX_AT_ONCE: usize = 16;

@@ -1,4 +1,4 @@
-//! The state and the counters of active compaction ([`crate::compaction`]).
+//! The state and the counters of active compaction ([`crate::upkeep::compaction`]).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

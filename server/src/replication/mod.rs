@@ -96,7 +96,7 @@ pub struct Replication {
     /// True once all nodes can read changes of several slots in one record ([`joint`]).
     pub(crate) sends_joint: AtomicBool,
     /// True if each changed key is sent in a record of its own. Only tests set this
-    /// ([`Guard::Record`](crate::freshness::Guard::Record)).
+    /// ([`Guard::Record`](crate::database::freshness::Guard::Record)).
     pub(crate) splits_records: AtomicBool,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,

@@ -25,8 +25,8 @@ use super::ack::Recorded;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
 use super::slot_log::SlotLog;
+use crate::client::session::ReplayedCommand;
 use crate::command::spec::{KeyUse, Spec};
-use crate::session::ReplayedCommand;
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is
 /// sent and replicas run it, if the command has one key and is less than half as long as the value.

@@ -13,11 +13,11 @@ use prometheus::{Encoder, TextEncoder};
 
 use super::per_worker::{BUCKETS, CommandTotals};
 use crate::command::table::Table;
-use crate::freshness::Freshness;
-use crate::freshness::meter::{AGES, Place, Verdict};
+use crate::database::freshness::Freshness;
+use crate::database::freshness::meter::{AGES, Place, Verdict};
 use crate::hot::Hot;
-use crate::memory;
 use crate::node::Node;
+use crate::node::memory;
 use families::{Families, histogram, labels_of};
 
 /// The content type of the result of [`render`].

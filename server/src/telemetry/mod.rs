@@ -68,8 +68,8 @@ impl Telemetry {
             errors: ErrorCounts::default(),
             loads: LoadCounts::default(),
             rates: Rates::default(),
-            used_at_start: crate::memory::used(),
-            program_size: crate::memory::resident().saturating_sub(crate::memory::used()),
+            used_at_start: crate::node::memory::used(),
+            program_size: crate::node::memory::resident().saturating_sub(crate::node::memory::used()),
         }
     }
 

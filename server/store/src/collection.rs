@@ -142,8 +142,8 @@ impl LargeCollection {
         allocated_size(size_of::<LargeObject>()) + elements
     }
 
-    /// As [`Entry::prefetch_collection`]. In a table, the memory that a command reads depends on its
-    /// arguments.
+    /// As [`Entry::prefetch_collection`]. In a table, the memory that a command reads depends on
+    /// its arguments.
     #[inline]
     pub(crate) fn prefetch(&self, depth: usize) -> bool {
         if depth == 0 {

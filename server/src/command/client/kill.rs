@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::super::call::{Call, Flow};
 use super::super::error::CommandError;
 use super::list::ClientType;
-use crate::clients::Client;
-use crate::clients::id::ClientId;
+use crate::client::clients::Client;
+use crate::client::clients::id::ClientId;
 
 /// Selects the connections that match every filter.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use super::super::call::{Call, Flow};
 use super::super::error::CommandError;
 use super::super::table::Table;
 use super::tracking::redirect_of;
-use crate::clients::{Client, Order};
+use crate::client::clients::{Client, Order};
 
 /// The type of a connection. No client is a replica or a master, because Forebay does not use
 /// Redis' replication.

@@ -2,7 +2,7 @@
 
 use super::super::call::{Call, Flow};
 use super::super::error::CommandError;
-use crate::clients::Unblocked;
+use crate::client::clients::Unblocked;
 use crate::node::gates::PauseMode;
 
 pub(super) fn pause(call: &mut Call<'_>) -> Result<Flow, CommandError> {

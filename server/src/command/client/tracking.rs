@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::super::call::{Call, Flow};
 use super::super::error::CommandError;
-use crate::clients::id::ClientId;
-use crate::tracking::{Mode, Reader, Terms, Tracks};
+use crate::client::clients::id::ClientId;
+use crate::client::tracking::{Mode, Reader, Terms, Tracks};
 
 /// The options of CLIENT TRACKING.
 #[derive(Default)]

@@ -2,8 +2,8 @@
 //! shows it.
 
 use super::kind::{Kind, Refusal};
-use crate::output_limits::{CLASSES, Class};
-use crate::size::parse_size;
+use crate::client::output_limits::{CLASSES, Class};
+use crate::config::size::parse_size;
 
 /// `seconds changes …`: when Redis saves snapshots.
 pub(super) fn save_points(text: &str) -> Result<String, Refusal> {

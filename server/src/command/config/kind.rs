@@ -1,6 +1,6 @@
 //! The types of values that parameters accept, and the errors for other values.
 
-use crate::size::parse_size;
+use crate::config::size::parse_size;
 
 /// A type of value.
 #[derive(Clone, Copy)]

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::kind::{Kind, Refusal, Value};
+use crate::client::session::EntryPort;
 use crate::node::Node;
-use crate::session::EntryPort;
-use crate::settings::Settings;
+use crate::node::settings::Settings;
 
 /// A parameter of `CONFIG`.
 pub(super) struct Parameter {
@@ -103,8 +103,8 @@ impl Parameter {
     /// Sets the value.
     ///
     /// # Errors
-    /// When the effect is [`Effect::Fact`], [`Effect::Always`] or [`Effect::OfPort`], and `value` is
-    /// not the current value.
+    /// When the effect is [`Effect::Fact`], [`Effect::Always`] or [`Effect::OfPort`], and `value`
+    /// is not the current value.
     pub(super) fn write(&self, node: &Node, port: EntryPort, value: &Value) -> Result<(), Refusal> {
         let settings = &node.settings;
         match self.effect {

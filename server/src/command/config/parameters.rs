@@ -20,12 +20,12 @@ use super::checks;
 use super::encodings::ENCODINGS;
 use super::kind::{Kind, Value};
 use super::parameter::{Access, Effect, Parameter};
-use crate::freshness::meter::MOST_SAMPLES;
-use crate::identity::DebugCommands;
-use crate::memory;
+use crate::client::output_limits::CLASSES;
+use crate::client::session::EntryPort;
+use crate::database::freshness::meter::MOST_SAMPLES;
 use crate::node::Node;
-use crate::output_limits::CLASSES;
-use crate::session::EntryPort;
+use crate::node::identity::DebugCommands;
+use crate::node::memory;
 
 /// The limits of the C types that Redis uses for numbers.
 pub(super) const INT: i64 = i32::MAX as i64;

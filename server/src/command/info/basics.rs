@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use super::Report;
-use crate::identity::REDIS_VERSION;
+use crate::client::session::EntryPort;
 use crate::node::gates::PauseMode;
-use crate::process;
-use crate::session::EntryPort;
+use crate::node::identity::REDIS_VERSION;
+use crate::node::process;
 
 /// The seconds of a day.
 const DAY: i64 = 24 * 60 * 60;
@@ -55,8 +55,9 @@ pub(super) fn server(report: &mut Report<'_>) {
 pub(super) fn clients(report: &mut Report<'_>) {
     let node = report.node;
     let clients = node.clients.all();
-    let most =
-        |bytes: fn(&crate::clients::Client) -> usize| clients.iter().map(|client| bytes(client)).max().unwrap_or(0);
+    let most = |bytes: fn(&crate::client::clients::Client) -> usize| {
+        clients.iter().map(|client| bytes(client)).max().unwrap_or(0)
+    };
     report.field("connected_clients", clients.len());
     report.field("cluster_connections", 0);
     report.field("maxclients", node.settings.maxclients.load(Relaxed));

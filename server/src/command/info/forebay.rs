@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_origin::{BreakerState, OriginStatus, Role};
 
 use super::Report;
-use crate::freshness::Freshness;
-use crate::freshness::meter::{AGES, Place, Verdict};
-use crate::groups::one_line;
+use crate::database::freshness::Freshness;
+use crate::database::freshness::meter::{AGES, Place, Verdict};
+use crate::database::groups::one_line;
 use crate::hot::Hot;
 
 pub(super) fn forebay(report: &mut Report<'_>) {
@@ -88,8 +88,8 @@ fn freshness(report: &mut Report<'_>) {
     }
 }
 
-/// The results of the freshness meter ([`crate::freshness::meter`]) for the whole cluster, since
-/// the cluster's start. A new feed leader continues the totals of the one before.
+/// The results of the freshness meter ([`crate::database::freshness::meter`]) for the whole
+/// cluster, since the cluster's start. A new feed leader continues the totals of the one before.
 fn meter(report: &mut Report<'_>) {
     let totals = report.node.freshness.meter.totals();
     for (age, (_, name)) in AGES.iter().enumerate() {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Human, Report, ratio};
-use crate::memory;
+use crate::node::memory;
 
 pub(super) fn memory(report: &mut Report<'_>) {
     let node = report.node;

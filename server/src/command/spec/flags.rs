@@ -42,7 +42,8 @@ bitflags::bitflags! {
         const CACHE_ONLY = 1 << 25;
         /// Can create a list, a set or a sorted set, which nodes before release 0.3 cannot store.
         const COLLECTION = 1 << 26;
-        /// Uses keys that its [`keys`](super::Spec::keys) cannot declare, because their names depend on values.
+        /// Uses keys that its [`keys`](super::Spec::keys) cannot declare, because their names
+        /// depend on values.
         const OTHER_KEYS = 1 << 27;
         /// Returns values of its keys, although it may also write. So client tracking remembers
         /// them.

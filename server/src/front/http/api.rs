@@ -40,9 +40,9 @@ use forebay_resp::{Args, Reply};
 
 use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Ends;
-use crate::clients::Client;
+use crate::client::clients::Client;
+use crate::client::session::{self, Session};
 use crate::engine::{Engine, unsure};
-use crate::session::{self, Session};
 
 /// How long a client may take to send a value.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use crate::engine::Engine;
+use crate::start::tls::TlsAcceptor;
 use crate::telemetry;
-use crate::tls::TlsAcceptor;
 
 /// The thread that serves HTTP.
 pub struct Thread {

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use crate::tls::{HANDSHAKE, TlsAcceptor};
+use crate::start::tls::{HANDSHAKE, TlsAcceptor};
 
 /// The most connections of one listener. Further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;

@@ -23,10 +23,10 @@ use super::pending::Pending;
 use super::pipeline::{Progress, after_request, prefetch, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
 use super::socket::ClientSocket;
-use crate::clients::{Client, Order};
+use crate::client::clients::{Client, Order};
+use crate::client::session::Session;
+use crate::client::session::ahead::Sent;
 use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
-use crate::session::Session;
-use crate::session::ahead::Sent;
 
 /// The most bytes that a connection reads or writes before other connections of its thread get
 /// their turn. Copying them takes a tenth of a millisecond.

@@ -22,10 +22,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::clients::Client;
+use crate::client::clients::Client;
+use crate::client::session::EntryPort;
 use crate::engine::Engine;
 use crate::node::Node;
-use crate::session::EntryPort;
 pub use workers::{Threads, Workers};
 
 /// The pause after a connection could not be accepted. If the system has no descriptor or memory

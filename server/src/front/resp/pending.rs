@@ -3,8 +3,8 @@
 //! A request that waits for an element of a list is special, because it can take hours:
 //!
 //! - Messages to the client, such as invalidations, are sent meanwhile.
-//! - If the client disconnects or is killed, the request ends by itself (`engine/blocking.rs`). It is
-//!   not dropped, because then an element could be lost.
+//! - If the client disconnects or is killed, the request ends by itself (`engine/blocking.rs`). It
+//!   is not dropped, because then an element could be lost.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -17,7 +17,7 @@ use tokio::io::AsyncWrite;
 use super::connection::{End, TURN_BYTES};
 use super::send::{poll_write_reply, until_killed};
 use super::socket::ClientSocket;
-use crate::clients::{Client, Unblocked};
+use crate::client::clients::{Client, Unblocked};
 use crate::engine::Engine;
 
 /// The client, the engine, and the client's socket.

@@ -5,9 +5,9 @@ use forebay_resp::{Args, Decoded, Decoder, Frame, Limits, Mark, Reply};
 use tracing::debug;
 
 use super::connection::End;
-use crate::clients::Order;
+use crate::client::clients::Order;
+use crate::client::session::{Replies, Session};
 use crate::engine::{BatchKeys, Engine, Requests, Step, Wait};
-use crate::session::{Replies, Session};
 
 /// Replies are written when they reach this many bytes, even if requests of the batch are still
 /// unanswered.

@@ -5,7 +5,7 @@
 //! while replies are unsent, client and node would wait for each other for ever. So the requests
 //! stay in the input buffer until the client reads again. All connections together may read ahead
 //! an eighth of the memory ([`SHARE`]). A connection that finds no room is closed after
-//! [`BLOCKED`](crate::output_limits::BLOCKED) without progress.
+//! [`BLOCKED`](crate::client::output_limits::BLOCKED) without progress.
 
 use std::future::Future;
 use std::io;
@@ -23,10 +23,10 @@ use tracing::debug;
 
 use super::buffers::READ_BYTES;
 use super::connection::{End, TURN_BYTES};
-use crate::clients::{Client, Order};
+use crate::client::clients::{Client, Order};
+use crate::client::session::Session;
 use crate::engine::{Engine, unsure};
-use crate::memory;
-use crate::session::Session;
+use crate::node::memory;
 
 /// The most bytes of replies that are written without waiting for a turn.
 const SMALL_REPLY_BYTES: usize = 64 * 1024;

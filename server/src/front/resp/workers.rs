@@ -23,12 +23,14 @@ use super::connection::Connection;
 use super::scheduler::{Scheduler, Spawner};
 use super::send::unless_killed;
 use super::socket::{ClientSocket, Socket};
+use crate::client::session::Session;
+use crate::database::groups;
 use crate::engine::Engine;
-use crate::expiry::expire;
-use crate::session::Session;
-use crate::tls::{HANDSHAKE, TlsAcceptor};
-use crate::turns::FIRST_WORKER;
-use crate::{compaction, eviction, groups};
+use crate::start::tls::{HANDSHAKE, TlsAcceptor};
+use crate::upkeep::compaction;
+use crate::upkeep::eviction;
+use crate::upkeep::expiry::expire;
+use crate::upkeep::turns::FIRST_WORKER;
 
 /// The most accepted connections that may wait for one worker.
 const MAX_WAITING: usize = 1024;

@@ -8,9 +8,9 @@ use forebay_origin::{BreakerState, Feed, FeedState, FeedStatus, Group, GroupStat
 
 use super::{Cell, Health, Section, in_words};
 use crate::cluster::Participant;
-use crate::freshness::meter::AGES;
-use crate::memory;
+use crate::database::freshness::meter::AGES;
 use crate::node::Node;
+use crate::node::memory;
 use crate::telemetry::figures::Figures;
 
 /// The page shows at most this many groups, because it is built again every few seconds.

@@ -19,8 +19,8 @@ impl Entry {
         fetch_line(self.start.as_ptr().wrapping_add(CACHE_LINE));
     }
 
-    /// Prefetches the part of a collection that is `depth` pointers away from its beginning. Returns
-    /// true if there is a deeper part.
+    /// Prefetches the part of a collection that is `depth` pointers away from its beginning.
+    /// Returns true if there is a deeper part.
     #[inline]
     pub(crate) fn prefetch_collection(&self, depth: usize) -> bool {
         match self.value() {

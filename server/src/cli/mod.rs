@@ -1,0 +1,5 @@
+//! The subcommands that run beside a node or in place of one.
+
+pub mod administer;
+pub mod check;
+pub mod demo;

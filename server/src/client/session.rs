@@ -1,0 +1,283 @@
+//! The state of one connection between its requests.
+
+pub(crate) mod ahead;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use forebay_cluster::state::Incarnation;
+use forebay_store::UnixMillis;
+use smallvec::SmallVec;
+
+use crate::client::clients::{Client, NOT_QUEUEING};
+use crate::client::tracking::Tracks;
+use crate::client::transaction::Transaction;
+use crate::cluster::Member;
+use crate::hot::{Asker, Revocation};
+use crate::replication::Recorded;
+use ahead::Ahead;
+
+/// State that only the connection's own task uses. The state that other tasks may see is in
+/// [`Client`].
+pub struct Session {
+    pub client: Arc<Client>,
+    /// The selected database.
+    pub db: u16,
+    pub authenticated: bool,
+    /// True if the connection has subscribed to a channel.
+    pub(crate) is_subscribed: bool,
+    pub replies: Replies,
+    /// `CLIENT NO-TOUCH`: reads do not count as use of a key.
+    pub no_touch: bool,
+    /// `READONLY`: keys may be read from this node's replicas.
+    pub readonly: bool,
+    /// The worker whose statistics this connection's requests are counted in. Only that worker's
+    /// thread writes them.
+    pub worker: usize,
+    /// The present time as the requests see it: their arrival, or the end of the last wait.
+    pub now: UnixMillis,
+    pub entry_port: EntryPort,
+    /// True between MULTI and EXEC: commands are queued.
+    pub(crate) is_queueing: bool,
+    /// The commands since MULTI, and the watched keys. `None` if there are none.
+    pub(crate) transaction: Option<Box<Transaction>>,
+    /// The requests come from this node itself, or from another node.
+    pub(crate) is_internal: bool,
+    /// Requests of a pipeline that were sent to the owners of their keys before their turn. `None`
+    /// if there are none.
+    pub(crate) ahead: Option<Box<Ahead>>,
+    /// A reply came from this node's slots. It may be sent only while the node has its lease,
+    /// because other nodes may own the slots afterwards.
+    pub(crate) by_lease: bool,
+    /// Data that replicas must have before replies are sent or WAIT returns. `None` if there is
+    /// none, and always on a node without a cluster.
+    pub(crate) replicated: Option<Box<ReplicatedWork>>,
+    /// The node that has forwarded the next request, if it can cache the reply ([`crate::hot`]).
+    /// Only on the peer port.
+    pub(crate) asker: Option<Asker>,
+    /// How long that node may cache the reply.
+    pub(crate) lease: Option<Duration>,
+    /// How the session's reads are tracked (`CLIENT TRACKING`). `None` for nearly all sessions.
+    pub(crate) tracks: Option<Box<Tracks>>,
+    /// True once the connection has received messages of channels or of client tracking. Such a
+    /// message uses up the registered waker, so the task must register it again before each wait.
+    pub(crate) had_pushes: bool,
+}
+
+/// Data that a session has written or read. Its replies and WAIT wait until enough replicas have
+/// this data.
+#[derive(Default)]
+pub(crate) struct ReplicatedWork {
+    /// Data that enough replicas must hold before the replies are sent (`--min-acks`).
+    pub(crate) unacknowledged: Unacknowledged,
+    /// All writes that this node has made for the session, for WAIT.
+    pub(crate) written: Recorded,
+    /// Other nodes that have written for the session. An [`Incarnation`] is one run of a node.
+    pub(crate) elsewhere: SmallVec<[Incarnation; 2]>,
+    /// The commands that replicas run in place of the present one.
+    pub(crate) replayed: Vec<ReplayedCommand>,
+}
+
+/// The command that replicas run for one key, in place of the client's command.
+#[derive(Debug, Clone)]
+pub struct ReplayedCommand {
+    /// The index of the key among those that the client's command declares.
+    pub key: usize,
+    pub db: u16,
+    /// The command and its arguments. Empty if the whole value must be sent.
+    pub args: Vec<Vec<u8>>,
+}
+
+/// The conditions for sending the next replies.
+#[derive(Default)]
+pub(crate) struct Unacknowledged {
+    /// Data that enough replicas must hold.
+    pub(crate) recorded: Recorded,
+    /// Revocations of key leases ([`crate::hot`]) that must be over.
+    pub(crate) revocations: SmallVec<[Arc<Revocation>; 1]>,
+    /// True if all replicas must hold the data, regardless of `--min-acks`.
+    pub(crate) by_all: bool,
+}
+
+impl Unacknowledged {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.recorded.is_empty() && self.revocations.is_empty()
+    }
+
+    fn absorb(&mut self, later: Unacknowledged) {
+        self.recorded.absorb(&later.recorded);
+        self.revocations.extend(later.revocations);
+        self.by_all |= later.by_all;
+    }
+}
+
+/// The listener that a request came in by. It determines how the node answers requests for other
+/// nodes' keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EntryPort {
+    /// The open port, for any client. The node forwards such requests.
+    Open,
+    /// The cluster port, for cluster clients. The node answers `-MOVED` with the owner's address.
+    Direct,
+    /// The peer port, for other nodes. The node answers that it does not own the keys. So a request
+    /// is forwarded once at most.
+    Peer,
+}
+
+impl EntryPort {
+    /// The `redis_mode` that clients see. On the open port it is `standalone`, because the client
+    /// can treat the cluster as one server. Some client libraries follow `-MOVED` only if this says
+    /// `cluster`.
+    pub(crate) fn mode(self) -> &'static str {
+        match self {
+            EntryPort::Open | EntryPort::Peer => "standalone",
+            EntryPort::Direct => "cluster",
+        }
+    }
+}
+
+/// The replies that the client wants (`CLIENT REPLY`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replies {
+    On,
+    Off,
+    /// The reply to the next request is left out, then all are sent.
+    SkipNext,
+    /// `CLIENT REPLY SKIP` itself is running, and the next request is the one whose reply is left
+    /// out.
+    SkipAfterThis,
+}
+
+impl Session {
+    /// Creates the session of a connection, or of a single request that came by HTTP or from
+    /// another node.
+    pub fn new(client: Arc<Client>, worker: usize, authenticated: bool, entry_port: EntryPort) -> Session {
+        Session {
+            client,
+            db: 0,
+            authenticated,
+            is_subscribed: false,
+            is_queueing: false,
+            transaction: None,
+            replies: Replies::On,
+            no_touch: false,
+            worker,
+            now: 0,
+            entry_port,
+            is_internal: entry_port == EntryPort::Peer,
+            readonly: false,
+            ahead: None,
+            by_lease: false,
+            replicated: None,
+            asker: None,
+            lease: None,
+            tracks: None,
+            had_pushes: false,
+        }
+    }
+
+    /// Takes the conditions that the next replies have to wait for, if there are any.
+    #[inline]
+    pub(crate) fn take_unacknowledged(&mut self) -> Option<Unacknowledged> {
+        let replicated = self.replicated.as_mut()?;
+        (!replicated.unacknowledged.is_empty()).then(|| std::mem::take(&mut replicated.unacknowledged))
+    }
+
+    /// Makes the next replies wait for the end of a revocation.
+    pub(crate) fn wait_for(&mut self, revocation: Arc<Revocation>) {
+        let revocations = &mut self.replicated.get_or_insert_default().unacknowledged.revocations;
+        if !revocations.iter().any(|known| Arc::ptr_eq(known, &revocation)) {
+            revocations.push(revocation);
+        }
+    }
+
+    /// Notes a write that this node has made for the session and sent to replicas. With
+    /// `--min-acks` above 1, or with `by_all`, the next replies wait for the replicas.
+    pub(crate) fn wrote_here(&mut self, member: &Member, recorded: &Recorded, by_all: bool) {
+        let replicated = self.replicated.get_or_insert_default();
+        if member.min_acks > 1 || by_all {
+            replicated.unacknowledged.recorded.absorb(recorded);
+        }
+        member.replication.remember(&mut replicated.written, recorded);
+    }
+
+    /// Notes that another node has written for the session.
+    pub(crate) fn wrote_at(&mut self, writer: Incarnation) {
+        let elsewhere = &mut self.replicated.get_or_insert_default().elsewhere;
+        if !elsewhere.contains(&writer) {
+            elsewhere.push(writer);
+        }
+    }
+
+    /// Adds the conditions and writes of one part of a request, which ran in its own session
+    /// ([`Self::for_a_part`]). Writes of this node are left out:
+    /// [`Engine::absorb`](crate::engine::Engine) adds them, because this needs the state of the
+    /// replicas.
+    pub(crate) fn absorb(&mut self, part: Session) {
+        self.by_lease |= part.by_lease;
+        if let Some(part) = part.replicated {
+            let replicated = self.replicated.get_or_insert_default();
+            replicated.unacknowledged.absorb(part.unacknowledged);
+            part.elsewhere.into_iter().for_each(|writer| self.wrote_at(writer));
+        }
+    }
+
+    /// Creates a session for one part of a request of this session, such as one key of an MSET.
+    pub fn for_a_part(&self, entry_port: EntryPort, now: UnixMillis) -> Session {
+        let part = Session::new(Arc::clone(&self.client), self.worker, true, entry_port);
+        let is_internal = self.is_internal || part.is_internal;
+        Session { db: self.db, no_touch: self.no_touch, is_internal, now, tracks: self.tracks.clone(), ..part }
+    }
+
+    /// Lets EXEC fail, because a command could not be queued.
+    #[cold]
+    pub(crate) fn abort_transaction(&mut self) {
+        if let Some(transaction) = self.transaction.as_mut().filter(|_| self.is_queueing) {
+            transaction.is_aborted = true;
+        }
+    }
+
+    /// Forgets the queued commands and the watched keys.
+    pub(crate) fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.stop_queueing();
+    }
+
+    /// Ends the state between MULTI and EXEC, but keeps the transaction.
+    pub(crate) fn stop_queueing(&mut self) {
+        self.is_queueing = false;
+        self.client.queued.store(NOT_QUEUEING, Relaxed);
+    }
+
+    /// How the session's reads are tracked.
+    pub(crate) fn tracks(&self) -> Option<Tracks> {
+        self.tracks.as_deref().copied()
+    }
+
+    /// Ends the effect of CLIENT CACHING, which lasts for one command.
+    #[inline]
+    pub(crate) fn end_caching(&mut self) {
+        if let Some(tracks) = &mut self.tracks {
+            tracks.caching = false;
+        }
+    }
+
+    /// True if the client wants the reply to the last request (`CLIENT REPLY`). Call this once for
+    /// each request, because it also advances `CLIENT REPLY SKIP`.
+    #[inline]
+    pub fn sends_reply(&mut self) -> bool {
+        match self.replies {
+            Replies::On => true,
+            Replies::Off => false,
+            Replies::SkipNext => {
+                self.replies = Replies::On;
+                false
+            }
+            Replies::SkipAfterThis => {
+                self.replies = Replies::SkipNext;
+                false
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Switches for the mechanisms that protect clients from outdated values, and that keep the changes
+//! of a transaction together. A test switches one mechanism off, and must then find the errors that
+//! the mechanism prevents.
+//!
+//! Only `DEBUG GUARD` sets them, and it needs `--enable-debug-command`.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+/// A mechanism that protects clients from outdated values, or from a part of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Guard {
+    /// The owner of a changed key removes the key's entry.
+    Drop,
+    /// A loaded value must include the changes that are remembered for its key.
+    Changes,
+    /// The owner remembers the latest changes of the keys in each slot. When it has forgotten some,
+    /// a loaded value must be newer than these.
+    Floor,
+    /// A load from a replica of the database must include everything that earlier loads of the key
+    /// have seen.
+    Loads,
+    /// All replicas that can be promoted have removed a key before its change is confirmed, and
+    /// before a newer value is served.
+    Replicas,
+    /// Other nodes cache replies for a hot key under leases. These leases are revoked before a
+    /// change of the key is confirmed, and before a newer value is served.
+    Revocations,
+    /// A change that could not be reported is reported again.
+    Redelivery,
+    /// If changes of the database may have been missed, all keys are invalidated that were loaded
+    /// from the tables concerned.
+    Gaps,
+    /// A node answers requests from its own data only while it has a lease, which it renews at the
+    /// Raft leader.
+    Lease,
+    /// Replicas get all changes of a transaction in one record.
+    Record,
+    /// EXEC changes nothing if a watched key has changed.
+    Watch,
+}
+
+impl Guard {
+    /// All guards.
+    pub const ALL: [Guard; 11] = [
+        Guard::Drop,
+        Guard::Changes,
+        Guard::Floor,
+        Guard::Loads,
+        Guard::Replicas,
+        Guard::Revocations,
+        Guard::Redelivery,
+        Guard::Gaps,
+        Guard::Lease,
+        Guard::Record,
+        Guard::Watch,
+    ];
+
+    /// The guard's name in `DEBUG GUARD`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Guard::Drop => "drop",
+            Guard::Changes => "changes",
+            Guard::Floor => "floor",
+            Guard::Loads => "loads",
+            Guard::Replicas => "copies",
+            Guard::Revocations => "take-backs",
+            Guard::Redelivery => "retell",
+            Guard::Gaps => "gaps",
+            Guard::Lease => "lease",
+            Guard::Record => "record",
+            Guard::Watch => "watch",
+        }
+    }
+}
+
+/// The guards that are off. Only tests switch guards off.
+#[derive(Debug, Default)]
+pub struct Guards(AtomicU32);
+
+impl Guards {
+    /// True if the guard is on.
+    #[inline]
+    pub fn has(&self, guard: Guard) -> bool {
+        self.0.load(Relaxed) & (1 << guard as u32) == 0
+    }
+
+    /// Switches the guard on or off.
+    pub fn set(&self, guard: Guard, is_on: bool) {
+        match is_on {
+            true => self.0.fetch_and(!(1 << guard as u32), Relaxed),
+            false => self.0.fetch_or(1 << guard as u32, Relaxed),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guards_are_switched_independently() {
+        let guards = Guards::default();
+        for guard in Guard::ALL {
+            guards.set(guard, false);
+            assert!(Guard::ALL.iter().all(|other| guards.has(*other) == (*other != guard)), "{guard:?}");
+            guards.set(guard, true);
+        }
+        assert!(Guard::ALL.iter().all(|guard| guards.has(*guard)));
+    }
+}

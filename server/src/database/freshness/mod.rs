@@ -1,0 +1,109 @@
+//! Removes cached values that the database has replaced.
+//!
+//! One node, the *feed leader*, reads the changes that are committed in the database
+//! ([`feed_leader`]). It reports each changed key to the key's owner (`FOREBAY.CHANGED`). The owner
+//! removes the entry, and replies when the replicas have removed it, too. When the owners of all
+//! keys of a transaction have replied, the feed leader confirms the transaction to the database.
+//! From then on, the database need not keep the change for the feed. If a feed leader dies, the
+//! next one gets all unconfirmed changes again.
+//!
+//! # Why no outdated value is stored afterwards
+//!
+//! A load may read its row before a commit, and return after the entry was removed. It would then
+//! store an outdated value. To prevent this, each load also reads its statement's snapshot, and the
+//! owner remembers which transactions have changed each key ([`memory`]):
+//!
+//! 1. *A loaded value must include the remembered changes.* It is stored under the lock of the
+//!    key's shard, and only if its snapshot sees every transaction that is remembered for the key.
+//!    Otherwise the load is repeated at the primary, because a replica of the database may have
+//!    been behind. A load from such a replica must also have seen everything that earlier loads of
+//!    the key saw, because they may have seen a change that the feed has not reported yet. If a
+//!    change is reported only after the value was stored, it removes the entry. The lock puts the
+//!    change and the load in order.
+//! 2. *Forgotten changes are covered by a floor.* Memory is limited. When a change is forgotten,
+//!    its slot gets a *floor*. A load passes the floor if it read the primary and began after the
+//!    floor was set. It also passes if every forgotten transaction had ended before its snapshot.
+//!    Other loads are not stored. A node that takes a slot over does not know the slot's earlier
+//!    changes, so it gives the slot a floor. Therefore remembered changes need not move with slots.
+//! 3. *Changes that the feed has missed invalidate whole groups.* After a gap in the feed, or when
+//!    a change concerns a whole group, the cluster agrees on a new generation of the group
+//!    (`Change::CallIn`). Each node first gives every slot a floor, because a replica of the
+//!    database may not have the missed changes yet. Then it uses the new generation: all earlier
+//!    entries of the group are dropped before they are used ([`crate::database::groups`]).
+//! 4. *A change without a transaction id* makes the loads of its key that are under way invalid, as
+//!    a client's write does. It also gives the slot a floor. Some Kafka messages are such changes.
+//!
+//! An entry stays if its own load has already seen the change. So a change that is reported twice,
+//! or just after the load, causes no second load.
+
+mod changed;
+mod delays;
+mod feed_leader;
+mod footprint;
+mod guards;
+mod memory;
+pub mod meter;
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use forebay_origin::{Feed, FeedStatus, FeedView};
+use parking_lot::Mutex;
+
+pub use changed::{ReportedChange, apply};
+pub use delays::Delays;
+pub use feed_leader::run_feed_leader;
+pub use footprint::remove_at_the_end;
+pub use guards::{Guard, Guards};
+pub use memory::{KeyHistory, Load, Memory};
+
+/// The state that keeps this node's cached values fresh.
+#[derive(Default)]
+pub struct Freshness {
+    pub memory: Memory,
+    pub counts: Counts,
+    /// The delays from the commit of a change to its arrival at this node, by the clocks of the
+    /// database and of this node.
+    pub delays: Delays,
+    /// All guards are on, except in tests.
+    pub guards: Guards,
+    /// Measures whether the cluster serves outdated values.
+    pub meter: meter::Meter,
+    /// The feeds that this node follows as the feed leader.
+    followed: Mutex<Vec<(Feed, FeedView)>>,
+}
+
+/// Counters since the start, for changes and loads of the keys that this node owns.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Changed keys that were reported.
+    pub changed: AtomicU64,
+    /// Entries that were removed.
+    pub dropped: AtomicU64,
+    /// Entries that stayed, because they were loaded after the change.
+    pub survived: AtomicU64,
+    /// Loads that had not seen a change, and were repeated.
+    pub late: AtomicU64,
+}
+
+impl Freshness {
+    /// The feeds that this node follows. Empty if it is not the feed leader.
+    pub fn feeds(&self) -> Vec<(Feed, FeedStatus)> {
+        self.followed.lock().iter().map(|(feed, view)| (*feed, view.status())).collect()
+    }
+
+    fn follows(&self, feed: Feed, view: Option<FeedView>) {
+        let mut followed = self.followed.lock();
+        followed.retain(|(known, _)| *known != feed);
+        followed.extend(view.map(|view| (feed, view)));
+    }
+
+    /// How long the oldest unconfirmed change has waited, in milliseconds. 0 at nodes that are not
+    /// the feed leader.
+    pub fn lag_ms(&self) -> u64 {
+        self.feeds().iter().map(|(_, status)| status.unconfirmed_for.as_millis() as u64).max().unwrap_or_default()
+    }
+
+    fn count(&self, counter: impl FnOnce(&Counts) -> &AtomicU64) {
+        counter(&self.counts).fetch_add(1, Relaxed);
+    }
+}

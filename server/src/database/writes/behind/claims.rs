@@ -1,0 +1,371 @@
+//! Claims the pending writes of slots that this node has taken over. Pending writes are
+//! acknowledged, but the database does not have them yet ([`super`]). A *record* has all pending
+//! writes of one key.
+//!
+//! # What must hold
+//!
+//! *A write that the database has, or that a later write has replaced, is never made again.* This
+//! holds for every order in which nodes end and return, and does not depend on their clocks.
+//! Journals of former owners may still have such writes. So:
+//!
+//! 1. An owner *claims* each slot that it takes over. It first makes sure that it has all pending
+//!    records of the slot (step 2). It gives them new versions, with the epoch at which it took the
+//!    slot over, and writes them to its journal. Then the cluster raises the slot's cutoff
+//!    ([`Cutoffs`]) to this epoch. From then on, all older records are obsolete: their node drops
+//!    them, and no owner accepts them.
+//! 2. The owner has all pending records if its replica was complete, and the former owner had
+//!    claimed the slot. Otherwise the journals of other nodes may have more. Then the owner waits
+//!    until each member, after the takeover, has offered all records of its journal to the owners
+//!    of their keys.
+//! 3. Until the slot is claimed, the owner writes none of its records to the database
+//!    ([`Behind::may_flush`]). So if all nodes end at any moment, either the cutoff is raised, or
+//!    the owner's journal still has its later writes. These have higher versions, and replace the
+//!    older ones.
+//!
+//! A member that has been down for long ([`Standing::Lost`]) could delay the writes to the database
+//! for days, and a member of release 0.2 or earlier offers its records without a report. The owner
+//! does not wait for these members. It then writes the slot's records without a claim, and relies
+//! on the records that it remembers as done ([`REMEMBERED`](super::REMEMBERED)).
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use forebay_cluster::membership::Membership;
+use forebay_cluster::state::{Applied, Change, ClusterState, Member, SlotSet, Standing};
+use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
+use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor};
+use futures_util::future::join_all;
+use tracing::{info, warn};
+
+use super::cutoffs::{Cutoffs, JournalReport};
+use super::record::{Record, Version};
+use super::{Behind, flush, record, replay, store_key};
+use crate::client::clients::Client;
+use crate::engine::Engine;
+use crate::node::Node;
+
+/// Pause between two attempts while offers or claims are left.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// Pause before the owners are asked again whether the database has the offered records.
+const WAITING: Duration = Duration::from_secs(5);
+
+/// Entries of a slot that are read under one lock.
+const STEP: usize = 256;
+
+/// The first release whose nodes report on their journals.
+const REPORTS_SINCE: Release = Release::new(0, 3);
+
+/// The slots that this node has taken over, and has not claimed yet.
+#[derive(Default)]
+pub(super) struct Unclaimed(HashMap<u16, Takeover>);
+
+#[derive(Clone, Copy)]
+struct Takeover {
+    /// The epoch at which this node took the slot over.
+    since: u64,
+    /// The epoch at which the former owner had taken the slot over. `None` if this node lacks some
+    /// of the former owner's data.
+    former: Option<u64>,
+    /// The slot's pending records are in this node's journal.
+    is_in_journal: bool,
+    /// This node no longer waits for the reports of other members.
+    may_flush: bool,
+}
+
+impl Unclaimed {
+    pub(super) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
+        self.0.insert(slot, Takeover { since, former, is_in_journal: false, may_flush: false });
+    }
+
+    pub(super) fn may_flush(&self, slot: u16) -> bool {
+        self.0.get(&slot).is_none_or(|takeover| takeover.may_flush)
+    }
+}
+
+/// Offers the journal's records to the owners of their keys, and claims this node's slots. Never
+/// returns.
+pub async fn claim(engine: Arc<Engine>) -> Infallible {
+    let node = engine.node();
+    let Some(member) = node.member() else { return std::future::pending().await };
+    let mut states = member.membership.state();
+    let mut offers = Offers::new(node);
+    loop {
+        let state = Arc::clone(&states.borrow_and_update());
+        let number = *member.membership.number().borrow();
+        let is_done = match number {
+            Some(number) => round(&engine, &member.membership, &mut offers, &state, number).await,
+            None => false,
+        };
+        let pause = if is_done { WAITING } else { AGAIN };
+        tokio::select! {
+            _ = states.changed() => {}
+            () = node.writes.behind.taken_over.notified() => {}
+            () = tokio::time::sleep(pause), if !is_done || offers.is_waiting => {}
+        }
+    }
+}
+
+/// Returns true if all records are offered and all slots are claimed. This holds until the state of
+/// the cluster changes.
+async fn round(
+    engine: &Engine,
+    membership: &Membership,
+    offers: &mut Offers,
+    state: &ClusterState,
+    here: NodeNumber,
+) -> bool {
+    let node = engine.node();
+    let behind = &node.writes.behind;
+    let cutoffs = behind.cutoffs.load();
+    add_to_journal(node).await;
+    let is_used = has_groups(node);
+    let asked_since = if is_used { unclaimed_since(state, &cutoffs) } else { 0 };
+    let is_offered = offers.make(engine, &cutoffs, state, asked_since > cutoffs.offered_by(here)).await;
+    let mut report = cutoffs.report_of(here);
+    if is_offered && asked_since > report.offered {
+        report.offered = state.epoch();
+    }
+    let claimable = if is_used { claimable(node, state, &cutoffs) } else { Vec::new() };
+    for (slot, since) in claimable {
+        if renew_versions(node, slot, since).await {
+            report.claimed.insert(slot, since);
+        }
+    }
+    let is_reported = report == cutoffs.report_of(here) || propose(membership, here, &report).await;
+    is_offered && is_reported && (!is_used || behind.unclaimed.lock().0.is_empty())
+}
+
+fn has_groups(node: &Node) -> bool {
+    node.origin.as_ref().is_some_and(|origin| origin.groups().has_write_behind())
+}
+
+/// The latest epoch at which any node took over a slot that it has not claimed. 0 if there is none.
+fn unclaimed_since(state: &ClusterState, cutoffs: &Cutoffs) -> u64 {
+    let unclaimed =
+        state.slots().filter(|(slot, listed)| listed.owner.is_some() && cutoffs.of_slot(*slot) < listed.owned_since);
+    unclaimed.map(|(_, listed)| listed.owned_since).max().unwrap_or_default()
+}
+
+/// The slots whose pending records are all in this node's journal, each with the epoch of the
+/// takeover. For the others, this function decides whether their records may be written to the
+/// database nevertheless.
+fn claimable(node: &Node, state: &ClusterState, cutoffs: &Cutoffs) -> Vec<(u16, u64)> {
+    let behind = &node.writes.behind;
+    let members: Vec<&Member> = state.members().collect();
+    let has_offered = |member: &Member, since| cutoffs.offered_by(member.number) >= since;
+    let is_waited_for = |member: &Member| member.standing != Standing::Lost && member.release() >= REPORTS_SINCE;
+    let mut claimable = Vec::new();
+    let mut unclaimed = behind.unclaimed.lock();
+    unclaimed.0.retain(|slot, takeover| {
+        let is_current = node.roles.get(*slot).owns() && state.slot(*slot).owned_since <= takeover.since;
+        let is_claimed = cutoffs.of_slot(*slot) >= takeover.since;
+        is_current && !is_claimed
+    });
+    for (slot, takeover) in &mut unclaimed.0 {
+        let has_all = takeover.former.is_some_and(|former| former > 0 && former == cutoffs.of_slot(*slot))
+            || members.iter().all(|member| has_offered(member, takeover.since));
+        if has_all && takeover.is_in_journal {
+            claimable.push((*slot, takeover.since));
+        }
+        // If a slot can be claimed, its records wait until its cutoff is raised. If they were
+        // written earlier, and all nodes restarted before the cutoff is raised, a write could be
+        // repeated that a later write had replaced.
+        takeover.may_flush =
+            !has_all && members.iter().all(|member| has_offered(member, takeover.since) || !is_waited_for(member));
+    }
+    claimable
+}
+
+/// Stores the report in the state of the cluster. Returns true if that was done.
+async fn propose(membership: &Membership, here: NodeNumber, report: &JournalReport) -> bool {
+    let change = Change::CallIn { groups: Vec::new(), memories: vec![(JournalReport::name(here), report.to_text())] };
+    match membership.propose(change).await {
+        Ok(Applied::Done { .. }) => true,
+        Ok(other) => {
+            warn!("the cluster does not store this node's claims of pending writes: {other:?}");
+            false
+        }
+        // The next round tries again.
+        Err(_) => false,
+    }
+}
+
+/// Adds to this node's journal the pending records of slots that the node has taken over. Plans
+/// when the database gets them.
+async fn add_to_journal(node: &Node) {
+    let behind = &node.writes.behind;
+    let at = flush::former_owner_has_ended_by(node);
+    let new: Vec<(u16, u64)> = {
+        let unclaimed = behind.unclaimed.lock();
+        let new = unclaimed.0.iter().filter(|(_, takeover)| !takeover.is_in_journal);
+        new.map(|(slot, takeover)| (*slot, takeover.since)).collect()
+    };
+    for (slot, since) in new {
+        let mut found = Vec::new();
+        visit_pending(node, slot, |_, key, record| found.push((key, record)));
+        let mut is_in_journal = true;
+        for (key, record) in found {
+            let encoded = record.encode();
+            let bytes = (key.len() + encoded.len()) as u64;
+            is_in_journal &= append(behind, key.clone(), record.version(), encoded).await;
+            behind.schedule.lock().add(key, bytes, at);
+        }
+        // The node may have lost the slot meanwhile, and taken it over again.
+        if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot).filter(|takeover| takeover.since == since) {
+            takeover.is_in_journal = is_in_journal;
+        }
+    }
+    behind.due.notify_one();
+}
+
+async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
+    match behind.journal() {
+        Ok(journal) => journal.append(key, version, record).await.is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// Gives the slot's pending records versions with the epoch `since`, at which this node took the
+/// slot over, and writes them to the journal. So they are not obsolete after the slot's cutoff was
+/// raised to `since`. Returns false if the journal could not be written.
+async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
+    let mut renewed = Vec::new();
+    visit_pending(node, slot, |keyspace, name, record| {
+        let Record::Pending { version, changes, entry } = record else { return };
+        if version.epoch >= since {
+            return;
+        }
+        let version = Version { epoch: since, ..version };
+        let encoded = Record::Pending { version, changes, entry }.encode();
+        let key = store_key(node, &name);
+        let kept = key.in_database(KEPT);
+        keyspace.set_string_shared(&kept, &encoded, Expiry::None);
+        if let Some(member) = node.member() {
+            member.replication.record_entry(keyspace, &kept);
+        }
+        renewed.push((name, version, encoded));
+    });
+    let behind = &node.writes.behind;
+    let appended = renewed.into_iter().map(|(key, version, encoded)| append(behind, key, version, encoded));
+    let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written);
+    if !is_in_journal {
+        // The next call skips these records, because they have their new versions already. So all
+        // records of the slot are added to the journal again.
+        if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot) {
+            takeover.is_in_journal = false;
+        }
+    }
+    is_in_journal
+}
+
+/// Calls `found` for each pending record of the slot, under the lock of its shard.
+fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, Record)) {
+    let mut cursor = Some(SlotCursor::kept());
+    while let Some(from) = cursor {
+        let mut names: Vec<Bytes> = Vec::new();
+        let mut seen = 0;
+        let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
+        cursor = keyspace.visit_slot(slot, from, &mut |stored| {
+            seen += 1;
+            if stored.db() == KEPT {
+                names.push(Bytes::copy_from_slice(stored.key()));
+            }
+            seen < STEP
+        });
+        for name in names {
+            let known = record(&mut keyspace, &store_key(node, &name));
+            if let Some(pending @ Record::Pending { .. }) = known {
+                found(&mut keyspace, name, pending);
+            }
+        }
+    }
+}
+
+/// Offers the records of this node's journal to the owners of their keys.
+struct Offers {
+    client: Arc<Client>,
+    /// The epoch of the state for which all records were offered.
+    made_at: Option<u64>,
+    /// Some records were offered, and the database may not have them yet.
+    is_waiting: bool,
+}
+
+impl Offers {
+    fn new(node: &Node) -> Offers {
+        let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
+        Offers { client, made_at: None, is_waiting: false }
+    }
+
+    /// Offers the journal's records of other nodes' slots to these nodes, and drops the records
+    /// that the database does not need. Returns true if each owner has replied. If a node waits for
+    /// the offers (`is_asked`), this node's own slots are included, because it may have lost their
+    /// data. If no node waits, and the last call found no record that the database still needs,
+    /// this function does nothing.
+    async fn make(&mut self, engine: &Engine, cutoffs: &Cutoffs, state: &ClusterState, is_asked: bool) -> bool {
+        let behind = &engine.node().writes.behind;
+        let is_known = self.made_at.is_some_and(|epoch| !is_asked || epoch >= state.epoch());
+        if is_known && !self.is_waiting || !behind.has_journal() {
+            return true;
+        }
+        let Ok(journal) = behind.journal() else { return false };
+        let own: SlotSet = (0..SLOT_COUNT).filter(|slot| engine.node().roles.get(*slot).owns()).collect();
+        let records = journal.records_outside(if is_asked { SlotSet::new() } else { own.clone() }).await;
+        if !records.is_empty() && self.made_at.is_none() {
+            info!(
+                keys = records.len(),
+                "the journal has pending writes of other nodes' keys, which are sent to these nodes"
+            );
+        }
+        let (mut has_failed, mut waiting) = (false, 0);
+        for (key, version, record) in records {
+            let slot = forebay_cluster::slot_of(&key);
+            let is_done = cutoffs.is_obsolete(slot, version)
+                || match replay::offer(engine, &self.client, &key, &record).await {
+                    Ok(answer) => answer == replay::DONE,
+                    Err(reason) => {
+                        if !std::mem::replace(&mut has_failed, true) {
+                            warn!(key = %String::from_utf8_lossy(&key), "pending writes of the journal cannot be sent to their owners yet: {reason}");
+                        }
+                        false
+                    }
+                };
+            match is_done {
+                true => {
+                    behind.left_over.lock().done(&key);
+                    journal.confirm(key, version).await;
+                }
+                false => waiting += usize::from(!own.contains(slot)),
+            }
+        }
+        if self.is_waiting && waiting == 0 {
+            info!("the database has all pending writes that this node has sent to other nodes");
+        }
+        self.is_waiting = waiting > 0;
+        if !has_failed {
+            self.made_at = Some(state.epoch());
+        }
+        !has_failed
+    }
+}
+
+impl Behind {
+    /// Takes the cutoffs from a new state of the cluster.
+    pub fn follow(&self, state: &ClusterState) {
+        self.cutoffs.store(Arc::new(Cutoffs::of(state)));
+    }
+
+    /// True if the slot's records may be written to the database. False while other nodes' journals
+    /// may have records that this owner does not know.
+    pub(super) fn may_flush(&self, node: &Node, slot: u16) -> bool {
+        !self.is_used.load(Relaxed) || self.unclaimed.lock().may_flush(slot) || !has_groups(node)
+    }
+
+    fn has_journal(&self) -> bool {
+        self.journal.lock().is_some()
+    }
+}

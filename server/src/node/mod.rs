@@ -1,0 +1,208 @@
+//! The state of one node, which command handlers and tasks share. Files with this state must not
+//! import the code that works on it: a test in `imports.rs` checks that no imports form a circle.
+
+pub mod clock;
+pub mod compactions;
+pub mod gates;
+pub mod identity;
+pub mod memory;
+pub mod process;
+pub mod roles;
+pub mod settings;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use forebay_cluster::{SLOT_COUNT, Topology};
+use forebay_origin::Origin;
+use forebay_store::{Garbage, Store, UnixMillis};
+use tokio::sync::{Notify, watch};
+
+use crate::client::channels::Channels;
+use crate::client::clients::Clients;
+use crate::client::tracking::Tracking;
+use crate::client::waiting::Waiting;
+use crate::cluster::{Cluster, Member, Participant};
+use crate::database::freshness::{Freshness, Guard};
+use crate::database::groups::Agreement;
+use crate::database::writes::Writes;
+use crate::node::clock::Clock;
+use crate::node::identity::Identity;
+use crate::node::roles::Roles;
+use crate::node::settings::Settings;
+use crate::replication::Recorded;
+use crate::telemetry::Telemetry;
+use crate::upkeep::reclaim::Reclaimer;
+use compactions::Compactions;
+use gates::Gates;
+
+/// The state of a node. Each field has its own locks, and there is no lock around all of them.
+pub struct Node {
+    pub identity: Identity,
+    pub settings: Settings,
+    pub clock: Clock,
+    pub store: Store,
+    pub reclaimer: Reclaimer,
+    /// None for a plain cache without a database.
+    pub origin: Option<Arc<Origin>>,
+    pub groups: Agreement,
+    pub freshness: Freshness,
+    pub writes: Writes,
+    pub topology: ArcSwap<Topology>,
+    pub roles: Roles,
+    /// None for a node without a cluster, which has no peer port.
+    pub cluster: Option<Cluster>,
+    /// The epoch (version of the cluster's agreed state) whose roles this node uses. Tasks
+    /// subscribe to wait for a later epoch.
+    pub changes: watch::Sender<u64>,
+    pub clients: Clients,
+    pub channels: Channels,
+    pub gates: Gates,
+    pub telemetry: Telemetry,
+    pub tracking: Tracking,
+    pub compactions: Compactions,
+    /// Notified when memory is short, so that entries must be evicted.
+    pub eviction_needed: Notify,
+    /// Requests that wait for an element of a list or sorted set.
+    pub waiting: Arc<Waiting>,
+}
+
+/// The result of emptying databases.
+#[derive(Default)]
+pub struct Flushed {
+    pub garbage: Garbage,
+    /// The removals that were sent to replicas.
+    pub recorded: Recorded,
+    /// True if all slots of this node were emptied. If it is false, a slot is moving or this node
+    /// has no lease, and the flush must be repeated.
+    pub is_settled: bool,
+}
+
+impl Node {
+    /// True if this node runs without a cluster. In a cluster, true if this node is a member, has a
+    /// lease, and has applied a cluster state that lists it.
+    pub fn is_taking_part(&self) -> bool {
+        self.member().is_none_or(Member::is_ready) && self.topology.load().here().is_some()
+    }
+
+    /// True if there is a group, so that missing keys may be loaded.
+    #[inline]
+    pub fn reads_through(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| !origin.is_empty())
+    }
+
+    /// True if some group writes its keys to the origin.
+    #[inline]
+    pub fn writes_to_origin(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.writes())
+    }
+
+    /// True if this node may serve its slots. False when its lease has ended, because other nodes
+    /// may own them by then.
+    #[inline]
+    pub fn has_lease(&self) -> bool {
+        self.member().is_none_or(Member::has_lease) || !self.freshness.guards.has(Guard::Lease)
+    }
+
+    /// True if this process has contact with its cluster ([`Cluster::is_in_touch`]), or has no
+    /// cluster.
+    pub fn is_in_touch(&self) -> bool {
+        self.cluster.as_ref().is_none_or(Cluster::is_in_touch)
+    }
+
+    /// The time since this process lost contact with its cluster. `None` if it has contact, or has
+    /// no cluster.
+    pub fn out_of_touch_for(&self) -> Option<Duration> {
+        self.cluster.as_ref().and_then(Cluster::out_of_touch_for)
+    }
+
+    /// True if this process is a frontend: it forwards requests and owns no slots.
+    pub fn is_frontend(&self) -> bool {
+        matches!(self.cluster.as_ref().map(|cluster| &cluster.participant), Some(Participant::Frontend(_)))
+    }
+
+    /// The state of a cluster member. `None` for a node without a cluster, and for a frontend.
+    #[inline]
+    pub fn member(&self) -> Option<&Member> {
+        self.cluster.as_ref()?.member()
+    }
+
+    /// True if this node lists the key in SCAN, KEYS and the like. If another node owns the key,
+    /// that node lists it.
+    pub fn lists(&self, key: &[u8]) -> bool {
+        self.cluster.is_none() || self.roles.get(forebay_cluster::slot_of(key)).owns()
+    }
+
+    /// The number of this node's own keys in the database.
+    pub fn len(&self, db: u16) -> usize {
+        if (0..SLOT_COUNT).all(|slot| self.roles.is_owned_alone(slot)) {
+            return self.store.len(db);
+        }
+        let own = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
+        own.map(|slot| self.store.count_in_slot(db, slot)).sum()
+    }
+
+    /// A random one of this node's own keys in the database. All keys are about equally likely.
+    /// `None` if no key was found. This can happen even if there is one, when nearly all keys in
+    /// the store belong to other nodes.
+    pub fn random_key(&self, db: u16, now: UnixMillis) -> Option<Vec<u8>> {
+        /// One try is not enough, because it may find a key of which this node has only a replica.
+        const TRIES: usize = 256;
+        let draw = || self.store.random_key(db, now, &mut rand::random::<u64>);
+        (0..TRIES).map_while(|_| draw()).find(|key| self.lists(key))
+    }
+
+    /// Empties one database or all of them, in this node's own slots.
+    pub fn flush(&self, db: Option<u16>) -> Flushed {
+        let flushed = match self.member() {
+            None => Flushed { garbage: self.store.flush(db), recorded: Recorded::default(), is_settled: true },
+            Some(member) if self.has_lease() => self.flush_own(member, db),
+            Some(_) => Flushed::default(),
+        };
+        self.tracking.flushed(self);
+        flushed
+    }
+
+    fn flush_own(&self, member: &Member, db: Option<u16>) -> Flushed {
+        let (topology, mut is_settled) = (self.topology.load_full(), true);
+        let (garbage, recorded) = member.replication.flush(&self.store, db, &mut |slot| {
+            let serves = self.roles.get(slot).serves();
+            is_settled &= serves || !topology.is_here(slot);
+            serves
+        });
+        Flushed { garbage, recorded, is_settled }
+    }
+
+    /// True if the data must not change without a request: during CLIENT PAUSE, and while
+    /// housekeeping is switched off by DEBUG PAUSE-CRON.
+    pub fn is_upkeep_paused(&self, now: UnixMillis) -> bool {
+        !self.settings.housekeeping.load(Relaxed) || self.gates.paused(now).is_some()
+    }
+
+    /// True if expired entries stay until a request finds them.
+    pub fn expires_nothing(&self, now: UnixMillis) -> bool {
+        !self.settings.active_expire.load(Relaxed) || self.is_upkeep_paused(now)
+    }
+
+    /// Records the time that an event took, if it is long enough for the latency monitor.
+    #[inline]
+    pub fn note_latency(&self, event: &'static str, took: Duration, now: UnixMillis) {
+        if self.settings.is_spike(took.as_millis() as u64) {
+            self.telemetry.latency.add(event, now / 1000, took.as_millis() as u64);
+        }
+    }
+
+    /// True if the key belongs to a group.
+    pub fn is_in_group(&self, key: &[u8]) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
+    }
+
+    /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write
+    /// them. The node's own background tasks use this index for their sessions, too, but their
+    /// requests are not counted.
+    pub fn http_worker(&self) -> usize {
+        self.identity.worker_threads
+    }
+}

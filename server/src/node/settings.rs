@@ -1,0 +1,207 @@
+//! The settings that `CONFIG SET` may change at run time, in a form that requests can read without
+//! a lock.
+//!
+//! The store has its own settings (encodings, eviction). The table of names is in
+//! `command/config.rs`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use forebay_store::UnixMillis;
+use parking_lot::Mutex;
+
+use crate::client::output_limits::OutputLimits;
+
+/// Run-time settings. Sizes are bytes.
+pub struct Settings {
+    /// The limit of allocated bytes. 0 for no limit.
+    pub maxmemory: AtomicU64,
+    /// The part of `maxmemory` that may not be allocated, because the allocator takes more memory
+    /// from the system than it hands out. See [`crate::node::memory::withheld`].
+    pub withheld: AtomicU64,
+    pub lowering: Lowering,
+    pub maxclients: AtomicUsize,
+    /// The password of the default user.
+    pub requirepass: ArcSwapOption<Vec<u8>>,
+    /// Connections are closed after this many seconds without a request. 0 for never.
+    pub timeout: AtomicU64,
+    /// Seconds between TCP keep-alive probes; 0 for none.
+    pub tcp_keepalive: AtomicU64,
+    /// The longest allowed bulk string of a request.
+    pub proto_max_bulk_len: AtomicUsize,
+    /// The highest allowed size of an incomplete request.
+    pub client_query_buffer_limit: AtomicUsize,
+    pub output_limits: OutputLimits,
+    /// Commands that take this many microseconds enter the slow log. Negative for none, 0 for all.
+    pub slowlog_log_slower_than: AtomicI64,
+    pub slowlog_max_len: AtomicUsize,
+    /// Events that take this many milliseconds enter the latency history. 0 for none.
+    pub latency_monitor_threshold: AtomicU64,
+    /// True if `LATENCY HISTOGRAM` and `INFO latencystats` have data.
+    pub latency_tracking: AtomicBool,
+    /// The percentiles in `INFO latencystats`, between 0 and 100.
+    pub latency_percentiles: ArcSwap<Vec<f64>>,
+    /// True if values are moved when much more memory is resident than in use (see
+    /// [`crate::upkeep::compaction`]).
+    pub active_defrag: AtomicBool,
+    /// Bytes that may be wasted without a compaction. `active_defrag_threshold_lower` can allow
+    /// more.
+    pub active_defrag_ignore_bytes: AtomicU64,
+    /// The percentage of the memory in use that may be wasted without a compaction.
+    pub active_defrag_threshold_lower: AtomicU64,
+    /// A key is hot if other nodes forward at least this many reads of it a second. 0 if no key is
+    /// ever hot.
+    pub hot_key_reads: AtomicU64,
+    /// How many database changes a second are sampled to measure freshness
+    /// ([`crate::database::freshness::meter`]). 0 for none.
+    pub freshness_samples: AtomicU64,
+    /// The highest number of keys whose readers are remembered for client tracking. 0 for no limit.
+    pub tracking_table_max_keys: AtomicUsize,
+    /// `DEBUG SET-ACTIVE-EXPIRE 0` sets it to false.
+    pub active_expire: AtomicBool,
+    /// `DEBUG PAUSE-CRON` sets it to false.
+    pub housekeeping: AtomicBool,
+    /// The values of Redis' parameters that have no effect here. `CONFIG GET` returns them as they
+    /// were set. Their names come from the server's own table, so their number is limited.
+    remembered: Mutex<BTreeMap<&'static str, String>>,
+}
+
+/// The time after `maxmemory` was set below the memory in use. Until enough entries are evicted,
+/// writes go on as long as memory does not grow.
+#[derive(Default)]
+pub struct Lowering {
+    /// The fewest allocated bytes since the limit was lowered. 0 if the limit was never lowered in
+    /// this way.
+    least: AtomicU64,
+    /// Until this time, resident memory may exceed the limit, because the allocator returns the
+    /// memory of evicted entries to the system later.
+    until: AtomicI64,
+}
+
+/// The time in milliseconds in which the allocator returns the memory of evicted entries to the
+/// system.
+const RETURNED: UnixMillis = 10_000;
+
+impl Lowering {
+    /// Notes that `maxmemory` is now below the `used` bytes.
+    pub fn begin(&self, used: u64, now: UnixMillis) {
+        self.least.store(used, Relaxed);
+        self.until.store(now + RETURNED, Relaxed);
+    }
+
+    /// The number of allocated bytes up to which writes are accepted, even if it is above the
+    /// limit.
+    pub fn tolerated(&self, used: u64) -> u64 {
+        self.least.fetch_min(used, Relaxed)
+    }
+
+    /// True if resident memory may exceed the limit.
+    pub fn is_recent(&self, now: UnixMillis) -> bool {
+        now < self.until.load(Relaxed)
+    }
+}
+
+/// Redis' defaults (redis.conf), except for compaction, which Redis leaves off.
+mod defaults {
+    pub(super) const WASTE_IGNORED: u64 = 8 << 20;
+    pub(super) const WASTE_PERCENT: u64 = 6;
+    pub(super) const MAXCLIENTS: usize = 10_000;
+    pub(super) const TCP_KEEPALIVE_SECONDS: u64 = 300;
+    pub(super) const BULK: usize = 512 << 20;
+    pub(super) const QUERY_BUFFER: usize = 1 << 30;
+    pub(super) const SLOW_MICROS: i64 = 10_000;
+    pub(super) const SLOW_ENTRIES: usize = 128;
+    pub(super) const TRACKED_KEYS: usize = 1_000_000;
+    pub(super) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
+}
+
+impl Settings {
+    /// The number of bytes that may be allocated before entries are evicted. `None` for no limit.
+    #[inline]
+    pub fn memory_budget(&self) -> Option<u64> {
+        match self.maxmemory.load(Relaxed) {
+            0 => None,
+            limit => Some(limit.saturating_sub(self.withheld.load(Relaxed))),
+        }
+    }
+
+    /// True if new connections must authenticate.
+    pub fn needs_password(&self) -> bool {
+        self.requirepass.load().is_some()
+    }
+
+    /// True if `password` is the default user's password, or if that user has none. The time that
+    /// this takes does not depend on the position of the first difference.
+    pub fn admits(&self, password: &[u8]) -> bool {
+        match &*self.requirepass.load() {
+            None => true,
+            Some(right) => equal_in_constant_time(right, password),
+        }
+    }
+
+    /// The value that was set for a parameter without effect.
+    pub fn remembered(&self, name: &str) -> Option<String> {
+        self.remembered.lock().get(name).cloned()
+    }
+
+    /// Stores the value of a parameter without effect.
+    pub fn remember(&self, name: &'static str, value: String) {
+        self.remembered.lock().insert(name, value);
+    }
+
+    /// True if a command that took this many microseconds belongs in the slow log.
+    #[inline]
+    pub fn is_slow(&self, micros: u64) -> bool {
+        u64::try_from(self.slowlog_log_slower_than.load(Relaxed)).is_ok_and(|threshold| micros >= threshold)
+    }
+
+    /// True if an event that took this many milliseconds is a latency spike.
+    #[inline]
+    pub fn is_spike(&self, millis: u64) -> bool {
+        let threshold = self.latency_monitor_threshold.load(Relaxed);
+        threshold > 0 && millis >= threshold
+    }
+}
+
+/// Compares digests of the two. So the time of the comparison does not show how many of the first
+/// bytes are right.
+fn equal_in_constant_time(left: &[u8], right: &[u8]) -> bool {
+    use sha2::{Digest, Sha256};
+    let difference = Sha256::digest(left)
+        .iter()
+        .zip(Sha256::digest(right).iter())
+        .fold(0, |difference, (left, right)| difference | (left ^ right));
+    difference == 0
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            maxmemory: AtomicU64::new(0),
+            withheld: AtomicU64::new(0),
+            lowering: Lowering::default(),
+            maxclients: AtomicUsize::new(defaults::MAXCLIENTS),
+            requirepass: ArcSwapOption::empty(),
+            timeout: AtomicU64::new(0),
+            tcp_keepalive: AtomicU64::new(defaults::TCP_KEEPALIVE_SECONDS),
+            proto_max_bulk_len: AtomicUsize::new(defaults::BULK),
+            client_query_buffer_limit: AtomicUsize::new(defaults::QUERY_BUFFER),
+            output_limits: OutputLimits::default(),
+            slowlog_log_slower_than: AtomicI64::new(defaults::SLOW_MICROS),
+            slowlog_max_len: AtomicUsize::new(defaults::SLOW_ENTRIES),
+            latency_monitor_threshold: AtomicU64::new(0),
+            latency_tracking: AtomicBool::new(true),
+            latency_percentiles: ArcSwap::from_pointee(defaults::PERCENTILES.to_vec()),
+            active_defrag: AtomicBool::new(true),
+            active_defrag_ignore_bytes: AtomicU64::new(defaults::WASTE_IGNORED),
+            active_defrag_threshold_lower: AtomicU64::new(defaults::WASTE_PERCENT),
+            hot_key_reads: AtomicU64::new(0),
+            freshness_samples: AtomicU64::new(0),
+            tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
+            active_expire: AtomicBool::new(true),
+            housekeeping: AtomicBool::new(true),
+            remembered: Mutex::default(),
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! Builds a running node from a configuration.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use arc_swap::ArcSwap;
+use forebay_cluster::discovery::DiscoveryError;
+use forebay_cluster::membership::MembershipError;
+use forebay_cluster::state::Incarnation;
+use forebay_cluster::topology::address;
+use forebay_cluster::{NodeId, NodeNumber, PeerTlsError, Standing, Topology};
+use forebay_origin::{Fault, Origin};
+use forebay_store::{Store, StoreConfig};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::client::session::EntryPort;
+use crate::client::tracking;
+use crate::cluster::{Cluster, JoiningMember, as_frontend, follow_as_frontend, join};
+use crate::command::table::Table;
+use crate::config::{ClusterRole, Config};
+use crate::database::freshness;
+use crate::database::writes::{Behind, Writes, behind};
+use crate::engine::Engine;
+use crate::front::{http, peer, resp};
+use crate::node::Node;
+use crate::node::clock::Clock;
+use crate::node::identity::Identity;
+use crate::node::roles::{Role, Roles};
+use crate::node::settings::Settings;
+use crate::start::data_dir::DataDirError;
+use crate::start::descriptors;
+use crate::start::listeners::{ClusterListeners, Listeners, port_of};
+use crate::start::node_address::NodeAddress;
+use crate::start::tls::{self, TlsAcceptor};
+use crate::telemetry::Telemetry;
+use crate::upkeep::housekeeping;
+use crate::upkeep::reclaim::Reclaimer;
+
+/// A running node. [`App::drain`] shuts it down.
+pub struct App {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) accepting: JoinSet<()>,
+    /// Cancelling this ends the listeners.
+    pub(crate) closing: CancellationToken,
+    pub(crate) http: http::Thread,
+    pub(crate) housekeeping: JoinSet<()>,
+    pub(crate) threads: resp::Threads,
+    bind: IpAddr,
+    ports: Ports,
+}
+
+/// The ports on which the node listens. Port 0 is already replaced by the one that the system
+/// chose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ports {
+    pub open: u16,
+    pub direct: Option<u16>,
+    pub http: Option<u16>,
+    pub metrics: Option<u16>,
+    /// The gRPC port for other nodes.
+    pub peer: Option<u16>,
+}
+
+/// The reason why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("{}", lines(.0))]
+    Faults(Vec<Fault>),
+    #[error("error: {0}")]
+    DataDir(#[from] DataDirError),
+    #[error("error: {0}")]
+    Membership(#[from] MembershipError),
+    #[error("error: {0}")]
+    PeerTls(#[from] PeerTlsError),
+    #[error("error: {0}")]
+    Discovery(#[from] DiscoveryError),
+    #[error("error: the system cannot create a thread or socket: {0}")]
+    System(#[from] io::Error),
+}
+
+impl App {
+    /// Binds the sockets, builds the node and accepts connections. `background` runs loads and
+    /// housekeeping.
+    ///
+    /// # Errors
+    /// If a port cannot be opened, if the data directory cannot be used, if a certificate,
+    /// `--discover` or the origin's configuration is invalid, or if the system cannot create
+    /// threads.
+    pub fn start<'a>(config: &'a Config, background: &'a Handle) -> BoxFuture<'a, Result<App, StartError>> {
+        async move {
+            config.warnings.iter().for_each(|warning| warn!("{}", warning.as_log_line()));
+            let mut listeners = Listeners::bind(&config.listeners, config.role.member()).map_err(StartError::Faults)?;
+            if let Some(peer_listeners) = listeners.cluster.as_ref().filter(|_| config.has_unprotected_peer_ports()) {
+                warn_of_unprotected_ports(config.listeners.bind, peer_listeners);
+            }
+            let address = NodeAddress::find(config).await?;
+            let ports = Ports::of(&listeners);
+            let tls = config.tls.as_ref().map(tls::acceptor).transpose().map_err(StartError::Faults)?;
+            let origin = start_origin(config).await.map_err(StartError::Faults)?;
+            let (joining, cluster) = match (&config.role, listeners.cluster.take()) {
+                (ClusterRole::Member(cluster), Some(peer_listeners)) => {
+                    let (joining, cluster) = join(config, cluster, &address, ports, peer_listeners).await?;
+                    (Some(joining), Some(cluster))
+                }
+                (ClusterRole::Frontend(frontend), _) => {
+                    (None, Some(as_frontend(frontend, config.threads, config.peer_tls.as_ref())?))
+                }
+                (ClusterRole::Alone | ClusterRole::Member(_), _) => (None, None),
+            };
+            let node = Arc::new(build(config, address, ports, origin, cluster)?);
+            tracking::watch(&node);
+            let app = App::open(node, listeners, (config.listeners.bind, ports), tls, joining, background).await?;
+            app.announce();
+            Ok(app)
+        }
+        .boxed()
+    }
+
+    async fn open(
+        node: Arc<Node>,
+        listeners: Listeners,
+        (bind, ports): (IpAddr, Ports),
+        tls: Option<TlsAcceptor>,
+        joining: Option<JoiningMember>,
+        background: &Handle,
+    ) -> Result<App, StartError> {
+        let engine = Arc::new(Engine::new(Arc::clone(&node), background.clone()));
+        let mut housekeeping = housekeeping::start(&node, background);
+        let (workers, threads) = resp::Workers::start(node.identity.worker_threads, &engine, tls.as_ref(), background)?;
+        let workers = Arc::new(workers);
+        if let Some(joining) = joining {
+            let accept = |listener, port| peer::accept(listener, port, Arc::clone(&workers));
+            joining.take_part(&engine, accept, &mut housekeeping, background).await;
+        }
+        follow_as_frontend(&node, &mut housekeeping, background);
+        if node.origin.is_some() {
+            let (engine, node) = (Arc::clone(&engine), Arc::clone(&node));
+            let claiming = Arc::clone(&engine);
+            match node.cluster {
+                // No other node can own the keys, so the records of this node's write-behind
+                // journal go straight into its store.
+                None => behind::put_back(&node),
+                Some(_) => {
+                    drop(housekeeping.spawn_on(async move { match behind::claim(claiming).await {} }, background))
+                }
+            }
+            housekeeping.spawn_on(async move { match behind::flush(node).await {} }, background);
+            housekeeping.spawn_on(async move { match freshness::run_feed_leader(engine).await {} }, background);
+        }
+        let (mut accepting, closing) = (JoinSet::new(), CancellationToken::new());
+        let direct = listeners.direct.map(|listener| (listener, EntryPort::Direct));
+        for (listener, entry_port) in std::iter::once((listeners.open, EntryPort::Open)).chain(direct) {
+            let (engine, workers) = (Arc::clone(&engine), Arc::clone(&workers));
+            accepting.spawn_on(resp::accept(listener, entry_port, engine, workers, closing.clone()), background);
+        }
+        let http = http::Thread::start(&engine, listeners.http, listeners.metrics, tls)?;
+        Ok(App { engine, accepting, closing, http, housekeeping, threads, bind, ports })
+    }
+
+    /// The engine, which runs the requests.
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// The node's state, which all tasks share.
+    pub fn node(&self) -> &Arc<Node> {
+        self.engine.node()
+    }
+
+    /// The address on which all listeners accept connections.
+    pub fn bind(&self) -> IpAddr {
+        self.bind
+    }
+
+    /// The ports on which the node listens.
+    pub fn ports(&self) -> Ports {
+        self.ports
+    }
+
+    fn announce(&self) {
+        let Node { identity, origin, .. } = &**self.node();
+        info!(
+            version = env!("CARGO_PKG_VERSION"),
+            node = %identity.node_id,
+            bind = identity.bind,
+            port = self.ports.open,
+            direct_port = self.ports.direct,
+            http_port = self.ports.http,
+            metrics_port = self.ports.metrics,
+            threads = identity.worker_threads,
+            groups = origin.as_ref().map(|origin| origin.groups().len()),
+            "accepting connections"
+        );
+    }
+}
+
+impl Ports {
+    fn of(listeners: &Listeners) -> Ports {
+        Ports {
+            open: port_of(&listeners.open),
+            direct: listeners.direct.as_ref().map(port_of),
+            http: listeners.http.as_ref().map(port_of),
+            metrics: listeners.metrics.as_ref().map(port_of),
+            peer: listeners.cluster.as_ref().map(|cluster| port_of(&cluster.peer)),
+        }
+    }
+}
+
+/// Warns that the ports for nodes have no protection: passwords and `--tls-…` are for clients only.
+fn warn_of_unprotected_ports(bind: IpAddr, peer_listeners: &ClusterListeners) {
+    let (peer, raft) = (port_of(&peer_listeners.peer), port_of(&peer_listeners.raft));
+    warn!(
+        "any machine that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
+         without a password, and remove nodes: set --peer-tls-cert, --peer-tls-key and --peer-tls-ca, or allow only \
+         nodes and `forebay frontend` processes to reach these ports (a firewall, a security group) and confirm this \
+         with --insecure"
+    );
+}
+
+async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Fault>> {
+    match &config.origin {
+        None => Ok(None),
+        Some(origin) => Origin::start(origin.clone(), config.groups.clone()).await.map(|origin| Some(Arc::new(origin))),
+    }
+}
+
+fn build(
+    config: &Config,
+    address: NodeAddress,
+    ports: Ports,
+    origin: Option<Arc<Origin>>,
+    cluster: Option<Cluster>,
+) -> io::Result<Node> {
+    let clock = Clock::new();
+    let store = Store::new(StoreConfig { databases: config.databases, seed: rand::random(), ..StoreConfig::default() });
+    store.settings().set_policy(config.maxmemory_policy);
+    let identity = Identity {
+        node_id: address.id.clone(),
+        run_id: NodeId::from_bytes(rand::random()).to_string(),
+        started_at: clock.unix_millis(),
+        worker_threads: config.threads,
+        port: ports.open,
+        bind: config.listeners.bind.to_string(),
+        databases: config.databases,
+        executable: std::env::current_exe().unwrap_or_default(),
+        config_file: config.file.clone(),
+        zone: address.zone.clone(),
+        debug_commands: config.debug_commands,
+    };
+    let (topology, roles) = match &cluster {
+        Some(cluster) => (Topology::of(&cluster.state().borrow(), None), Roles::all(Role::Away)),
+        None => (Topology::solo(alone(address, ports)), Roles::all(Role::Owned)),
+    };
+    Ok(Node {
+        reclaimer: Reclaimer::start()?,
+        // Each worker thread has its own statistics, and so has the HTTP thread
+        // (`Node::http_worker`).
+        telemetry: Telemetry::new(config.threads + 1, Table::get().size()),
+        settings: settings(config),
+        identity,
+        clock,
+        store,
+        origin,
+        groups: Default::default(),
+        freshness: Default::default(),
+        writes: Writes::new(Behind::open(config.identity.data_dir.as_deref(), config.write_behind_max)?),
+        topology: ArcSwap::from_pointee(topology),
+        roles,
+        cluster,
+        changes: watch::Sender::new(0),
+        waiting: Default::default(),
+        clients: Default::default(),
+        channels: Default::default(),
+        compactions: Default::default(),
+        eviction_needed: Default::default(),
+        gates: Default::default(),
+        tracking: Default::default(),
+    })
+}
+
+/// The description of a node without a cluster, which has no port for other nodes.
+fn alone(NodeAddress { id, host, zone }: NodeAddress, ports: Ports) -> forebay_cluster::Node {
+    forebay_cluster::Node {
+        number: NodeNumber(1),
+        id,
+        peer_address: address(&host, 0),
+        host,
+        open_port: ports.open,
+        direct_port: ports.direct.unwrap_or_default(),
+        http_port: ports.http.unwrap_or_default(),
+        peer_port: 0,
+        raft_port: 0,
+        zone,
+        standing: Standing::Up,
+        incarnation: Incarnation(0),
+    }
+}
+
+fn settings(config: &Config) -> Settings {
+    let settings = Settings::default();
+    settings.maxmemory.store(config.maxmemory, Relaxed);
+    settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
+    settings.freshness_samples.store(config.freshness_samples, Relaxed);
+    settings.maxclients.store(descriptors::raise_limit_for(config.maxclients), Relaxed);
+    settings.requirepass.store(config.requirepass.as_ref().map(|password| Arc::new(password.clone().into_bytes())));
+    settings
+}
+
+fn lines(faults: &[Fault]) -> String {
+    faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}

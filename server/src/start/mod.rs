@@ -1,0 +1,14 @@
+//! Starts the program, builds a running node from its configuration, and shuts it down.
+
+pub mod app;
+pub mod data_dir;
+pub mod descriptors;
+pub mod drain;
+pub mod ecs;
+pub mod listeners;
+pub mod logging;
+pub mod node_address;
+pub mod program;
+pub mod signals;
+pub mod tables;
+pub mod tls;

@@ -1,0 +1,104 @@
+//! `--tables`: adds a group for each selected table to the groups of the configuration.
+
+use std::time::{Duration, Instant};
+
+use forebay_origin::{
+    Fault, Following, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables,
+};
+use tracing::{info, warn};
+
+use crate::config::Config;
+use crate::start::app::StartError;
+
+/// How long a node waits at its start for a database that does not answer. Containers start
+/// together, and a database that recovers from a crash takes a while. After this time, the node
+/// ends, so that its supervisor sees the fault.
+const DATABASE_WAIT: Duration = Duration::from_secs(60);
+
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The configuration with the groups of its tables. Waits for a database that does not answer yet.
+///
+/// # Errors
+/// When the database does not answer in time or refuses to list its tables, when a table that
+/// `--tables` names cannot be served, or when there would be too many groups.
+pub async fn with_table_groups(config: &Config) -> Result<Config, StartError> {
+    if let Some(Fault { place, problem, hint, .. }) = forgotten_groups(config) {
+        warn!("{place}: {problem}: {hint}");
+    }
+    let Some((origin, selection)) = wanted(config) else { return Ok(config.clone()) };
+    let served = wait_for_tables(origin, selection, &config.groups).await?;
+    report(&served);
+    let groups: Vec<GroupConfig> = config.groups.iter().cloned().chain(served.groups).collect();
+    Ok(Config { groups, ..config.clone() })
+}
+
+/// The database and its tables that the configuration selects.
+pub(crate) fn wanted(config: &Config) -> Option<(&OriginConfig, &TableSelection)> {
+    config.origin.as_ref().zip(config.tables.as_ref())
+}
+
+/// A warning if the configuration has an origin, but neither groups nor `--tables`. The node then
+/// loads nothing until its cluster has groups.
+pub(crate) fn forgotten_groups(config: &Config) -> Option<Fault> {
+    let is_forgotten = config.origin.is_some() && config.groups.is_empty() && config.tables.is_none();
+    let problem = "no group says which keys to load, so this node loads nothing until its cluster has groups \
+                   (`forebay groups apply`)";
+    let hint = "give --tables all to serve every table with a primary key, or --groups FILE for queries of your own";
+    is_forgotten.then(|| Fault::unplaced("--origin", problem, hint))
+}
+
+async fn wait_for_tables(
+    origin: &OriginConfig,
+    selection: &TableSelection,
+    own: &[GroupConfig],
+) -> Result<ServedTables, StartError> {
+    let began = Instant::now();
+    let mut is_reported = false;
+    loop {
+        match serve_tables(origin, selection, own).await {
+            Ok(served) => return Ok(served),
+            Err(TablesError::Unreachable(fault)) if began.elapsed() < DATABASE_WAIT => {
+                if !is_reported {
+                    warn!("--tables waits up to {DATABASE_WAIT:?} for the database: {}", fault.problem);
+                }
+                is_reported = true;
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(error) => return Err(StartError::Faults(error.into_faults())),
+        }
+    }
+}
+
+/// Logs the served tables, each with the feed that reports its changes, and the tables that are not
+/// served.
+fn report(served: &ServedTables) {
+    for Fault { problem, hint, .. } in &served.passed_over {
+        let hint = if hint.is_empty() { String::new() } else { format!("; {hint}") };
+        info!("not served by --tables: {}", one_line(&format!("{problem}{hint}")));
+    }
+    for following in &served.following {
+        let line = one_line(&with_reasons(following));
+        match following.feed {
+            Some(_) => info!("{line}"),
+            None => warn!("{line}"),
+        }
+    }
+    if served.groups.is_empty() {
+        warn!("--tables serves no table");
+    }
+}
+
+fn with_reasons(following: &Following) -> String {
+    let reasons: Vec<String> = following.reasons().collect();
+    match reasons.is_empty() {
+        true => following.to_string(),
+        false => format!("{following}: {}", reasons.join("; ")),
+    }
+}
+
+/// Names in the database can contain line ends.
+fn one_line(text: &str) -> String {
+    text.replace(['\r', '\n'], " ")
+}

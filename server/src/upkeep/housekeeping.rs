@@ -1,0 +1,106 @@
+//! Background tasks of a node. One keeps memory below its limit, and closes idle or stalled
+//! connections. The other subscribes to changes of keys that this node's clients track (CLIENT
+//! TRACKING) and other nodes own.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tracing::warn;
+
+use crate::client::clients::Order;
+use crate::client::tracking::listen;
+use crate::node::Node;
+use crate::node::memory;
+use crate::upkeep::compaction;
+use crate::upkeep::eviction;
+
+/// Time between two checks of memory and connections.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Starts the tasks. They end when the returned set is shut down.
+pub fn start(node: &Arc<Node>, background: &Handle) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn_on(check_periodically(Arc::clone(node)), background);
+    let listening = listen::listen(Arc::clone(node));
+    tasks.spawn_on(async move { match listening.await {} }, background);
+    tasks
+}
+
+async fn check_periodically(node: Arc<Node>) {
+    let mut interval = tokio::time::interval(INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        if !node.is_upkeep_paused(node.clock.unix_millis()) {
+            let resident = memory::resident();
+            withhold(&node, resident);
+            let wasted = compaction::goal(&node, resident);
+            node.compactions.request(wasted);
+            if wasted > 0 {
+                memory::give_back();
+            }
+            eviction::notify_if_short(&node);
+            node.tracking.shrink_table(&node);
+            close_idle(&node);
+            close_stalled(&node);
+        }
+        node.telemetry.sample_rates(node.clock.unix_millis());
+    }
+}
+
+/// Adjusts the part of `maxmemory` that may not be allocated, so that resident memory stays near
+/// the limit as well.
+fn withhold(node: &Node, resident: u64) {
+    if node.settings.lowering.is_recent(node.clock.unix_millis()) {
+        return;
+    }
+    let (limit, before) = (node.settings.maxmemory.load(Relaxed), node.settings.withheld.load(Relaxed));
+    let withheld = match limit {
+        0 => 0,
+        limit => memory::withheld(limit, resident, before),
+    };
+    node.settings.withheld.store(withheld, Relaxed);
+}
+
+/// Closes clients that have been idle for longer than the setting `timeout`. As in Redis, clients
+/// that have subscribed to a channel or wait for a reply are not idle.
+fn close_idle(node: &Node) {
+    let timeout = node.settings.timeout.load(Relaxed) as i64 * 1000;
+    if timeout == 0 {
+        return;
+    }
+    let now = node.clock.unix_millis();
+    for client in node.clients.all() {
+        // The flag is read before the time, because a client that stops waiting sets the time
+        // before it clears the flag.
+        let is_silent = !client.is_waiting.load(Acquire) && now - client.last_active_at.load(Relaxed) > timeout;
+        if is_silent && !client.is_subscribed() {
+            client.order(Order::Kill);
+        }
+    }
+}
+
+/// Closes connections whose clients have left too many bytes of replies unread for too long. Also
+/// closes connections that are stuck: the client reads no replies, and the node has no memory for
+/// the client's next requests.
+fn close_stalled(node: &Node) {
+    let now = node.clock.unix_millis();
+    let limits = &node.settings.output_limits;
+    if limits.all()[0][1] == 0 && node.clients.read_ahead.load(Relaxed) == 0 {
+        return;
+    }
+    for client in node.clients.all() {
+        let reason = if limits.are_exceeded_too_long(&client.unsent, now) {
+            "more replies are unread than the soft limit of client-output-buffer-limit allows"
+        } else if client.unsent.is_blocked_too_long(now) {
+            "the client reads no replies, and there is no memory for its next requests"
+        } else {
+            continue;
+        };
+        warn!(id = client.id, address = %client.peer, unread = client.unsent.bytes(), "a connection is closed: {reason}");
+        client.order(Order::Kill);
+    }
+}
