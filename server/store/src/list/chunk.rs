@@ -120,8 +120,14 @@ impl Chunk {
         self.start -= added;
     }
 
-    /// Replaces a range of the buffer by room for `added` bytes, and moves the bytes behind it.
+    /// Replaces a range of the packed bytes by room for `added` bytes, and moves the bytes behind
+    /// it.
     fn resize_within(&mut self, range: Range<usize>, added: usize) {
+        // In a queue, the room of removed elements is in front. It is used before the buffer grows.
+        if self.buffer.len() + added > self.buffer.capacity() && self.start > self.packed().len() / GROWTH_SHARE {
+            self.buffer.drain(..std::mem::take(&mut self.start));
+        }
+        let range = self.start + range.start..self.start + range.end;
         let old = self.buffer.len();
         let new = old - range.len() + added;
         if new > self.buffer.capacity() {
@@ -146,7 +152,7 @@ impl Buffer for Chunk {
         let added = parts.iter().map(|part| part.len()).sum();
         match range.start {
             0 => self.resize_front(range.end, added),
-            _ => self.resize_within(self.start + range.start..self.start + range.end, added),
+            _ => self.resize_within(range.clone(), added),
         }
         let mut at = range.start;
         for part in parts {

@@ -143,12 +143,15 @@ fn the_encoding_changes_at_the_same_limits_as_in_redis() {
 
 #[test]
 fn a_queue_uses_memory_for_its_present_elements_only() {
-    let mut list = empty(-2).store();
-    push(&mut list, 100, b"element");
-    for _ in 0..100_000 {
-        push(&mut list, 1, b"element");
-        remove(&mut list, 0..1);
+    for (len, grows_at_back) in [(200, true), (200, false), (3_000, true), (3_000, false)] {
+        let mut list = empty(-2).store();
+        push(&mut list, len, b"element");
+        for _ in 0..100_000 {
+            list.edit(|edit| ListMut::new(edit).insert(if grows_at_back { len } else { 0 }, b"element"));
+            remove(&mut list, if grows_at_back { 0..1 } else { len..len + 1 });
+        }
+        let CollectionView::Large(list) = list.view() else { panic!("{len} elements fit into an entry") };
+        let allocated = list.allocated(None);
+        assert!(allocated < 2 * 8 * len, "{allocated} bytes for {len} elements of 8 bytes");
     }
-    let CollectionView::Large(list) = list.view() else { return };
-    assert!(list.allocated(None) < 4_000, "{} bytes for 100 elements of 9 bytes", list.allocated(None));
 }
