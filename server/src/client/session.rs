@@ -42,6 +42,8 @@ pub struct Session {
     pub(crate) is_queueing: bool,
     /// The commands since MULTI, and the watched keys. `None` if there are none.
     pub(crate) transaction: Option<Box<Transaction>>,
+    /// True if `FOREBAY.EXEC` counts its commands, because it runs on the client's own thread.
+    pub(crate) counts_queued: bool,
     /// The requests come from this node itself, or from another node.
     pub(crate) is_internal: bool,
     /// Requests of a pipeline that were sent to the owners of their keys before their turn. `None`
@@ -160,6 +162,7 @@ impl Session {
             is_subscribed: false,
             is_queueing: false,
             transaction: None,
+            counts_queued: false,
             replies: Replies::On,
             no_touch: false,
             worker,
@@ -236,6 +239,12 @@ impl Session {
         if let Some(transaction) = self.transaction.as_mut().filter(|_| self.is_queueing) {
             transaction.is_aborted = true;
         }
+    }
+
+    /// Selects a database.
+    pub(crate) fn select(&mut self, db: u16) {
+        self.db = db;
+        self.client.db.store(db, Relaxed);
     }
 
     /// Forgets the queued commands and the watched keys.

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::call::Call;
 use super::error::CommandError;
 use super::packed_transaction::WATCHED;
-use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Run, Spec};
 use super::statistics;
 use super::table::{Command, Table};
 use crate::client::session::ReplayedCommand;
@@ -89,7 +89,7 @@ fn commands(mut args: Args<'_>) -> impl Iterator<Item = Args<'_>> {
 /// each command. It is null if a watched key has changed.
 fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let after_keys = 2 + call.number_of_keys(1)?;
-    for watched in call.arg(after_keys + 1).chunks_exact(WATCHED) {
+    for watched in call.args.get(after_keys + 1).ok_or(CommandError::Syntax)?.chunks_exact(WATCHED) {
         let number = |at: usize| u64::from_le_bytes(watched[at..at + 8].try_into().expect("eight bytes"));
         let key = call.keys.get(number(0) as usize).ok_or(CommandError::Syntax)?;
         if version_of(call, keyspace, key) != number(8) && call.node.freshness.guards.has(Guard::Watch) {
@@ -102,7 +102,8 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let (mut changes, mut clock) = (Changes::default(), call.node.clock.instant());
     for args in commands(queued) {
         let command = Table::get().resolve(args).map_err(|unresolved| unresolved.error);
-        let counted = command.as_ref().ok().copied().filter(|command| !command.is_internal());
+        let counted =
+            command.as_ref().ok().copied().filter(|command| call.session.counts_queued && !command.is_internal());
         let result = command.and_then(|command| run_one(call, keyspace, command, args, &mut changes));
         if let Err(error) = &result {
             statistics::answer_error(call.node, error, call.reply);
@@ -123,6 +124,9 @@ fn run_one(
     args: Args<'_>,
     changes: &mut Changes,
 ) -> Result<(), CommandError> {
+    if !matches!(command.spec.run, Run::Keys(_)) {
+        return Err(CommandError::Syntax);
+    }
     let (mark, before, node) = (call.reply.mark(), keyspace.changes(), call.node);
     let key_at = |at: u32| {
         let name = &args[at as usize];
@@ -212,6 +216,7 @@ fn version(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
     // The read lets the engine load a missing key first. It counts as neither a hit nor a miss.
     keyspace.set_access(Access { count: false, ..keyspace.access() });
     let _value = keyspace.read(&call.keys[0]);
+    keyspace.watch(&call.keys[0]);
     let version = version_of(call, keyspace, &call.keys[0]);
     call.reply.bulk(&version.to_le_bytes());
     Ok(())

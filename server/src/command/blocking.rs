@@ -191,7 +191,8 @@ impl<'c> BlockingRequest<'c> {
 pub(crate) enum Phase {
     /// The first attempt. It fails if a key has a value of another type.
     First,
-    /// A later attempt. It ignores such keys until another key has an element.
+    /// A later attempt. A key of another type causes an error only once one of the keys has an
+    /// element.
     Again,
     /// The client no longer waits. This ends the attempt that is under way.
     End,
@@ -237,6 +238,9 @@ pub(crate) fn ticket_of(args: Args<'_>) -> Option<(Ticket, usize)> {
 fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let at = 3 + call.number_of_keys(1)?;
     let operation = Operation::parse(call, at + 1)?;
+    if matches!(operation, Operation::Move(..)) && call.keys.len() != 2 {
+        return Err(CommandError::Syntax);
+    }
     let ticket = ticket_of(call.args).map(|(ticket, _)| ticket);
     let sources = if matches!(operation, Operation::Move(..)) { 1 } else { call.keys.len() };
     let taken = match call.arg(at) {
@@ -249,7 +253,8 @@ fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         (Ok(false), _) => call.reply.null_array(),
         (Ok(true) | Err(_), _) => {}
     }
-    // The request ends, also after an error. So the next one in the queue has its turn.
+    // The request has ended, with a result or an error. Remove its places and wake the next
+    // request.
     if let Some(ticket) = ticket.filter(|_| call.node.waiting.is_any()) {
         call.node.waiting.leave(ticket, &call.keys[..sources]);
         call.node.waiting.changed(keyspace, &call.keys[..sources]);
@@ -299,7 +304,7 @@ impl Operation {
     fn parse(call: &Call<'_>, at: usize) -> Result<Operation, CommandError> {
         use lists::End::{Left, Right};
         use sorted_set_pop::End::{Max, Min};
-        Ok(match call.arg(at) {
+        Ok(match call.args.get(at).ok_or(CommandError::Syntax)? {
             b"LPOP" => Operation::PopElements(Left, None),
             b"RPOP" => Operation::PopElements(Right, None),
             b"ZPOPMIN" => Operation::PopMembers(Min, None),

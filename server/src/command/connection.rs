@@ -141,8 +141,7 @@ fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn select(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let db = call.database(1)?;
-    call.session.db = db;
-    call.session.client.db.store(db, Relaxed);
+    call.session.select(db);
     call.reply.ok();
     Ok(Flow::Continue)
 }

@@ -64,7 +64,7 @@ pub(crate) struct PackedTransaction<'t> {
     keys: SmallVec<[&'t [u8]; FEW]>,
     /// For each key: `w` if a command may change it, and otherwise `r`.
     uses: SmallVec<[u8; FEW]>,
-    /// The index of each key from number [`FEW`] on.
+    /// The indexes of the keys after the first [`FEW`].
     places: Option<HashMap<&'t [u8], usize>>,
     versions: Vec<u8>,
     digits: itoa::Buffer,

@@ -66,7 +66,7 @@ impl Bounds {
             Bounds::Scores(lower, upper) => (
                 set.partition_point(|_, score| score < lower.value || (lower.is_excluded && score == lower.value)),
                 match upper.is_excluded {
-                    // A small set would be read to its end.
+                    // Skip the search for +inf, because it would scan a small set completely.
                     false if upper.value == f64::INFINITY => set.len(),
                     false => set.partition_point(|_, score| score <= upper.value),
                     true => set.partition_point(|_, score| score < upper.value),

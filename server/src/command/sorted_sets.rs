@@ -246,8 +246,8 @@ fn zadd(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     add(call, keyspace, Options::default())
 }
 
-/// The members that ZADD sets. With options such as NX, the present score decides whether a member
-/// changes, so there are none.
+/// The members that ZADD sets. Returns none with NX, GT, LT or INCR, because the result then
+/// depends on the present score.
 fn members_of_zadd(args: Args<'_>) -> Positions {
     let is_set_anyway = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"ch") || arg.eq_ignore_ascii_case(b"xx");
     let first = 2 + args.iter().skip(2).take_while(is_set_anyway).count();

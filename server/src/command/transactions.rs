@@ -56,6 +56,7 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("watch", -2, FAST.union(Flags::IN_TRANSACTION).union(Flags::COLLECTION), Categories::TRANSACTION)
         .keys(&[KeySpec::range(KeyUse::RO, 1, -1, 1)])
         .on_node(watch)
+        .differs("EXEC also fails if a key has moved to another node. It can fail if more than 28,000 keys with one hash tag are watched at a time, or if many other keys were watched and ten seconds have passed.")
         .docs(
             "transactions",
             "2.2.0",

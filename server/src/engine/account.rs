@@ -37,6 +37,7 @@ impl Engine {
             return self.answer_error(error, reply);
         }
         session.end_transaction();
+        session.end_caching();
         self.answer_error(&CommandError::discarded(&String::from_utf8_lossy(&error.line())), reply);
     }
 

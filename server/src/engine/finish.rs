@@ -111,6 +111,7 @@ impl Engine {
                     // Between MULTI and EXEC, only EXEC waits for loads.
                     if session.is_queueing {
                         session.end_transaction();
+                        session.end_caching();
                     }
                     self.answer_error(&CommandError::Unsettled, reply);
                     return Step::Done;

@@ -70,7 +70,8 @@ impl Engine {
             Err(error) => {
                 reply.rewind(mark);
                 match command.is_internal() {
-                    // The client's node counts the error, as one of the client's own command.
+                    // Do not count the error here. The client's node counts it for the client's
+                    // command.
                     true => reply.error(error.line()),
                     false => self.answer_error(&error, reply),
                 }

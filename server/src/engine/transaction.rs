@@ -25,6 +25,7 @@ use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::error::CommandError;
 use crate::command::packed_transaction::{PackedTransaction, QueuedCommand};
 use crate::command::spec::Flags;
+use crate::node::clock::Instant;
 
 impl Engine {
     /// Queues a request of a transaction, or runs it if it is about the transaction itself.
@@ -34,7 +35,7 @@ impl Engine {
         session: &mut Session,
         request: &Request<'_>,
         reply: &mut Reply,
-        clock: &mut crate::node::clock::Instant,
+        clock: &mut Instant,
     ) -> Step {
         let Request { command, args, topology, .. } = *request;
         if command.spec.flags.contains(Flags::IN_TRANSACTION) {
@@ -77,8 +78,8 @@ impl Engine {
     }
 
     /// Runs EXEC on this node, if the transaction can be one request and this node serves its keys.
-    /// Returns [`Wait::Transaction`] if not, and for WATCH. If the result is a wait, nothing has
-    /// run, and the session still has its transaction.
+    /// Returns [`Wait::Transaction`] otherwise. WATCH also comes here, and always gets that result.
+    /// If the result is a wait, nothing has run, and the session still has its transaction.
     #[inline(never)]
     pub(super) fn exec_here(
         &self,
@@ -90,8 +91,10 @@ impl Engine {
         let Some(transaction) = session.transaction.as_deref().filter(|_| session.is_queueing) else {
             return Ok(Step::Wait(Wait::Transaction));
         };
-        // A peer's request is never forwarded. So nothing is sent if the slot moves meanwhile.
+        // Run as a peer's request, because such a request is never forwarded. If the slot has
+        // moved, `exec` takes over.
         let mut own = session.for_a_part(EntryPort::Peer, session.now);
+        own.counts_queued = true;
         match self.run_as_one(&mut own, transaction, topology, reply, load_results) {
             Some(ended @ (Ok(Step::Done) | Err(_))) => {
                 session.end_transaction();
@@ -183,15 +186,16 @@ impl Engine {
         }
         let mut replies = vec![Bytes::new(); queued.len()];
         let mut watched: Vec<&WatchedKey> = transaction.watched.iter().collect();
-        // True until a command on keys, or another write, has run. So long, EXEC can fail as a
-        // whole.
-        let (mut begin, mut may_fail) = (0, true);
+        // EXEC can fail as a whole until a command has had an effect.
+        let (mut begin, mut may_fail, db) = (0, true, session.db);
         loop {
             let (together, alone) = next_part(&queued[begin..]);
             let end = begin + together.len();
             match self.run_together(session, together, &watched, &mut replies[begin..end], reply).await {
                 Ok(true) => {}
                 Ok(false) => {
+                    // A SELECT at the start of the transaction may have run.
+                    session.select(db);
                     reply.null_array();
                     return Ok(());
                 }
@@ -209,8 +213,10 @@ impl Engine {
             if begin >= queued.len() {
                 break;
             }
-            may_fail &= together.is_empty() && !alone.is_some_and(|alone| gates::writes(alone.command.spec.flags));
-            if !may_fail {
+            let divider = alone.filter(|alone| alone.is_about_all_keys());
+            may_fail &= together.is_empty() && divider.is_none();
+            // The watched keys are checked in each request up to the first that can change keys.
+            if !together.is_empty() || divider.is_some_and(|divider| gates::writes(divider.command.spec.flags)) {
                 watched.clear();
             }
         }
@@ -263,13 +269,25 @@ impl Engine {
             return Ok(Some(Vec::new()));
         }
         check_slots(&self.node.topology.load(), packed.keys())?;
+        let began = self.node.clock.instant();
         let mut content = self.run_for_transaction(session, &packed.args(), reply).await?;
         match number(&mut content, b'*') {
             Some(count) if count == commands.len() as i64 => {
-                let parts = (0..count).map(|_| take_reply(&mut content)).collect::<Option<_>>();
-                parts.map(Some).ok_or_else(unexpected_reply)
+                let parts: Option<Vec<Bytes>> = (0..count).map(|_| take_reply(&mut content)).collect();
+                let parts = parts.ok_or_else(unexpected_reply)?;
+                self.count_together(session, commands, &parts, began);
+                Ok(Some(parts))
             }
             _ => Ok(None),
+        }
+    }
+
+    /// Counts commands that have run as one request. Each gets the same share of its time.
+    fn count_together(&self, session: &Session, commands: &[QueuedCommand<'_>], replies: &[Bytes], began: Instant) {
+        let nanos = self.node.clock.nanos_between(began, self.node.clock.instant());
+        for (queued, reply) in commands.iter().zip(replies).filter(|(queued, _)| !queued.command.is_internal()) {
+            let counters = self.node.telemetry.workers.of(session.worker);
+            counters.ran(queued.command.id, nanos / commands.len() as u64, reply.starts_with(b"-"));
         }
     }
 
@@ -297,7 +315,10 @@ impl Engine {
     async fn run_alone(&self, session: &mut Session, queued: &QueuedCommand<'_>, reply: &mut Reply) -> Bytes {
         let mut own = Reply::new();
         own.set_protocol(reply.protocol());
+        let was_caching = session.tracks().is_some_and(|tracks| tracks.caching);
         let _step = Box::pin(self.execute(session, queued.args(), &mut own)).await;
+        // CLIENT CACHING lasts until the end of the transaction.
+        session.tracks.iter_mut().for_each(|tracks| tracks.caching |= was_caching);
         // HELLO changes the protocol.
         reply.set_protocol(own.protocol());
         let len = own.remaining();
@@ -305,8 +326,8 @@ impl Engine {
     }
 }
 
-/// The first commands that run together, and the command behind them, which runs alone. Commands
-/// without keys run after the others of their part. So a part does not begin with one.
+/// Splits off the next commands that run as one request, and the following command, which runs
+/// alone. A leading command without keys runs alone, so that it keeps its place in the order.
 fn next_part<'q, 't>(queued: &'q [QueuedCommand<'t>]) -> (&'q [QueuedCommand<'t>], Option<&'q QueuedCommand<'t>>) {
     let len = match queued.first().is_some_and(QueuedCommand::uses_keys) {
         true => queued.iter().position(QueuedCommand::is_about_all_keys).unwrap_or(queued.len()),

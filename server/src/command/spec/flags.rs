@@ -60,8 +60,8 @@ bitflags::bitflags! {
         const CLUSTER_MODE = 1 << 32;
         /// Does not end the effect of `CLIENT CACHING`, which otherwise lasts for one command.
         const KEEPS_CACHING = 1 << 33;
-        /// Has no keys, but the next requests may be prepared before it runs, because it does not
-        /// select another database. EXEC can do so, but then it waits, which ends the batch.
+        /// Does not end a batch, because it cannot change the selected database. An EXEC that
+        /// contains SELECT waits, and waiting ends the batch.
         const CONTINUES_BATCH = 1 << 34;
         /// Ends the transaction even if it is refused.
         const ENDS_TRANSACTION = 1 << 35;

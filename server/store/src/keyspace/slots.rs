@@ -177,12 +177,17 @@ impl Keyspace<'_> {
         Stamp { digest: is_whole.then(|| digest.sum() ^ mark), filled_at, deadline: entry.deadline() }
     }
 
-    /// A number that changes with each write of the key, also if the value stays the same. It also
-    /// changes when the value expires or is evicted. This reads all bytes of a string, but not the
-    /// elements of a large collection.
+    /// Lets [`Keyspace::version`] notice the key's writes from now on.
+    pub fn watch(&mut self, key: &Key<'_>) {
+        let (has_value, now) = (self.find_live(key).is_some(), self.now);
+        self.shard_mut(key).watched_keys.watch(key, has_value, now);
+    }
+
+    /// A number that changes with the key's value and deadline. After [`Keyspace::watch`], it also
+    /// changes with the next write if the value stays the same. This reads all bytes of a string,
+    /// but not the elements of a large collection.
     pub fn version(&mut self, key: &Key<'_>) -> u64 {
-        let of_value = self.value_version(key);
-        of_value ^ self.shard_mut(key).watched_keys.mark(key, of_value != 0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        self.value_version(key) ^ self.shard(key).watched_keys.mark(key).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
     /// A number that changes with the key's value and deadline. 0 if the key has no value.

@@ -12,8 +12,8 @@ use crate::packed::{self, Boundary, Packed};
 use crate::prefetch::fetch_for_scan;
 use crate::same_bytes::same_bytes;
 
-/// A first byte up to this number is the score itself. A higher one exceeds it by the number of
-/// bytes that follow.
+/// A first byte up to this value is the score. For a larger byte, the difference is the number of
+/// score bytes that follow.
 const LARGEST_SHORT_SCORE: u8 = u8::MAX - size_of::<f64>() as u8 - 1;
 
 #[derive(Clone, Copy)]

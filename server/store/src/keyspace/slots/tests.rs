@@ -155,8 +155,8 @@ fn a_version_changes_with_the_value_and_the_deadline() {
     let store = Store::new(StoreConfig::default());
     let key = store.key(0, SLOT, b"key");
     let mut keyspace = store.lock(SLOT, NOW);
-    let mut versions = vec![keyspace.version(&key)];
-    assert_eq!(keyspace.version(&key), versions[0]);
+    assert_eq!(keyspace.version(&key), 0);
+    let mut versions = vec![0];
     let push = |keyspace: &mut crate::Keyspace<'_>, element: &[u8]| {
         keyspace.update_list(&key, true, |list| list.push_back(element)).unwrap();
     };
@@ -164,6 +164,7 @@ fn a_version_changes_with_the_value_and_the_deadline() {
     // source.
     for element in [&b"a"[..], b"a", &[b'a'; 2_000], b"a"] {
         push(&mut keyspace, element);
+        keyspace.watch(&key);
         let version = keyspace.version(&key);
         assert!(!versions.contains(&version), "{version}");
         assert_eq!(keyspace.version(&key), version);
