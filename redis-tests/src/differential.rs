@@ -5,6 +5,7 @@
 //! 64 bits, numbers in unusual spellings, empty, binary and long strings. Commands are left out if
 //! their replies are random (RANDOMKEY, HRANDFIELD, SPOP) or describe the server itself.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -408,8 +409,9 @@ MULTI|MULTI|MULTI|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD|UNWATCH";
 
 /// A random command.
 fn command(random: &mut StdRng) -> Command {
-    let shapes: Vec<&str> = SHAPES.split(['|', '\n']).filter(|shape| !shape.is_empty()).collect();
-    let shape = shapes.choose(random).expect("there are shapes");
+    static ALL: LazyLock<Vec<&str>> =
+        LazyLock::new(|| SHAPES.split(['|', '\n']).filter(|shape| !shape.is_empty()).collect());
+    let shape = ALL.choose(random).expect("there are shapes");
     shape.split(' ').map(|word| argument(word, random)).collect()
 }
 

@@ -23,6 +23,8 @@ fn redis_server_matches_itself() {
 
 fn compare_with(target: Target) {
     let (redis, other) = (Target::Redis.start(), target.start());
+    // redis-server ends the wait of a BLPOP only at its next timer, which is 100 ms away by default.
+    redis.connect().command("CONFIG SET hz 500");
     let commands = number("FOREBAY_DIFF_COMMANDS").map(|count| usize::try_from(count).expect("a count"));
     let plan = Plan {
         seed: number("FOREBAY_DIFF_SEED").unwrap_or(1),
