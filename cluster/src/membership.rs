@@ -275,11 +275,13 @@ impl Membership {
         (metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)).then_some(metrics.current_term)
     }
 
-    /// The node's role in Raft.
+    /// The node's role in Raft. A leader that has lost its quorum counts as a follower, because the
+    /// other nodes may elect another one without its knowledge.
     pub fn role(&self) -> Role {
         let Some(raft_node) = self.node.raft_node.get() else { return Role::None };
         let metrics = raft_node.metrics();
-        match (metrics.current_leader == Some(metrics.id), grants::is_voter(&metrics, raft_node.identity.number)) {
+        let leads = grants::Leadership::of(&metrics, &self.node.timing).is_sure;
+        match (leads, grants::is_voter(&metrics, raft_node.identity.number)) {
             (true, _) => Role::Leader,
             (false, true) => Role::Follower,
             (false, false) => Role::Learner,
