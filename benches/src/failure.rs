@@ -12,7 +12,7 @@ pub(crate) enum Failure {
     NoBinary(PathBuf),
     #[error("a server did not start: {0}")]
     Start(StartError),
-    #[error("two nodes did not form a cluster in time")]
+    #[error("the nodes did not form a cluster in time")]
     NoCluster,
     #[error(transparent)]
     Load(#[from] LoadError),
@@ -22,6 +22,22 @@ pub(crate) enum Failure {
     CrossCheck(String),
     #[error("callgrind has written no counts: {error}")]
     NotCounted { error: std::io::Error },
+    #[error("the program `forebay` was not built: correct the error above, or set FOREBAY_BIN")]
+    NotBuilt,
+    #[error("{0} is missing: install it by `make setup`")]
+    NoProgram(String),
+    #[error(
+        "the experiment needs {needed} MiB of memory, and {available} MiB are available: end other programs, or use fewer nodes"
+    )]
+    NoMemory { needed: u64, available: u64 },
+    #[error("the partition needs network namespaces: run the experiment as root, or add `--only follower,leader,zone`")]
+    NotRoot,
+    #[error(
+        "the experiment has failed for the reason above, and its servers are ended: run it again on a machine with less other work"
+    )]
+    Experiment,
+    #[error("the experiment was interrupted, and its servers are ended: run it again to get a report")]
+    Interrupted,
     #[error("the signal handler cannot be installed: {0}")]
     Signals(#[from] ctrlc::Error),
     #[error("{path} cannot be written: {error}")]

@@ -6,6 +6,7 @@ mod compare;
 mod contender;
 mod contention;
 mod cross_check;
+mod experiment;
 mod failure;
 mod forwarded;
 #[cfg(test)]
@@ -43,7 +44,8 @@ enum Measurement {
     Contention(contention::Options),
     Forwarded(forwarded::Options),
     Large(large::Options),
-    /// Runs all measurements except `hit-ratio`. `compare` runs twice: with one worker and with
+    Experiment(experiment::Options),
+    /// Runs all measurements except `hit-ratio` and the experiments. `compare` runs twice: with one worker and with
     /// two.
     All,
     HitRatio(hit_ratio::Options),
@@ -83,6 +85,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Contention(options) => contention::run(options),
         Measurement::Forwarded(options) => forwarded::run(options),
         Measurement::Large(options) => large::run(options),
+        Measurement::Experiment(options) => experiment::run(options),
         Measurement::All => run_all(),
         Measurement::HitRatio(options) => {
             hit_ratio::run(options);
@@ -137,6 +140,8 @@ mod tests {
             ("forwarded --rounds 0", "0 is not in 1.."),
             ("forwarded --seconds=-1", "it is not a duration above 0"),
             ("compare --pipelines 1,0", "0 is not in 1.."),
+            ("experiment scale --nodes 3", "3 is not in 4..=32"),
+            ("experiment faults --only flood", "possible values: follower, leader, zone, partition"),
             ("hit-ratio --capacity 0", "0 is not in 1.."),
         ] {
             let words = std::iter::once("forebay-benches").chain(line.split(' '));

@@ -1,5 +1,6 @@
 //! Parsers for the values of options. They refuse values with which a measurement cannot run.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
@@ -8,6 +9,11 @@ use forebay_cluster::SLOT_COUNT;
 /// A whole number, at least 1.
 pub(crate) fn count<T: TryFrom<u64>>() -> RangedU64ValueParser<T> {
     RangedU64ValueParser::new().range(1..)
+}
+
+/// A whole number within a range.
+pub(crate) fn within(range: RangeInclusive<u64>) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(range)
 }
 
 /// A duration in seconds, above 0.

@@ -264,8 +264,9 @@ pub fn forebay_binary() -> PathBuf {
         return path.into();
     }
     let test = env::current_exe().expect("the path of the test binary");
-    // target/<profile>/deps/<test>
-    let built = test.ancestors().nth(2).expect("a build directory").join("forebay");
+    // A test is in target/<profile>/deps, and another program in target/<profile>.
+    let directory = test.ancestors().skip(1).find(|directory| !directory.ends_with("deps"));
+    let built = directory.expect("a build directory").join("forebay");
     assert!(built.exists(), "{} is missing: run `cargo build -p forebay`, or set FOREBAY_BIN", built.display());
     built
 }

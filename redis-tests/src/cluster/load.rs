@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -304,6 +305,15 @@ impl Report {
         closed.max().map_or(Duration::ZERO, |end| end - fault)
     }
 
+    /// The time from the start of `fault` to the end of the last request that failed, or took longer
+    /// than `slow`. Requests that were sent after the end of `fault` do not count.
+    pub fn disturbed_for(&self, fault: Range<Duration>, slow: Duration) -> Duration {
+        let is_disturbed =
+            |sample: &&Sample| sample.began < fault.end && (sample.failure.is_some() || sample.took > slow);
+        let last = self.samples.iter().filter(is_disturbed).map(|sample| sample.began + sample.took).max();
+        last.unwrap_or_default().saturating_sub(fault.start)
+    }
+
     /// The highest latency of the requests that were sent before `to` and answered after `from`.
     pub fn slowest(&self, from: Duration, to: Duration) -> Duration {
         let meant = self.samples.iter().filter(|sample| sample.began < to && sample.began + sample.took >= from);
@@ -320,16 +330,25 @@ impl Report {
 
     /// The numbers of correct and failed requests in each second.
     pub fn seconds(&self) -> Vec<(usize, usize)> {
-        let mut seconds = Vec::new();
+        self.count(Duration::from_secs(1), |sample| sample.began)
+    }
+
+    /// The numbers of correct and failed requests that ended in each period of length `step`.
+    pub fn by_end(&self, step: Duration) -> Vec<(usize, usize)> {
+        self.count(step, |sample| sample.began + sample.took)
+    }
+
+    fn count(&self, step: Duration, time_of: fn(&Sample) -> Duration) -> Vec<(usize, usize)> {
+        let mut steps = Vec::new();
         for sample in &self.samples {
-            let second = sample.began.as_secs() as usize;
-            seconds.resize(seconds.len().max(second + 1), (0, 0));
+            let at = time_of(sample).div_duration_f64(step) as usize;
+            steps.resize(steps.len().max(at + 1), (0, 0));
             match sample.failure {
-                None => seconds[second].0 += 1,
-                Some(_) => seconds[second].1 += 1,
+                None => steps[at].0 += 1,
+                Some(_) => steps[at].1 += 1,
             }
         }
-        seconds
+        steps
     }
 
     /// The kinds of failures with their counts, the most frequent first. Digits are removed, so
@@ -399,6 +418,10 @@ mod tests {
         assert_eq!(report.errors_ended_after(Duration::from_millis(1000)), Duration::from_millis(301));
         assert_eq!(report.errors_ended_after(Duration::from_millis(2000)), Duration::ZERO);
         assert_eq!(report.seconds(), [(1, 1), (0, 1), (1, 0)]);
+        assert_eq!(report.by_end(Duration::from_secs(1)), [(1, 0), (0, 2), (1, 0)]);
+        let disturbed =
+            |to| report.disturbed_for(Duration::from_secs(1)..Duration::from_millis(to), Duration::from_secs(1));
+        assert_eq!([disturbed(1_200), disturbed(3_000)], [200, 301].map(Duration::from_millis));
         assert_eq!(report.kinds(), [("closed by ".to_owned(), 2)]);
         assert!((report.failed_share_of_a_minute() - 2.0 / 80.0).abs() < 1e-9);
         assert_eq!(

@@ -65,6 +65,11 @@ impl Node {
         self.child.is_some()
     }
 
+    /// The id of the process, if it was started.
+    pub fn process_id(&self) -> Option<u32> {
+        self.child.as_ref().map(Child::id)
+    }
+
     /// Starts the process without waiting until it is ready. Its output is appended to that of
     /// earlier processes.
     ///

@@ -255,7 +255,9 @@ impl Cluster {
     pub fn is_settled(&self) -> bool {
         let members = self.running().count();
         let copies = self.copies().min(members);
-        self.running().all(|node| node.unsettled(members, copies).is_none())
+        // INFO is asked first, because it costs the nodes much less than CLUSTER SLOTS.
+        self.running().all(|node| node.info("cluster", "cluster_settled").as_deref() == Some("1"))
+            && self.running().all(|node| node.unsettled(members, copies).is_none())
     }
 
     /// Asserts that every running node serves keys of all nodes.

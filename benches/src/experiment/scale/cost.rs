@@ -1,0 +1,80 @@
+//! Measures the processor time that all nodes of a cluster together need for a GET.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::nodes::Cluster;
+
+use crate::experiment::progress;
+use crate::failure::Failure;
+use crate::load::driver::Driver;
+use crate::load::replies::Wire;
+use crate::load::tape::Tape;
+use crate::load::workload::{Kind, name};
+use crate::processor::CpuTime;
+
+pub(super) const DESCRIPTION: &str = "For this time, 50 connections send pipelines of 16 GETs to one node at a time. A cluster \
+    client asks only for this node's keys, and a plain client for all keys. The time that the nodes need while idle is \
+    subtracted, and the best of five rounds counts.";
+
+const CLIENTS: usize = 50;
+const PIPELINE: usize = 16;
+const ROUNDS: usize = 5;
+const ROUND: Duration = Duration::from_millis(400);
+const VALUE_BYTES: usize = 64;
+
+/// The number of requests that are prepared, and then repeated.
+const REQUESTS: usize = 100_000;
+
+/// Seconds of processor time for a request.
+pub(super) struct Cost {
+    /// For a client that asks the owner of each key.
+    pub(super) direct: f64,
+    /// For a client that asks any node, which forwards most requests.
+    pub(super) forwarded: f64,
+}
+
+/// Writes the keys that [`Cost::measure`] reads, and returns their numbers.
+pub(super) fn write_keys(node: &Node, count: usize) -> Result<Vec<usize>, Failure> {
+    let keys: Vec<usize> = (0..count).collect();
+    Driver::connect(node.address(), Wire::Resp, 1, PIPELINE, &Tape::setting(&keys, VALUE_BYTES))?.run_through()?;
+    Ok(keys)
+}
+
+impl Cost {
+    pub(super) fn measure(cluster: &Cluster, keys: &[usize]) -> Result<Cost, Failure> {
+        let idle = busy_share(cluster, || progress::pause(2 * ROUND))?.0;
+        let view = cluster.nodes[0].view().ok_or(Failure::NoCluster)?;
+        let mut owners = vec![None; usize::from(forebay_cluster::SLOT_COUNT)];
+        view.ranges.iter().for_each(|range| owners[range.first..=range.last].fill(range.hosts.first()));
+        let all = Tape::getting(keys, REQUESTS);
+        let mut best = Cost { direct: f64::INFINITY, forwarded: f64::INFINITY };
+        for node in cluster.nodes.iter().rev().cycle().take(ROUNDS) {
+            let host = node.host().to_string();
+            let is_owned =
+                |key: &usize| owners[usize::from(forebay_cluster::slot_of(&name(Kind::Strings, *key)))] == Some(&host);
+            let owned: Vec<usize> = keys.iter().copied().filter(is_owned).collect();
+            best.direct = best.direct.min(round(cluster, node.direct(), &Tape::getting(&owned, REQUESTS), idle)?);
+            best.forwarded = best.forwarded.min(round(cluster, node.address(), &all, idle)?);
+        }
+        Ok(best)
+    }
+}
+
+/// Seconds of processor time for a request. `idle` is the nodes' [`busy_share`] without requests.
+fn round(cluster: &Cluster, address: SocketAddr, tape: &Tape, idle: f64) -> Result<f64, Failure> {
+    let mut driver = Driver::connect(address, Wire::Resp, CLIENTS, PIPELINE, tape)?;
+    driver.warm_up(ROUND / 4)?;
+    let (busy, sample) = busy_share(cluster, || Ok(driver.run(ROUND)?))?;
+    driver.finish()?;
+    Ok((busy - idle) * sample.elapsed.as_secs_f64() / sample.requests as f64)
+}
+
+/// The seconds of processor time that all nodes use in each second while `work` runs.
+fn busy_share<T>(cluster: &Cluster, work: impl FnOnce() -> Result<T, Failure>) -> Result<(f64, T), Failure> {
+    let used = || cluster.nodes.iter().filter_map(Node::process_id).map(|id| CpuTime::of(id).total).sum::<Duration>();
+    let (before, began) = (used(), Instant::now());
+    let result = work()?;
+    Ok((used().saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64(), result))
+}
