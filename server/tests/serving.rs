@@ -219,6 +219,14 @@ async fn metrics_count_requests_and_loads() {
         "forebay_batch_keys_count{group=\"document\"} 1",
         "forebay_origin_breaker_state{target=\"0\",role=\"primary\",state=\"closed\"} 1",
         "forebay_connections 0",
+        "forebay_groups_faults 0",
+        "forebay_raft_role{role=\"leader\"} 1",
+        "forebay_raft_voters 1",
+        "forebay_cluster_in_touch 1",
+        "forebay_cluster_members{standing=\"up\"} 1",
+        "forebay_slots{role=\"owner\"} 16384",
+        "forebay_unsettled_slots{reason=\"lacks_replicas\"} 0",
+        "forebay_owned_entries 1",
     ] {
         assert!(text.lines().any(|reported| reported == line), "{line} in\n{text}");
     }

@@ -10,6 +10,7 @@
 
 mod batch;
 mod connection;
+mod counts;
 mod feed;
 mod hello;
 mod link;
@@ -21,6 +22,7 @@ mod serve;
 pub mod tls;
 mod worker;
 
+pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 pub use feed::{Feed, FeedError};
 pub use hello::{CallerRefusal, Hello};
 pub use link::{Call, CallError};

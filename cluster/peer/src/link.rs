@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -27,6 +27,7 @@ use tracing::{debug, info, warn};
 
 use super::batch::Calls;
 use super::connection::Connection;
+use super::counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 use super::feed::{self, FRAMES, Feed, FeedError};
 use super::hello::Hello;
 use super::queue::{Batches, Queue};
@@ -112,11 +113,21 @@ pub(crate) struct Link {
     calls: Mutex<PendingCalls>,
     /// The epoch of the newest topology by which a call was routed. Each batch carries it.
     epoch: Arc<AtomicU64>,
+    sent: Arc<SentTraffic>,
+}
+
+/// The messages that a link has sent. The task that sends them does not lock the link's calls.
+#[derive(Default)]
+struct SentTraffic {
+    messages: AtomicU64,
+    bytes: AtomicU64,
 }
 
 struct PendingCall {
     answer: oneshot::Sender<Result<Bytes, CallError>>,
     can_repeat: bool,
+    /// The time of the call, if it is one of those that are timed.
+    began: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -134,6 +145,11 @@ struct PendingCalls {
     failed: Option<(tokio::time::Instant, String)>,
     /// The connection on which streams are opened, as long as it works.
     channel: Option<Channel>,
+    /// Calls that failed before they got a number.
+    unnumbered: u64,
+    failures: Failures,
+    received: Traffic,
+    round_trips: RoundTrips,
 }
 
 impl PendingCalls {
@@ -154,20 +170,39 @@ impl PendingCalls {
         let found = self.under_way.iter().filter(|(number, call)| is_meant(**number, call));
         let found: Vec<u64> = found.map(|(number, _)| *number).collect();
         for call in found.iter().filter_map(|number| self.under_way.remove(number)) {
-            call.fail(CallError::Broken);
+            call.fail(CallError::Broken, &mut self.failures);
         }
     }
 }
 
 impl PendingCall {
-    fn fail(self, error: CallError) {
+    fn fail(self, error: CallError, failures: &mut Failures) {
+        *match error {
+            CallError::Unreachable(_) => &mut failures.unreachable,
+            CallError::Broken => &mut failures.broken,
+            CallError::Busy => &mut failures.busy,
+            CallError::TooLarge(_) => &mut failures.too_large,
+        } += 1;
         let _gone = self.answer.send(Err(error));
     }
 }
 
 impl Link {
     pub(crate) fn new(address: String, settings: Arc<LinkSettings>, is_worker_link: bool) -> Link {
-        Link { address, settings, is_worker_link, calls: Mutex::default(), epoch: Arc::default() }
+        Link { address, settings, is_worker_link, calls: Mutex::default(), epoch: Arc::default(), sent: Arc::default() }
+    }
+
+    /// The statistics since the link was created.
+    pub(crate) fn counts(&self) -> CallCounts {
+        let calls = self.calls.lock();
+        CallCounts {
+            calls: calls.last_number + calls.unnumbered,
+            pending: calls.under_way.len() as u64,
+            failures: calls.failures,
+            sent: Traffic { messages: self.sent.messages.load(Relaxed), bytes: self.sent.bytes.load(Relaxed) },
+            received: calls.received,
+            round_trips: calls.round_trips.clone(),
+        }
     }
 
     /// Sends a request with the next batch.
@@ -197,15 +232,18 @@ impl Link {
     ) -> Call {
         let (sender, answer) = oneshot::channel();
         self.epoch.fetch_max(epoch, Relaxed);
-        if let Err((call, error)) = self.enqueue(PendingCall { answer: sender, can_repeat }, length, push) {
-            call.fail(error);
+        if let Err((call, error)) = self.enqueue(PendingCall { answer: sender, can_repeat, began: None }, length, push)
+        {
+            let mut calls = self.calls.lock();
+            calls.unnumbered += 1;
+            call.fail(error, &mut calls.failures);
         }
         Call { answer }
     }
 
     fn enqueue(
         self: &Arc<Self>,
-        call: PendingCall,
+        mut call: PendingCall,
         length: usize,
         push: impl FnOnce(&Arc<Queue>, u64) -> bool,
     ) -> Result<(), (PendingCall, CallError)> {
@@ -230,17 +268,16 @@ impl Link {
                 queue
             }
         };
-        calls.last_number += 1;
-        let number = calls.last_number;
-        calls.under_way.insert(number, call);
-        // Still locked, so that the numbers within the queue are ascending.
-        match push(&queue, number) {
-            true => Ok(()),
-            false => match calls.under_way.remove(&number) {
-                Some(call) => Err((call, CallError::Busy)),
-                None => unreachable!("it was entered above, under the same lock"),
-            },
+        let number = calls.last_number + 1;
+        call.began = (number % TIMED_EVERY == 1).then(Instant::now);
+        // Still locked, so that the numbers within the queue are ascending, and so that the reply
+        // cannot be read before the call is entered.
+        if !push(&queue, number) {
+            return Err((call, CallError::Busy));
         }
+        calls.last_number = number;
+        calls.under_way.insert(number, call);
+        Ok(())
     }
 
     /// Starts the tasks that send the queue's content and read replies.
@@ -286,8 +323,10 @@ impl Link {
         if last_sent == 0 {
             calls.failed = Some((tokio::time::Instant::now(), reason.clone()));
         }
-        for (number, call) in calls.under_way.drain() {
-            call.fail(if number <= last_sent { CallError::Broken } else { CallError::Unreachable(reason.clone()) });
+        let PendingCalls { under_way, failures, .. } = &mut *calls;
+        for (number, call) in under_way.drain() {
+            let error = if number <= last_sent { CallError::Broken } else { CallError::Unreachable(reason.clone()) };
+            call.fail(error, failures);
         }
         drop(calls);
         match is_refused {
@@ -335,8 +374,12 @@ impl Link {
     }
 
     fn batches(&self, queue: &Arc<Queue>) -> Batches<impl FnMut(Bytes) -> Batch + Unpin + Send + 'static> {
-        let epoch = Arc::clone(&self.epoch);
-        Batches::new(Arc::clone(queue), move |content| Batch { epoch: epoch.load(Relaxed), content })
+        let (epoch, sent) = (Arc::clone(&self.epoch), Arc::clone(&self.sent));
+        Batches::new(Arc::clone(queue), move |content: Bytes| {
+            sent.messages.fetch_add(1, Relaxed);
+            sent.bytes.fetch_add(content.len() as u64, Relaxed);
+            Batch { epoch: epoch.load(Relaxed), content }
+        })
     }
 
     /// The address as a URI, as gRPC needs it.
@@ -349,12 +392,18 @@ impl Link {
     async fn read(&self, mut answers: Streaming<Batch>) -> Result<(), Status> {
         let mut begun = Calls::default();
         while let Some(Batch { mut content, .. }) = answers.message().await? {
+            let bytes = content.len() as u64;
             // The first reply is taken before locking, so that the lock is not held while a reply
             // that arrived in parts is copied.
             let mut next = begun.next(&mut content)?;
             let mut calls = self.calls.lock();
+            calls.received.messages += 1;
+            calls.received.bytes += bytes;
             while let Some((number, answer)) = next {
                 if let Some(call) = calls.under_way.remove(&number) {
+                    if let Some(began) = call.began {
+                        calls.round_trips.add(began.elapsed());
+                    }
                     let _gone = call.answer.send(Ok(answer));
                 }
                 next = begun.next(&mut content)?;
@@ -422,7 +471,7 @@ mod tests {
     fn call(calls: &mut PendingCalls) -> Call {
         let (sender, answer) = oneshot::channel();
         calls.last_number += 1;
-        calls.under_way.insert(calls.last_number, PendingCall { answer: sender, can_repeat: false });
+        calls.under_way.insert(calls.last_number, PendingCall { answer: sender, can_repeat: false, began: None });
         Call { answer }
     }
 
@@ -443,6 +492,7 @@ mod tests {
         assert!(has_timed_out(&mut early) && !has_timed_out(&mut late));
         calls.check(true);
         assert!(has_timed_out(&mut late) && calls.under_way.is_empty());
+        assert_eq!(calls.failures, Failures { broken: 2, ..Failures::default() });
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The connections to all other nodes, by address.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use super::counts::CallCounts;
 use super::feed::{Feed, FeedError};
 use super::hello::Hello;
 use super::link::{Call, Link, LinkSettings};
@@ -86,6 +88,16 @@ impl Peers {
     /// yet ([`Self::introduce`]).
     pub fn open_feed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Feed, FeedError>> {
         async move { self.link(&self.links, address, false).open_feed().await }.boxed()
+    }
+
+    /// The statistics of the calls of all threads, by the address of the node. An address begins
+    /// at zero again after [`Self::keep`] has dropped it.
+    pub fn counts(&self) -> BTreeMap<String, CallCounts> {
+        let mut counts = BTreeMap::<String, CallCounts>::new();
+        for link in self.worker_links.iter().chain([&self.links]).flatten() {
+            *counts.entry(link.key().clone()).or_default() += &link.counts();
+        }
+        counts
     }
 
     /// Drops the connections to all addresses that are not in `addresses`.

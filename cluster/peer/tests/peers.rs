@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_peer::{Answer, CallError, Feed, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerHandler, PeerService, Peers};
+use forebay_peer::{
+    Answer, CallError, Failures, Feed, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerHandler, PeerService, Peers,
+    TIMED_EVERY, Traffic,
+};
 use forebay_slots::{ClusterId, Incarnation, NodeNumber};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -135,6 +138,34 @@ async fn a_call_above_the_limit_is_refused_and_breaks_nothing() {
     );
     assert_eq!(within(peers.call(&address, 5, b"too much", false)).await.as_deref(), Ok(&b""[..]));
     assert_eq!(within(pending).await.as_deref(), Ok(&b"now"[..]));
+}
+
+#[tokio::test]
+async fn calls_are_counted_with_their_messages_and_failures() {
+    /// A call's number and length.
+    const HEADER: u64 = 12;
+    let (address, mut server) = serve().await;
+    let peers = peers(CLUSTER, 1);
+    let calls = 2 * TIMED_EVERY;
+    for _ in 0..calls {
+        within(peers.call(&address, 5, b"abc", false)).await.expect("answered");
+    }
+    let counts = &peers.counts()[&address];
+    let traffic = Traffic { messages: calls, bytes: calls * (HEADER + 3) };
+    assert_eq!((counts.calls, counts.pending, counts.sent, counts.received), (calls, 0, traffic, traffic));
+    assert_eq!((counts.round_trips.counts.iter().sum::<u64>(), counts.failures), (2, Failures::default()));
+
+    let pending = peers.call(&address, 5, b"never", false);
+    within(peers.call(&address, 5, b"b", false)).await.expect("answered");
+    assert_eq!(peers.counts()[&address].pending, 1);
+    server.end();
+    assert_eq!(within(pending).await, Err(CallError::Broken));
+    within(peers.call(&address, 5, &vec![0; MAX_CALL + 1], false)).await.expect_err("too large");
+    within(peers.call("no address", 5, b"a", false)).await.expect_err("unreachable");
+    let counts = peers.counts();
+    assert_eq!((counts[&address].calls, counts[&address].pending), (calls + 3, 0));
+    assert_eq!(counts[&address].failures, Failures { broken: 1, too_large: 1, ..Failures::default() });
+    assert_eq!(counts["no address"].failures, Failures { unreachable: 1, ..Failures::default() });
 }
 
 #[tokio::test]

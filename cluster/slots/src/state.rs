@@ -271,6 +271,24 @@ impl Description {
     }
 }
 
+impl Standing {
+    /// Every standing.
+    pub const ALL: [Standing; 6] =
+        [Standing::Up, Standing::Leaving, Standing::Down, Standing::Lost, Standing::Draining, Standing::Drained];
+
+    /// The word in `forebay cluster status` and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Standing::Up => "up",
+            Standing::Leaving => "leaving",
+            Standing::Down => "down",
+            Standing::Lost => "lost",
+            Standing::Draining => "draining",
+            Standing::Drained => "drained",
+        }
+    }
+}
+
 impl Member {
     /// True if slots may be assigned to the member. A member that is down stays eligible for a
     /// while.

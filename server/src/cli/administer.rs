@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::Status;
 use forebay_cluster::membership::admin::{Admin, AdminError};
-use forebay_cluster::state::{Applied, Change, ClusterState, Member, Placement, Standing};
+use forebay_cluster::state::{Applied, Change, ClusterState, Member, Placement};
 use forebay_cluster::{NodeNumber, PeerTls, PeerTlsError, PeerTlsFiles};
 use forebay_origin::Fault;
 
@@ -167,7 +167,7 @@ fn print_members(status: &Status, out: &mut impl Write) -> io::Result<()> {
         let (owned, replicas) = held(state, *number);
         let address = description.peer_address();
         let zone = description.zone.as_deref().unwrap_or("-");
-        let (number, id, standing) = (number.to_string(), description.id.as_str(), standing_name(*standing));
+        let (number, id, standing) = (number.to_string(), description.id.as_str(), standing.as_str());
         writeln!(
             out,
             "{number:>4}  {id:<40}  {address:<22}  {standing:<9}  {raft:<8}  {zone:<10}  {owned:>6}  {replicas:>8}"
@@ -186,15 +186,4 @@ fn held(state: &ClusterState, number: NodeNumber) -> (usize, usize) {
 
 fn syncing_replicas(state: &ClusterState) -> usize {
     state.slots().map(|(_, slot)| slot.syncing.len()).sum()
-}
-
-fn standing_name(standing: Standing) -> &'static str {
-    match standing {
-        Standing::Up => "up",
-        Standing::Leaving => "leaving",
-        Standing::Down => "down",
-        Standing::Lost => "lost",
-        Standing::Draining => "draining",
-        Standing::Drained => "drained",
-    }
 }

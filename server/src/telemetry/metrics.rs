@@ -1,6 +1,7 @@
 //! Metrics in Prometheus' text format. They are collected from existing counters at each scrape, so
 //! requests do no work for them.
 
+mod cluster;
 mod families;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +18,7 @@ use crate::database::freshness::Freshness;
 use crate::database::freshness::meter::{AGES, Place, Verdict};
 use crate::hot::Hot;
 use crate::node::Node;
-use crate::node::memory;
+use crate::node::{memory, process};
 use families::{Families, histogram, labels_of};
 
 /// The content type of the result of [`render`].
@@ -36,6 +37,7 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
     loads(node, &mut families);
     freshness(&node.freshness, &mut families);
     writes(node, &mut families);
+    cluster::collect(node, &mut families);
     if let Some(member) = node.member() {
         hot(&member.hot, &mut families);
     }
@@ -43,6 +45,8 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
         let status = origin.status();
         let help = "Version of the groups that this node uses; 0 for the groups of its configuration.";
         families.gauge("forebay_groups_version", help, origin.groups().version() as f64);
+        let help = "Faults that keep this node from using the groups that the cluster has agreed on.";
+        families.gauge("forebay_groups_faults", help, node.groups.agreed().faults.len() as f64);
         groups(&status.groups, &mut families);
         targets(&status, &mut families);
     }
@@ -61,6 +65,9 @@ fn process(node: &Node, families: &mut Families) {
     );
     let uptime = (node.clock.unix_millis() - node.identity.started_at) as f64 / 1000.0;
     families.gauge("forebay_uptime_seconds", "Seconds since the start.", uptime);
+    let cpu = process::cpu_time();
+    let help = "Processor time of the process, in user and system mode.";
+    families.time_counter("forebay_cpu_seconds_total", help, cpu.user + cpu.system);
     let draining = f64::from(u8::from(node.gates.is_draining()));
     families.gauge("forebay_draining", "1 while the node shuts down, otherwise 0.", draining);
     let help = "Bytes of memory: allocated now, the peak since the start, resident, and the limit (0 for none).";

@@ -119,6 +119,13 @@ impl Store {
         database.table(self.placement().index(slot)).iter().filter(|entry| !entry.is_absent()).count()
     }
 
+    /// The number of entries in a slot, including those of keys that are known to be absent. Unlike
+    /// [`Self::count_in_slot`], it takes constant time.
+    pub fn entries_in_slot(&self, db: u16, slot: u16) -> usize {
+        let shard = self.cells()[self.placement().shard(slot)].lock();
+        shard.database(db).map_or(0, |database| database.table(self.placement().index(slot)).len())
+    }
+
     /// Goes through one shard until `seen` has reached `count`. `None` when the shard is done.
     fn scan_shard(
         &self,

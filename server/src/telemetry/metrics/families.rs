@@ -1,6 +1,7 @@
 //! Builds metrics in the types of Prometheus ([`Families`]).
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
@@ -28,9 +29,18 @@ impl Families {
     }
 
     pub(super) fn counters(&mut self, name: &str, help: &str, counts: impl IntoIterator<Item = (Vec<LabelPair>, u64)>) {
-        let metrics = counts.into_iter().map(|(labels, count)| {
+        self.add_counters(name, help, counts.into_iter().map(|(labels, count)| (labels, count as f64)));
+    }
+
+    /// Adds a counter of seconds.
+    pub(super) fn time_counter(&mut self, name: &str, help: &str, time: Duration) {
+        self.add_counters(name, help, [(Vec::new(), time.as_secs_f64())]);
+    }
+
+    fn add_counters(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (Vec<LabelPair>, f64)>) {
+        let metrics = values.into_iter().map(|(labels, value)| {
             let mut counter = Counter::default();
-            counter.set_value(count as f64);
+            counter.set_value(value);
             let mut metric = Metric::from_label(labels);
             metric.set_counter(counter);
             metric

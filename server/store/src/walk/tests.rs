@@ -118,6 +118,7 @@ fn a_slot_can_be_listed_and_counted() {
     (30..60).for_each(|n| set(&store, n, 9 + 64, Expiry::None));
     assert_eq!(store.count_in_slot(0, 9), 30);
     assert_eq!(store.count_in_slot(1, 9), 0);
+    assert_eq!((store.entries_in_slot(0, 9), store.entries_in_slot(0, 10), store.entries_in_slot(1, 9)), (30, 0, 0));
     let mut names = BTreeSet::new();
     store.keys_in_slot(0, 9, 20, NOW, &mut |name| {
         assert!(number(name) < 30 && names.insert(name.to_vec()));
