@@ -1,4 +1,4 @@
-# Three nodes that discover each other by the DNS name `forebay`, a Postgres with example data, and Prometheus:
+# Three nodes that discover each other by the DNS name `forebay`, a Postgres with example data, Prometheus and Grafana:
 #
 #   docker compose -f deploy/compose.yaml up --build
 #   redis-cli -a forebay GET product:1                         # the first node; port 6378 is the second, 6377 the third
@@ -6,7 +6,8 @@
 #   redis-cli -a forebay GET product:1                         # the new price
 #   curl -u :forebay 'http://127.0.0.1:9999/api?key=product:1'
 #   docker compose -f deploy/compose.yaml exec forebay-1 forebay cluster status
-#   open http://127.0.0.1:9090
+#   open http://127.0.0.1:3000                                 # the dashboards, see docs/monitoring.md
+#   open http://127.0.0.1:9090/alerts
 
 x-node: &node
   build:
@@ -78,8 +79,44 @@ services:
     image: prom/prometheus:v2.53.0
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./monitoring/rules:/etc/prometheus/monitoring/rules:ro
     ports:
       - "127.0.0.1:9090:9090"
+
+  grafana:
+    image: grafana/grafana:11.1.0
+    environment:
+      # The dashboards need no login. To edit, log in as admin with the password admin.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/forebay/dashboards/overview.json
+    volumes:
+      - ./monitoring/grafana/datasources:/etc/grafana/provisioning/datasources:ro
+      - ./monitoring/grafana/dashboards:/etc/grafana/provisioning/dashboards:ro
+      - ./monitoring/dashboards:/etc/forebay/dashboards:ro
+    ports:
+      - "127.0.0.1:3000:3000"
+    depends_on: [prometheus]
+
+  # Serves the results of the experiments (docs/experiments/*.prom) to Prometheus.
+  experiments:
+    image: prom/node-exporter:v1.8.1
+    command:
+      - --collector.disable-defaults
+      - --collector.textfile
+      - --collector.textfile.directory=/experiments
+      - --web.disable-exporter-metrics
+    volumes:
+      - ../docs/experiments:/experiments:ro
+
+  # Exports the metrics of the ALB and of ECS. It needs your AWS keys, so it starts only with `--profile aws`.
+  cloudwatch:
+    image: quay.io/prometheuscommunity/yet-another-cloudwatch-exporter:v0.64.0
+    profiles: [aws]
+    command: ["--config.file=/etc/yace/config.yml", "--listen-address=:5000", "--scraping-interval=60"]
+    environment: [AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION]
+    volumes:
+      - ./monitoring/cloudwatch.yml:/etc/yace/config.yml:ro
 
 volumes:
   node-1:

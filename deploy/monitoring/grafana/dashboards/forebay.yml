@@ -1,0 +1,7 @@
+apiVersion: 1
+providers:
+  - name: forebay
+    folder: Forebay
+    type: file
+    options:
+      path: /etc/forebay/dashboards

@@ -1,0 +1,229 @@
+# Generated from tools/alerts.py by deploy/monitoring/generate.
+groups:
+  - name: forebay-alerts
+    rules:
+      - alert: ForebayNoMetrics
+        expr: |-
+          absent(up{job="forebay"} == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus reaches no process of Forebay."
+          runbook: docs/operations.md#forebaynometrics
+      - alert: ForebayScrapeFails
+        expr: |-
+          up{job="forebay"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus does not reach {{ $labels.instance }}."
+          runbook: docs/operations.md#forebayscrapefails
+      - alert: ForebayMemberDown
+        expr: |-
+          max by (job) (forebay_cluster_members{standing=~"down|lost"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member of the cluster is down."
+          runbook: docs/operations.md#forebaymemberdown
+      - alert: ForebayNoRaftLeader
+        expr: |-
+          sum by (job) (forebay_raft_role{role="leader"}) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster has no Raft leader."
+          runbook: docs/operations.md#forebaynoraftleader
+      - alert: ForebayCutOff
+        expr: |-
+          forebay_cluster_in_touch == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no contact with its cluster."
+          runbook: docs/operations.md#forebaycutoff
+      - alert: ForebayFrequentElections
+        expr: |-
+          max by (job) (changes(forebay_raft_term[15m])) > 5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster elects leaders again and again."
+          runbook: docs/operations.md#forebayfrequentelections
+      - alert: ForebaySlotsWithoutOwner
+        expr: |-
+          min by (job) (forebay_unsettled_slots{reason="no_owner"}) > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Some slots have no owner, so requests for their keys fail."
+          runbook: docs/operations.md#forebayslotswithoutowner
+      - alert: ForebaySlotsLackReplicas
+        expr: |-
+          max by (job) (forebay_unsettled_slots{reason="lacks_replicas"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some slots have fewer replicas than they should have."
+          runbook: docs/operations.md#forebayslotslackreplicas
+      - alert: ForebayPeerCallsFail
+        expr: |-
+          sum by (job, peer) (rate(forebay_peer_calls_failed_total[2m])) / sum by (job, peer) (rate(forebay_peer_calls_total[2m])) > 0.01
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 1 % of the calls to {{ $labels.peer }} fail."
+          runbook: docs/operations.md#forebaypeercallsfail
+      - alert: ForebayRequestsFail
+        expr: |-
+          sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM"}[2m])) / sum by (job) (rate(forebay_requests_total[2m])) > 0.01
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "More than 1 % of the requests fail for a reason that is not the client's."
+          runbook: docs/operations.md#forebayrequestsfail
+      - alert: ForebayConnectionsRefused
+        expr: |-
+          rate(forebay_connections_refused_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections because of maxclients."
+          runbook: docs/operations.md#forebayconnectionsrefused
+      - alert: ForebayMemoryAboveLimit
+        expr: |-
+          forebay_memory_bytes{kind="resident"} / ignoring (kind) (forebay_memory_bytes{kind="limit"} > 0) > 1.2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The resident memory of {{ $labels.instance }} is more than 20 % above maxmemory."
+          runbook: docs/operations.md#forebaymemoryabovelimit
+      - alert: ForebayDatabaseDown
+        expr: |-
+          min by (job, role, target) (forebay_origin_breaker_state{state="closed"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Database {{ $labels.target }} ({{ $labels.role }}) does not answer a node."
+          runbook: docs/operations.md#forebaydatabasedown
+      - alert: ForebayDatabaseSlow
+        expr: |-
+          max by (job, role, target) (forebay_origin_latency_seconds) > 0.2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queries to database {{ $labels.target }} ({{ $labels.role }}) take more than 200 ms."
+          runbook: docs/operations.md#forebaydatabaseslow
+      - alert: ForebayLoadsFail
+        expr: |-
+          sum by (job, group) (rate(forebay_group_errors_total[5m])) / sum by (job, group) (rate(forebay_group_loads_total[5m])) > 0.05
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 5 % of the loads of group {{ $labels.group }} fail."
+          runbook: docs/operations.md#forebayloadsfail
+      - alert: ForebayGroupFaults
+        expr: |-
+          forebay_groups_faults > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a group."
+          runbook: docs/operations.md#forebaygroupfaults
+      - alert: ForebayFeedStopped
+        expr: |-
+          max by (job, feed) (forebay_feed_following) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The change feed {{ $labels.feed }} reports no changes."
+          runbook: docs/operations.md#forebayfeedstopped
+      - alert: ForebayFeedLags
+        expr: |-
+          max by (job, feed) (forebay_feed_lag_seconds) > 5
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes of the feed {{ $labels.feed }} are applied more than 5 s late."
+          runbook: docs/operations.md#forebayfeedlags
+      - alert: ForebayFeedRetainsLog
+        expr: |-
+          max by (job, feed) (forebay_feed_retained_bytes) > 3 * 2 ^ 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The database keeps more than 3 GiB of write-ahead log for the feed."
+          runbook: docs/operations.md#forebayfeedretainslog
+      - alert: ForebayStaleValues
+        expr: |-
+          sum by (job) (increase(forebay_freshness_samples_total{verdict="stale", age!="100ms"}[10m])) > 0
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node had an old value a second or more after the database had replaced it."
+          runbook: docs/operations.md#forebaystalevalues
+      - alert: ForebayWritesLag
+        expr: |-
+          forebay_behind_oldest_seconds > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has writes that have waited for the database for more than a minute."
+          runbook: docs/operations.md#forebaywriteslag
+      - alert: ForebayDeadLetters
+        expr: |-
+          increase(forebay_behind_dead_letters_total[15m]) > 0
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has acknowledged writes that will never reach the database."
+          runbook: docs/operations.md#forebaydeadletters
+      - alert: ForebayTargetsUnhealthy
+        expr: |-
+          sum by (dimension_LoadBalancer) (aws_applicationelb_un_healthy_host_count_maximum) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Targets of {{ $labels.dimension_LoadBalancer }} fail their health check."
+          runbook: docs/operations.md#forebaytargetsunhealthy
+      - alert: ForebayResponsesSlow
+        expr: |-
+          max by (dimension_LoadBalancer) (aws_applicationelb_target_response_time_p95) > 0.2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The p95 of the response times at {{ $labels.dimension_LoadBalancer }} is above 200 ms."
+          runbook: docs/operations.md#forebayresponsesslow
+      - alert: ForebayTasksMissing
+        expr: |-
+          max by (dimension_ClusterName, dimension_ServiceName) (aws_ecs_containerinsights_desired_task_count_average - aws_ecs_containerinsights_running_task_count_average) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The ECS service {{ $labels.dimension_ServiceName }} runs fewer tasks than it should."
+          runbook: docs/operations.md#forebaytasksmissing
