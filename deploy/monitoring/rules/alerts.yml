@@ -31,12 +31,12 @@ groups:
           runbook: docs/operations.md#forebaymemberdown
       - alert: ForebayNoRaftLeader
         expr: |-
-          sum by (job) (forebay_raft_role{role="leader"}) == 0
+          sum by (job) (forebay_raft_role{role="leader"} * ignoring (role) forebay_cluster_in_touch) == 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "The cluster has no Raft leader."
+          summary: "The cluster has no Raft leader with a majority."
           runbook: docs/operations.md#forebaynoraftleader
       - alert: ForebayCutOff
         expr: |-

@@ -95,6 +95,7 @@ COALESCED = rate("forebay_coalesced_requests_total")
 QUERIES = rate("forebay_origin_queries_total")
 CALLS = rate("forebay_peer_calls_total")
 MEMBERS_UP = f"""min({of("forebay_cluster_members", 'standing="up"')})"""
+IS_LEADER = of("forebay_raft_role", 'role="leader"')
 OWNED_SLOTS = of("forebay_slots", 'role="owner"')
 OWNED_ENTRIES = of("forebay_owned_entries")
 RUN_TIME = "forebay_request_duration_seconds"
@@ -182,8 +183,8 @@ SINGLEFLIGHT = Dashboard("singleflight", "Singleflight Efficiency", "How many mi
 
 RAFT = Dashboard("raft", "Raft Cluster Health", "The leader, the members and their leases.", [CLUSTER], [
     [
-        stat("Leaders", "none", "Nodes that take themselves for the leader. A healthy cluster has one.",
-             total(of("forebay_raft_role", 'role="leader"'))),
+        stat("Leaders", "none", "Leaders that have a lease, and so a majority. A healthy cluster has one.",
+             total(f"{IS_LEADER} * ignoring (role) {of('forebay_cluster_in_touch')}")),
         stat("Voters", "none", "The cluster serves while more than half of them are up.",
              highest("forebay_raft_voters")),
         stat("Members up", "none", "The lowest number that any process reports.", MEMBERS_UP),
