@@ -53,7 +53,7 @@ ALERTS = [
           "A member of the cluster is down.",
           CLUSTER, {on("forebay_cluster_members", 'standing="lost"'): gauge(0, 1),
                     on("forebay_cluster_members", 'standing="up"'): gauge(3, 2)}),
-    # A leader that has lost its majority keeps its role, but not its lease.
+    # The lease shows that the leader has a majority.
     Alert("ForebayNoRaftLeader", "critical",
           'sum by (job) (forebay_raft_role{role="leader"} * ignoring (role) forebay_cluster_in_touch) == 0', "30s",
           "The cluster has no Raft leader with a majority.",
