@@ -12,12 +12,14 @@ pub(crate) enum Failure {
     NoBinary(PathBuf),
     #[error("a server did not start: {0}")]
     Start(StartError),
-    #[error("the nodes did not form a cluster in time")]
+    #[error("the nodes did not form a cluster in time: run the measurement again on a machine with less other work")]
     NoCluster,
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error("a request to set up a server or to read its statistics failed: {0}")]
     Statistics(std::io::Error),
+    #[error("a client has not got its value: {0}")]
+    Client(std::io::Error),
     #[error("redis-benchmark failed: {0}")]
     CrossCheck(String),
     #[error("callgrind has written no counts: {error}")]

@@ -11,11 +11,11 @@ use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 
-use super::machine;
 use super::plot::Plot;
 use super::progress::{self, Progress};
 use super::report::Limit::AtMost;
 use super::report::{Figure, Measure, Report, Unit};
+use super::{machine, settling};
 use crate::failure::Failure;
 use minority::Minority;
 
@@ -90,7 +90,7 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
     let mut all = Vec::new();
     for &fault in &options.only {
         progress.step(format!("{}: {NODES} nodes start", fault.name()))?;
-        let mut cluster = start(fault, &origin, &clients);
+        let mut cluster = start(fault, &origin, &clients)?;
         progress.step(format!("{}: the fault and its repair", fault.name()))?;
         all.push(measure(fault, &mut cluster, &clients)?);
     }
@@ -98,7 +98,7 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
 }
 
 /// Starts a cluster that has all keys which the clients read.
-fn start(fault: Fault, origin: &OriginDatabase, clients: &LoadOptions) -> Cluster {
+fn start(fault: Fault, origin: &OriginDatabase, clients: &LoadOptions) -> Result<Cluster, Failure> {
     let options = ClusterOptions { nodes: NODES, ..ClusterOptions::with("--threads 1") };
     let mut cluster = Cluster::prepare(match fault {
         // Nodes in network namespaces cannot reach the database.
@@ -107,9 +107,8 @@ fn start(fault: Fault, origin: &OriginDatabase, clients: &LoadOptions) -> Cluste
     });
     for (number, node) in cluster.nodes.iter_mut().enumerate() {
         node.add_args(&["--zone".to_owned(), format!("zone-{}", number % ZONES)]);
-        node.start();
     }
-    cluster.await_settled();
+    settling::start(&mut cluster)?;
     let mut client = cluster.nodes[0].connect();
     if fault == Fault::Partition {
         let keys = (0..clients.keys).map(|key| format!("{}:{key}", clients.reads));
@@ -118,7 +117,7 @@ fn start(fault: Fault, origin: &OriginDatabase, clients: &LoadOptions) -> Cluste
     } else {
         origin.warm(&mut client);
     }
-    cluster
+    Ok(cluster)
 }
 
 fn measure(fault: Fault, cluster: &mut Cluster, clients: &LoadOptions) -> Result<Measured, Failure> {
@@ -150,8 +149,7 @@ fn measure(fault: Fault, cluster: &mut Cluster, clients: &LoadOptions) -> Result
         victims.iter().for_each(|node| cluster.nodes[*node].start());
     }
     let healing = Instant::now();
-    let is_healed =
-        progress::within(HEALING + TIMEOUT, || cluster.running().all(Node::is_ready) && cluster.is_settled())?;
+    let is_healed = settling::settles_within(cluster, HEALING + TIMEOUT)?;
     let healing = is_healed.then(|| healing.elapsed());
     progress::pause(STEADY)?;
     Ok(Measured { fault, requests: load.end(), began, repaired, healing, minority })

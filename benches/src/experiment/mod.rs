@@ -8,6 +8,7 @@ mod plot;
 mod progress;
 mod report;
 mod scale;
+mod settling;
 mod stampede;
 
 use std::panic::{self, AssertUnwindSafe};

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::Node;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::reply::Reply;
 
-use super::machine;
 use super::plot::Plot;
 use super::progress::{self, Progress};
 use super::report::Limit::{AtLeast, AtMost};
 use super::report::{Figure, Measure, Report, Unit};
+use super::{machine, settling};
 use crate::failure::Failure;
 use crate::option_values::within;
 use cost::Cost;
@@ -78,7 +78,8 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
     // Half of the keys are loaded from the database, and half are written for `cost`.
     let clients = LoadOptions { keys: options.keys as u32 / 2, write_share: 0.0, ..LoadOptions::default() };
     let origin = OriginDatabase::start(&clients);
-    let mut cluster = Cluster::start(ClusterOptions::with("--threads 1").in_front_of(&origin.database.url(), GROUPS));
+    let mut cluster = Cluster::prepare(ClusterOptions::with("--threads 1").in_front_of(&origin.database.url(), GROUPS));
+    settling::start(&mut cluster)?;
     origin.warm(&mut cluster.nodes[0].connect());
     let keys = cost::write_keys(&cluster.nodes[0], options.keys / 2)?;
     let mut sizes = Vec::new();
@@ -99,11 +100,9 @@ fn add_node(cluster: &mut Cluster, origin: &OriginDatabase, clients: &LoadOption
     let mut hits = origin.watch(Table::Lasting, &load);
     progress::pause(STEADY)?;
     let before = hits.interval();
-    let (new, began) = (cluster.prepare_node(), Instant::now());
-    cluster.nodes[new].start();
-    if !progress::within(TIMEOUT, || cluster.nodes[new].is_ready() && cluster.is_settled())? {
-        return Err(Failure::NoCluster);
-    }
+    cluster.prepare_node();
+    let began = Instant::now();
+    settling::start(cluster)?;
     let took = began.elapsed();
     progress::pause(STEADY)?;
     let hit_ratio_drop = before.hit_ratio() - hits.interval().hit_ratio();

@@ -1,11 +1,11 @@
 //! Many clients ask for one missing key at the same moment: through Forebay, and through
 //! redis-server with cache-aside code in the clients.
 
-mod cache_aside;
+mod application;
+mod client;
 
+use std::io;
 use std::net::SocketAddr;
-use std::sync::{Barrier, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,6 +14,8 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::herd::raise_descriptor_limit;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, RedisServer};
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use super::machine;
 use super::plot::Plot;
@@ -21,7 +23,8 @@ use super::progress::Progress;
 use super::report::{Figure, Limit, Measure, Report, Unit};
 use crate::failure::Failure;
 use crate::option_values::within;
-use cache_aside::Application;
+use application::Application;
+use client::Client;
 
 /// Takes 100 ms, without using a processor.
 const QUERY: &str = "SELECT 'report ' || $1::text || coalesce(pg_sleep(0.1)::text, '')";
@@ -59,9 +62,6 @@ pub(super) struct Options {
     rounds: usize,
 }
 
-/// A client's code that returns the value of the key with this number.
-type Read<'r> = &'r (dyn Fn(&mut Connection, usize) -> Reply + Sync);
-
 /// The results of one way to read.
 struct Measured {
     case: &'static str,
@@ -79,20 +79,26 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
     machine::check(1, &["redis-server"])?;
     raise_descriptor_limit();
     let progress = Progress::new(3 * (WARM_UP_ROUNDS + options.rounds));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Client)?;
+    let _entered = runtime.enter();
     let mut all = Vec::new();
     // Each case has a database of its own, so that it counts only its own connections.
     for case in ["forebay", "cache_aside", "cache_aside_lock"] {
         let database = Database::start("");
-        let measure = |cache, read: Read<'_>| measure(case, (cache, read), &database, options, &progress);
+        let measure = |cache, application| {
+            let clients = Clients::connect(&runtime, cache, application, options.clients)?;
+            measure(case, (cache, clients), &database, options.rounds, &progress)
+        };
         all.push(if case == "forebay" {
             let groups =
                 format!("[[group]]\nname = 'report'\nkey = 'report:{{id}}'\nas = 'string'\nload = \"{QUERY}\"");
             let node = Forebay::with_database(&database, &groups, &["--threads", "1"]);
-            measure(node.address(), &|cache, id| cache.command(&format!("GET report:{id}")))?
+            measure(node.address(), Application::ReadThrough)?
         } else {
-            let (redis, application) =
-                (RedisServer::start(&[])?, Application::new(&database.url(), case == "cache_aside_lock"));
-            measure(redis.address(), &|cache, id| application.read(cache, id))?
+            let application =
+                if case == "cache_aside" { Application::CacheAside } else { Application::CacheAsideWithLock };
+            let redis = RedisServer::start(&[])?;
+            measure(redis.address(), application(application::pool(&database.url())))?
         });
     }
     Ok(report(options, &all))
@@ -100,63 +106,74 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
 
 fn measure(
     case: &'static str,
-    (cache, read): (SocketAddr, Read<'_>),
+    (cache, mut clients): (SocketAddr, Clients<'_>),
     database: &Database,
-    options: &Options,
+    rounds: usize,
     progress: &Progress,
 ) -> Result<Measured, Failure> {
-    let connect = |_| Connection::open_within(cache, TIMEOUT).map_err(Failure::Statistics);
-    let mut clients: Vec<Connection> = (0..options.clients).map(connect).collect::<Result<_, _>>()?;
-    let mut observer = connect(0)?;
+    let mut observer = Connection::open_within(cache, TIMEOUT).map_err(Failure::Statistics)?;
     let mut info =
         |section, field| observer.info(section, field).and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
+    let all = clients.connections.len();
     for id in 0..WARM_UP_ROUNDS {
         progress.step(format!("{case}: warm-up"))?;
-        round(&mut clients, id, read);
+        clients.read(all, id)?;
     }
-    let alone = round(&mut clients[..1], WARM_UP_ROUNDS, read)[0];
+    let alone = clients.read(1, WARM_UP_ROUNDS)?[0];
     database.reset_statistics();
     let (watch, requests) = (database.watch_connections(), info("stats", "total_commands_processed"));
     let (mut latencies, mut memory) = (Vec::new(), vec![info("memory", "used_memory")]);
-    let rounds = (1..=options.rounds).try_for_each(|number| {
+    let ran = (1..=rounds).try_for_each(|number| {
         progress.step(format!("{case}: round {number}"))?;
-        latencies.extend(round(&mut clients, WARM_UP_ROUNDS + number, read));
+        latencies.extend(clients.read(all, WARM_UP_ROUNDS + number)?);
         memory.push(info("memory", "used_memory"));
         Ok::<_, Failure>(())
     });
     let connections = watch.end().into_iter().max().unwrap_or_default();
-    rounds?;
+    ran?;
     latencies.sort();
-    let cache_requests = info("stats", "total_commands_processed") - requests;
-    Ok(Measured {
-        case,
-        alone,
-        latencies,
-        queries: database.statement_count(COUNTED),
-        cache_requests,
-        connections,
-        memory,
-    })
+    let (queries, cache_requests) =
+        (database.statement_count(COUNTED), info("stats", "total_commands_processed") - requests);
+    Ok(Measured { case, alone, latencies, queries, cache_requests, connections, memory })
 }
 
-/// Lets all clients read one key at the same moment. Returns the time until each had the value.
-fn round(clients: &mut [Connection], id: usize, read: Read<'_>) -> Vec<Duration> {
-    let (start, began, done) = (&Barrier::new(clients.len()), &OnceLock::new(), &Barrier::new(clients.len()));
-    let results: Vec<_> = thread::scope(|threads| {
-        let run = |client: &mut Connection| {
-            start.wait();
-            let began = began.get_or_init(Instant::now);
-            let reply = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| read(client, id)));
-            let took = began.elapsed();
-            // The end of a thread takes processor time from the clients that still wait.
-            done.wait();
-            (reply.ok(), took)
-        };
-        let running: Vec<_> = clients.iter_mut().map(|client| threads.spawn(move || run(client))).collect();
-        running.into_iter().map(|client| client.join().expect("a client's panic is caught")).collect()
-    });
-    let right = Some(Reply::bulk(&format!("report {id}")));
-    results.into_iter().inspect(|(reply, _)| assert_eq!(*reply, right)).map(|(_, took)| took).collect()
+/// The clients of one application.
+struct Clients<'r> {
+    runtime: &'r Runtime,
+    application: Application,
+    connections: Vec<Client>,
+}
+
+impl<'r> Clients<'r> {
+    fn connect(
+        runtime: &'r Runtime,
+        cache: SocketAddr,
+        application: Application,
+        count: usize,
+    ) -> Result<Self, Failure> {
+        let connections = (0..count).map(|_| runtime.block_on(Client::connect(cache))).collect::<Result<_, _>>();
+        Ok(Clients { runtime, application, connections: connections.map_err(Failure::Client)? })
+    }
+
+    /// Lets `count` clients read one key at the same moment. Returns the time until each had the
+    /// value.
+    fn read(&mut self, count: usize, id: usize) -> Result<Vec<Duration>, Failure> {
+        let (began, mut reads) = (Instant::now(), JoinSet::new());
+        for mut client in self.connections.drain(..count) {
+            let application = self.application.clone();
+            reads.spawn(async move {
+                match tokio::time::timeout(TIMEOUT, application.read(&mut client, id)).await?? {
+                    value if value == Reply::bulk(&format!("report {id}")) => Ok((client, began.elapsed())),
+                    other => Err(io::Error::other(format!("the reply is {other}"))),
+                }
+            });
+        }
+        let done: Result<(Vec<Client>, Vec<Duration>), _> =
+            self.runtime.block_on(reads.join_all()).into_iter().collect();
+        let (clients, latencies) = done.map_err(Failure::Client)?;
+        self.connections.extend(clients);
+        Ok(latencies)
+    }
 }
 
 impl Measured {
@@ -203,7 +220,7 @@ fn report(options: &Options, all: &[Measured]) -> Report {
                      and the node's memory does not grow.",
         set_up: vec![
             format!(
-                "{clients} clients, each with a thread and a connection, ask for one missing key in each of {rounds} rounds."
+                "{clients} clients, each with a connection of its own, ask for one missing key in each of {rounds} rounds."
             ),
             "The query for the key takes 100 ms in Postgres. The database's own statistics count the queries."
                 .to_owned(),
@@ -211,12 +228,12 @@ fn report(options: &Options, all: &[Measured]) -> Report {
             format!(
                 "cache aside: redis-server. After a miss, a client runs the query and sends SET. The clients share a pool of {} \
                  connections to the database.",
-                cache_aside::POOL
+                application::POOL
             ),
             format!(
                 "cache aside lock: as before, but a client first takes a lock by SET NX. A client without the lock reads the key \
                  again every {:?}.",
-                cache_aside::RETRY
+                application::RETRY
             ),
             format!("Clients and servers share {}.", machine::description()),
         ],
