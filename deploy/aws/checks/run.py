@@ -1,0 +1,327 @@
+"""Runs the checks of deploy/aws/test."""
+
+import difflib
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import traceback
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
+
+import promises
+import template
+from offline_terraform import Terraform, resources
+from stack import FromCloudFormation, FromTerraform, Stack
+from template import Template
+
+REQUIRED = {
+    "Image": "111122223333.dkr.ecr.eu-west-1.amazonaws.com/forebay:0.4.0",
+    "CertificateArn": "arn:aws:acm:eu-west-1:111122223333:certificate/11111111-2222-3333-4444-555555555555",
+    "Zone1": "eu-west-1a",
+    "Zone2": "eu-west-1b",
+    "Zone3": "eu-west-1c",
+}
+# The same as the runs of terraform/tests/stack.tftest.hcl.
+VARIANTS = {
+    "full": {"NodeCount": "12", "Spot": "true", "AllowClusterClients": "true"},
+    "existing": {
+        "Name": "shop-cache",
+        "Groups": '[[group]]\nname = "${literal}"',
+        "NodeGenerations": "1,5,1,1,1,1,1,1,1,1,1,1",
+        "ClientCidr": "10.0.0.0/16",
+        "ExistingClusterName": "shop",
+        "ExistingVpcId": "vpc-01",
+        "ExistingSubnet1": "subnet-0a",
+        "ExistingSubnet2": "subnet-0b",
+        "ExistingSubnet3": "subnet-0c",
+        "ExistingDatabaseHost": "db.shop",
+        "ExistingDatabasePort": "6432",
+        "ExistingDatabaseName": "shop",
+        "ExistingDatabaseUser": "forebay",
+        "ExistingDatabaseSecurityGroupId": "sg-0db",
+        "ExistingDatabaseSecretArn": "arn:aws:secretsmanager:eu-west-1:111122223333:secret:shop-AbCdEf",
+        "ExistingDatabasePasswordKey": "",
+        "ExistingDatabaseKmsKeyArn": "arn:aws:kms:eu-west-1:111122223333:key/1",
+        "ExistingReplicaUrls": "postgres://forebay@replica.shop:6432/shop?sslmode=require",
+    },
+}
+# A wrong parameter, and a part of the message that it must cause.
+MISTAKES = [
+    ({"Image": ""}, "push it to Amazon ECR"),
+    ({"Zone3": "eu-west-1a"}, "three different zones"),
+    ({"NodeCount": "2"}, "from 3 to 12"),
+    ({"NodeCount": "13"}, "from 3 to 12"),
+    ({"NodeMemory": "2048"}, "set NodeMemory to one of 4096"),
+    ({"ClientCidr": "0.0.0.0/0"}, "open to the world"),
+    ({"Groups": "groups.toml"}, "not to its path"),
+    ({"ExistingVpcId": "vpc-01"}, "Set ExistingSubnet1"),
+    ({"ExistingDatabaseHost": "db.shop"}, "Set ExistingVpcId"),
+    ({"ExistingReplicaUrls": "postgres://app:secret@db/shop"}, "without passwords"),
+]
+
+
+class Report:
+    def __init__(self) -> None:
+        self.passed = self.failed = 0
+
+    def check(self, name: str, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Runs one check. Returns its result, or None if it has failed."""
+        try:
+            result = function(*arguments)
+        except Exception:  # noqa: BLE001 - Any error fails this check only.
+            self.failed += 1
+            print(f"FAIL {name}\n{traceback.format_exc(limit=-1)}", flush=True)
+            return None
+        self.passed += 1
+        print(f"ok   {name}", flush=True)
+        return result
+
+    def check_promises(self, tool: str, variant: str, stack: Stack) -> None:
+        for promise in promises.OF_EVERY_STACK + (
+            promises.OF_THE_FULL_STACK if variant == "full" else []
+        ):
+            self.check(
+                f"{tool}, {variant}: {promise.__name__.replace('_', ' ')}",
+                promise,
+                stack,
+            )
+
+
+def main() -> int:
+    if sys.argv[1:] == ["--write"]:
+        template.PATH.write_text(template.generate())
+        return 0
+    report = Report()
+    with (
+        tempfile.TemporaryDirectory(prefix="forebay-aws-") as scratch,
+        ThreadPoolExecutor(2) as pool,
+    ):
+        try:
+            linted = pool.submit(lint)
+            stacks = check_cloudformation(report)
+            if os.environ["TERRAFORM"]:
+                check_terraform(report, pool, Path(scratch), stacks)
+            else:
+                print(
+                    "SKIPPED: ALL CHECKS OF TERRAFORM. Install terraform 1.11 or later, or micromamba, to run them."
+                )
+            report.check("cfn-lint", linted.result)
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
+            Terraform.interrupt_all()
+    print(f"{report.passed} passed, {report.failed} failed")
+    return 1 if report.failed else 0
+
+
+def check_cloudformation(report: Report) -> dict[str, Stack]:
+    report.check("cloudformation: forebay.yaml is up to date", template_is_current)
+    report.check(
+        "cloudformation: 3 to 12 nodes change one by one, before the frontends",
+        template_is_ordered,
+    )
+    for parameters, message in MISTAKES:
+        report.check(
+            f"cloudformation refuses {parameters}",
+            template_refuses,
+            parameters,
+            message,
+        )
+    stacks = {}
+    for variant, parameters in VARIANTS.items():
+        if stack := report.check(
+            f"cloudformation, {variant}: evaluates", template_stack, parameters
+        ):
+            stacks[variant] = stack
+            report.check_promises("cloudformation", variant, stack)
+    return stacks
+
+
+def check_terraform(
+    report: Report, pool: ThreadPoolExecutor, scratch: Path, others: dict[str, Stack]
+) -> None:
+    terraform = report.check("terraform init", Terraform, scratch)
+    if not terraform:
+        return
+    tested = pool.submit(terraform.run, "test", "-json", "-verbose")
+    plans = {variant: pool.submit(terraform.plan, variant) for variant in VARIANTS}
+    commands: dict[str, Future[Any]] = {
+        "fmt -check": pool.submit(
+            terraform.run, "fmt", "-check", "-diff", "-recursive"
+        ),
+        "validate": pool.submit(terraform.run, "validate"),
+        "plan without variables says what to set": pool.submit(
+            missing_variables_are_explained, terraform
+        ),
+    }
+    for name, command in commands.items():
+        report.check(f"terraform {name}", command.result)
+    for variant, planned in plans.items():
+        if plan := report.check(f"terraform plan, {variant}", planned.result):
+            print(
+                f"     {len(resources(plan['planned_values']['root_module']))} resources to add"
+            )
+            report.check(
+                f"terraform, {variant}: nodes change one by one, before the frontends",
+                plan_is_ordered,
+                plan,
+            )
+            report.check(
+                f"terraform, {variant}: the plan has no password",
+                plan_has_no_password,
+                plan,
+            )
+    for variant, stack in (
+        report.check("terraform test", tested_stacks, tested) or {}
+    ).items():
+        report.check_promises("terraform", variant, stack)
+        for field in fields(Stack) if variant in others else []:
+            ours, theirs = (
+                getattr(stack, field.name),
+                getattr(others[variant], field.name),
+            )
+            report.check(
+                f"both, {variant}: the same {field.name.replace('_', ' ')}",
+                agree,
+                ours,
+                theirs,
+            )
+
+
+def lint() -> None:
+    command = [
+        Path(sys.executable).with_name("cfn-lint"),
+        "--include-checks",
+        "I",
+        "--template",
+        template.PATH,
+    ]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+
+
+def template_is_current() -> None:
+    assert template.PATH.read_text() == template.generate(), (
+        "run deploy/aws/test --write"
+    )
+
+
+def template_refuses(parameters: dict[str, str], message: str) -> None:
+    refusals = Template(REQUIRED | parameters).refusals()
+    assert any(message in refusal for refusal in refusals), refusals
+
+
+def template_stack(parameters: dict[str, str]) -> Stack:
+    evaluated = Template(REQUIRED | parameters)
+    assert not evaluated.refusals(), evaluated.refusals()
+    return FromCloudFormation(evaluated.resources()).stack()
+
+
+def template_is_ordered() -> None:
+    for count in range(3, 13):
+        found = Template(REQUIRED | {"NodeCount": str(count)}).resources()
+        assert (
+            sum(resource["Type"] == "AWS::ECS::Service" for resource in found.values())
+            == count + 1
+        )
+        for number in range(2, count + 1):
+            assert (
+                found[f"Node{number}Service"]["DependsOn"] == f"Node{number - 1}Service"
+            )
+        frontend, last = found["FrontendService"], f"Node{count}Service"
+        assert (
+            last in frontend["DependsOn"]
+            or f"<{last}>" in frontend["Metadata"]["After"]
+        )
+
+
+def missing_variables_are_explained(terraform: Terraform) -> None:
+    said = " ".join(
+        terraform.run("plan", "-input=false", "-lock=false", check=False).split()
+    )
+    for message in [
+        "push it to Amazon ECR",
+        "Set certificate_arn to",
+        "Set zones to three different",
+    ]:
+        assert message in said, said
+
+
+def plan_is_ordered(plan: dict[str, Any]) -> None:
+    root = plan["configuration"]["root_module"]
+    for number in range(2, 13):
+        assert root["module_calls"][f"node_{number}"]["depends_on"] == [
+            f"module.node_{number - 1}"
+        ]
+    [frontend] = [
+        found
+        for found in root["resources"]
+        if found["address"] == "aws_ecs_service.frontend"
+    ]
+    assert "module.node_12" in frontend["depends_on"]
+    services = [
+        found
+        for found in resources(plan["planned_values"]["root_module"])
+        if found["type"] == "aws_ecs_service"
+    ]
+    assert services and all(
+        service["values"]["wait_for_steady_state"] for service in services
+    )
+
+
+def plan_has_no_password(plan: dict[str, Any]) -> None:
+    planned = resources(plan["planned_values"]["root_module"])
+    holders = [
+        found
+        for found in planned
+        if found["type"] in ("aws_secretsmanager_secret_version", "aws_db_instance")
+    ]
+    assert holders and not any(found["type"] == "random_password" for found in planned)
+    for found in holders:
+        for key in ("secret_string", "secret_string_wo", "password", "password_wo"):
+            assert found["values"].get(key) is None, (found["address"], key)
+
+
+def tested_stacks(tested: Future[str]) -> dict[str, Stack]:
+    """The stacks that `terraform test` has applied to its mock."""
+    messages = [
+        json.loads(line)
+        for line in tested.result().splitlines()
+        if line.startswith("{")
+    ]
+    print(
+        f"     {next(found['@message'] for found in messages if found['type'] == 'test_summary')}"
+    )
+    states = {
+        found["@testrun"]: found["test_state"]
+        for found in messages
+        if found["type"] == "test_state"
+    }
+    return {
+        variant: FromTerraform(resources(states[variant]["root_module"])).stack()
+        for variant in VARIANTS
+    }
+
+
+def agree(terraform: Any, cloudformation: Any) -> None:
+    texts = [
+        json.dumps(value, indent=1, sort_keys=True).splitlines()
+        for value in (terraform, cloudformation)
+    ]
+    difference = list(
+        difflib.unified_diff(*texts, "terraform", "cloudformation", lineterm="")
+    )
+    assert not difference, "\n".join(difference[:40])
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit("interrupted")

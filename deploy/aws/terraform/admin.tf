@@ -1,0 +1,28 @@
+# A task that runs one command, such as `cluster status` or `check`, inside the nodes' security group.
+# ECS Exec cannot do this, because it needs a writable root file system.
+
+locals {
+  admin_environment = merge(local.node_environment, {
+    FOREBAY_DATA_DIR = "/dev/shm/data"
+    FOREBAY_NODE     = "${aws_service_discovery_service.nodes.name}.${local.namespace}:8001"
+  })
+}
+
+resource "aws_ecs_task_definition" "admin" {
+  family                   = "${var.name}-admin"
+  requires_compatibilities = ["FARGATE"]
+  network_mode             = "awsvpc"
+  cpu                      = 256
+  memory                   = 512
+  execution_role_arn       = aws_iam_role.execution["nodes"].arn
+
+  container_definitions = jsonencode([merge(local.node_container, {
+    command     = ["cluster", "status"]
+    environment = [for name, value in local.admin_environment : { name = name, value = value } if value != ""]
+  })])
+
+  runtime_platform {
+    operating_system_family = "LINUX"
+    cpu_architecture        = var.architecture
+  }
+}

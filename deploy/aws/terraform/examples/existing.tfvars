@@ -1,0 +1,26 @@
+# Three nodes beside an existing VPC, database and ECS cluster.
+
+image           = "111122223333.dkr.ecr.eu-west-1.amazonaws.com/forebay:0.4.0"
+certificate_arn = "arn:aws:acm:eu-west-1:111122223333:certificate/11111111-2222-3333-4444-555555555555"
+zones           = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
+
+existing_vpc = {
+  id = "vpc-0123456789abcdef0"
+  subnet_ids = {
+    "eu-west-1a" = "subnet-0aaaaaaaaaaaaaaaa"
+    "eu-west-1b" = "subnet-0bbbbbbbbbbbbbbbb"
+    "eu-west-1c" = "subnet-0cccccccccccccccc"
+  }
+}
+
+existing_database = {
+  host                = "shop.abcdefghijkl.eu-west-1.rds.amazonaws.com"
+  name                = "shop"
+  user                = "forebay"
+  security_group_id   = "sg-0123456789abcdef0"
+  password_secret_arn = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:shop/forebay-AbCdEf"
+}
+
+existing_cluster_arn = "arn:aws:ecs:eu-west-1:111122223333:cluster/shop"
+
+client_cidrs = ["10.0.0.0/16"]

@@ -1,0 +1,8 @@
+# The full stack: a new VPC, database and ECS cluster. Six nodes, two of them on Fargate Spot.
+
+image           = "111122223333.dkr.ecr.eu-west-1.amazonaws.com/forebay:0.4.0"
+certificate_arn = "arn:aws:acm:eu-west-1:111122223333:certificate/11111111-2222-3333-4444-555555555555"
+zones           = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
+
+node_count = 6
+spot       = true

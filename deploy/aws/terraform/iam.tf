@@ -1,0 +1,84 @@
+# The execution roles, with which ECS starts tasks, and the frontends' task role. node/ creates a task
+# role for each node.
+
+locals {
+  trust_policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [{
+      Effect    = "Allow"
+      Principal = { Service = "ecs-tasks.amazonaws.com" }
+      Action    = ["sts:AssumeRole"]
+      Condition = {
+        StringEquals = { "aws:SourceAccount" = local.account }
+        ArnLike      = { "aws:SourceArn" = "arn:${local.partition}:ecs:${local.region}:${local.account}:*" }
+      }
+    }]
+  })
+
+  # This action has no resource, so conditions limit it.
+  discovery_statement = {
+    Effect   = "Allow"
+    Action   = ["servicediscovery:DiscoverInstances"]
+    Resource = ["*"]
+    Condition = {
+      StringEquals = {
+        "servicediscovery:NamespaceName" = local.namespace
+        "servicediscovery:ServiceName"   = aws_service_discovery_service.nodes.name
+      }
+    }
+  }
+
+  image          = regex("^(?P<account>\\d+)\\.dkr\\.ecr\\.(?P<region>[^.]+)\\.[^/]+/(?P<repository>[^:@]+)", var.image)
+  repository_arn = "arn:${local.partition}:ecr:${local.image.region}:${local.image.account}:repository/${local.image.repository}"
+
+  # Frontends have no connection to the database, so they cannot read its password.
+  readable_secrets = {
+    nodes     = [aws_secretsmanager_secret.clients.arn, local.database_secret_arn]
+    frontends = [aws_secretsmanager_secret.clients.arn]
+  }
+  usable_keys = {
+    nodes     = local.creates_database ? [] : compact([var.existing_database.kms_key_arn])
+    frontends = []
+  }
+}
+
+resource "aws_iam_role" "execution" {
+  for_each           = local.readable_secrets
+  name_prefix        = "${var.name}-start-"
+  description        = "Starts the ${each.key} of ${var.name}"
+  assume_role_policy = local.trust_policy
+}
+
+resource "aws_iam_role_policy" "execution" {
+  for_each = local.readable_secrets
+  name     = "start"
+  role     = aws_iam_role.execution[each.key].id
+  policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = concat(
+      [
+        { Effect = "Allow", Action = ["ecr:GetAuthorizationToken"], Resource = ["*"] },
+        { Effect = "Allow", Action = ["ecr:BatchCheckLayerAvailability", "ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"], Resource = [local.repository_arn] },
+        { Effect = "Allow", Action = ["logs:CreateLogStream", "logs:PutLogEvents"], Resource = ["${aws_cloudwatch_log_group.this[each.key].arn}:*"] },
+        { Effect = "Allow", Action = ["secretsmanager:GetSecretValue"], Resource = each.value },
+      ],
+      [for key in local.usable_keys[each.key] : {
+        Effect    = "Allow"
+        Action    = ["kms:Decrypt"]
+        Resource  = [key]
+        Condition = { StringEquals = { "kms:ViaService" = "secretsmanager.${local.region}.amazonaws.com" } }
+      }],
+    )
+  })
+}
+
+resource "aws_iam_role" "frontend" {
+  name_prefix        = "${var.name}-frontend-"
+  assume_role_policy = local.trust_policy
+}
+
+resource "aws_iam_role_policy" "frontend" {
+  name   = "run"
+  role   = aws_iam_role.frontend.id
+  policy = jsonencode({ Version = "2012-10-17", Statement = [local.discovery_statement] })
+}

@@ -1,0 +1,54 @@
+# An ALB for HTTP and an NLB for RESP. Both are internal, and both terminate TLS.
+
+locals {
+  balancers = {
+    http = { type = "application", port = 443, protocol = "HTTPS", target_port = 9999, target_protocol = "HTTP" }
+    resp = { type = "network", port = 6379, protocol = "TLS", target_port = 6379, target_protocol = "TCP" }
+  }
+}
+
+resource "aws_lb" "this" {
+  for_each                         = local.balancers
+  name                             = "${var.name}-${each.key}"
+  load_balancer_type               = each.value.type
+  internal                         = true
+  subnets                          = local.subnet_ids
+  security_groups                  = [local.security_group_ids.balancers]
+  enable_cross_zone_load_balancing = true
+  drop_invalid_header_fields       = each.key == "http" ? true : null
+}
+
+resource "aws_lb_target_group" "this" {
+  for_each             = local.balancers
+  name                 = "${var.name}-${each.key}"
+  vpc_id               = local.vpc_id
+  target_type          = "ip"
+  port                 = each.value.target_port
+  protocol             = each.value.target_protocol
+  deregistration_delay = 30
+
+  health_check {
+    protocol            = "HTTP"
+    port                = "9999"
+    path                = "/health"
+    matcher             = "200"
+    interval            = 5
+    timeout             = 3
+    healthy_threshold   = 2
+    unhealthy_threshold = 2
+  }
+}
+
+resource "aws_lb_listener" "this" {
+  for_each          = local.balancers
+  load_balancer_arn = aws_lb.this[each.key].arn
+  port              = each.value.port
+  protocol          = each.value.protocol
+  certificate_arn   = var.certificate_arn
+  ssl_policy        = "ELBSecurityPolicy-TLS13-1-2-2021-06"
+
+  default_action {
+    type             = "forward"
+    target_group_arn = aws_lb_target_group.this[each.key].arn
+  }
+}

@@ -1,0 +1,52 @@
+# The passwords. They are ephemeral and write-only, so neither the plan nor the state contains them.
+
+locals {
+  database_secret_arn = local.creates_database ? aws_secretsmanager_secret.database[0].arn : var.existing_database.password_secret_arn
+  database_secret_key = local.creates_database ? "password" : var.existing_database.password_key
+
+  client_secret = { name = "FOREBAY_REQUIREPASS", valueFrom = aws_secretsmanager_secret.clients.arn }
+  database_secret = {
+    name      = "PGPASSWORD"
+    valueFrom = local.database_secret_key == "" ? local.database_secret_arn : "${local.database_secret_arn}:${local.database_secret_key}::"
+  }
+}
+
+ephemeral "random_password" "clients" {
+  length  = 40
+  special = false
+}
+
+resource "aws_secretsmanager_secret" "clients" {
+  name_prefix = "${var.name}/clients-"
+  description = "The password of the cache"
+}
+
+resource "aws_secretsmanager_secret_version" "clients" {
+  secret_id                = aws_secretsmanager_secret.clients.id
+  secret_string_wo         = ephemeral.random_password.clients.result
+  secret_string_wo_version = 1
+}
+
+ephemeral "random_password" "database" {
+  length  = 40
+  special = false
+}
+
+resource "aws_secretsmanager_secret" "database" {
+  count       = local.creates_database ? 1 : 0
+  name_prefix = "${var.name}/database-"
+  description = "The user and the password of the database"
+}
+
+# Each run draws another password. So the secret is written after the database, and again when the
+# database is replaced. A run that fails to create the database then stores no wrong password.
+resource "aws_secretsmanager_secret_version" "database" {
+  count                    = local.creates_database ? 1 : 0
+  secret_id                = aws_secretsmanager_secret.database[0].id
+  secret_string_wo         = jsonencode({ username = aws_db_instance.primary[0].username, password = ephemeral.random_password.database.result })
+  secret_string_wo_version = var.database.password_version
+
+  lifecycle {
+    replace_triggered_by = [aws_db_instance.primary[0].resource_id]
+  }
+}

@@ -1,0 +1,314 @@
+# ---- required -------------------------------------------------------------------------------------
+# These variables have empty defaults, so that a missing one gets a message that says what to do.
+
+variable "image" {
+  description = "The image of deploy/Dockerfile in Amazon ECR, with a tag or a digest."
+  type        = string
+  default     = ""
+  nullable    = false
+
+  validation {
+    condition     = can(regex("^\\d{12}\\.dkr\\.ecr\\.[a-z0-9-]+\\.amazonaws\\.com/[a-z0-9._/-]+[:@].+$", var.image))
+    error_message = "Build deploy/Dockerfile, push it to Amazon ECR, and set image to ACCOUNT.dkr.ecr.REGION.amazonaws.com/forebay:TAG."
+  }
+}
+
+variable "certificate_arn" {
+  description = "The ACM certificate of both load balancers."
+  type        = string
+  default     = ""
+  nullable    = false
+
+  validation {
+    condition     = can(regex("^arn:[a-z-]+:acm:${data.aws_region.this.region}:\\d{12}:certificate/.+$", var.certificate_arn))
+    error_message = "Set certificate_arn to an ACM certificate in ${data.aws_region.this.region}. `aws acm list-certificates` lists them."
+  }
+}
+
+variable "zones" {
+  description = "Three availability zones. Node 1 runs in the first, node 2 in the second, node 3 in the third, node 4 in the first, and so on."
+  type        = list(string)
+  default     = []
+  nullable    = false
+
+  validation {
+    condition     = length(var.zones) == 3 && length(distinct(var.zones)) == 3
+    error_message = "Set zones to three different availability zones, so that the cluster survives the loss of one. `aws ec2 describe-availability-zones` lists them. If the region has fewer, choose another region."
+  }
+
+  validation {
+    condition     = alltrue([for zone in var.zones : can(regex("^${data.aws_region.this.region}[a-z]$", zone))])
+    error_message = "Set zones to zones of ${data.aws_region.this.region}, such as ${data.aws_region.this.region}a, or set AWS_REGION to the region of your zones."
+  }
+}
+
+# ---- what exists already --------------------------------------------------------------------------
+
+variable "existing_vpc" {
+  description = "Your VPC, with a private subnet for each of the zones. Without it, the stack creates a VPC."
+  type        = object({ id = string, subnet_ids = map(string) })
+  default     = null
+
+  validation {
+    condition     = var.existing_vpc == null ? true : alltrue([for zone in var.zones : contains(keys(var.existing_vpc.subnet_ids), zone)])
+    error_message = "Give existing_vpc.subnet_ids a private subnet for each of the zones: { \"ZONE\" = \"subnet-…\", … }."
+  }
+}
+
+variable "existing_database" {
+  description = "Your Postgres. Without it, the stack creates one on RDS. password_key is the key in a JSON secret, or \"\" if the secret is the password itself."
+  type = object({
+    host                = string
+    port                = optional(number, 5432)
+    name                = string
+    user                = string
+    security_group_id   = string
+    password_secret_arn = string
+    password_key        = optional(string, "password")
+    kms_key_arn         = optional(string)
+    replica_hosts       = optional(list(string), [])
+  })
+  default = null
+
+  validation {
+    condition     = var.existing_database == null || var.existing_vpc != null
+    error_message = "Set existing_vpc to the VPC of existing_database, because a new VPC has no route to it."
+  }
+
+  validation {
+    condition     = var.existing_database == null ? true : can(regex("^arn:[a-z-]+:secretsmanager:[^:]+:\\d{12}:secret:[^:]+$", var.existing_database.password_secret_arn))
+    error_message = "Store the password in Secrets Manager, and set existing_database.password_secret_arn to the full ARN of the secret."
+  }
+
+  validation {
+    condition = var.existing_database == null ? true : alltrue([
+      for part in concat([var.existing_database.host, var.existing_database.user, var.existing_database.name], var.existing_database.replica_hosts) :
+      can(regex("^[A-Za-z0-9_.-]+$", part))
+    ])
+    error_message = "Give existing_database plain names as host, replica_hosts, user and name, without a URL, a port or a password."
+  }
+}
+
+variable "existing_cluster_arn" {
+  description = "Your ECS cluster, with the capacity provider FARGATE, and FARGATE_SPOT for spot. Without it, the stack creates a cluster."
+  type        = string
+  default     = null
+
+  validation {
+    condition     = var.existing_cluster_arn == null || can(regex("^arn:[a-z-]+:ecs:[^:]+:\\d{12}:cluster/.+$", var.existing_cluster_arn))
+    error_message = "Set existing_cluster_arn to the ARN of the cluster, not to its name. `aws ecs list-clusters` lists the ARNs."
+  }
+}
+
+# ---- the cache ------------------------------------------------------------------------------------
+
+variable "name" {
+  description = "The prefix of all names. Each stack in an account needs its own."
+  type        = string
+  default     = "forebay"
+
+  validation {
+    condition     = can(regex("^[a-z](-?[a-z0-9])+$", var.name)) && length(var.name) <= 24
+    error_message = "Set name to 2 to 24 lower-case letters, digits and single hyphens, with a letter first."
+  }
+}
+
+variable "groups" {
+  description = "The text of a groups file, such as file(\"groups.toml\")."
+  type        = string
+  default     = ""
+
+  validation {
+    condition     = length(jsonencode(var.groups)) <= 48000
+    error_message = "A task definition has room for 48,000 characters of groups. Copy the file into your image instead, and set FOREBAY_GROUPS there."
+  }
+
+  validation {
+    condition     = var.groups == "" || strcontains(var.groups, "[[group]]")
+    error_message = "Set groups to the text of the file, not to its path: groups = file(\"groups.toml\"), or -var \"groups=$(cat groups.toml)\"."
+  }
+}
+
+variable "settings" {
+  description = "More variables of docs/settings.md for the nodes, such as { FOREBAY_MIN_ACKS = \"2\" }."
+  type        = map(string)
+  default     = {}
+
+  validation {
+    condition     = alltrue([for name in keys(var.settings) : startswith(name, "FOREBAY_")])
+    error_message = "Use the variable names of docs/settings.md as the keys of settings, such as FOREBAY_MIN_ACKS."
+  }
+
+  validation {
+    condition = !anytrue([for name in keys(var.settings) : can(regex(
+      "^FOREBAY_(REQUIREPASS|FEED_PASSWORD|ORIGIN|ORIGIN_REPLICA|BIND|(.*_)?PORT|DATA_DIR|NODE_ID|ADVERTISE|ZONE|JOIN|DISCOVER|BOOTSTRAP_EXPECT|GRACE|LOG_FORMAT)$", name
+    ))])
+    error_message = "Remove passwords, origins, ports, addresses, discovery, the data directory, the grace and the log format from settings. The stack depends on its own values, and settings are not secret."
+  }
+}
+
+variable "node_count" {
+  description = "The number of cache nodes. A multiple of 3 loads the zones evenly."
+  type        = number
+  default     = 3
+
+  validation {
+    condition     = contains(range(3, 13), var.node_count)
+    error_message = "Set node_count to a whole number from 3 to 12. For more capacity than 12 nodes have, raise node_size."
+  }
+}
+
+variable "node_size" {
+  description = "The CPU units (1024 for one vCPU) and the MiB of each node. The cache uses 80 % of the memory."
+  type        = object({ cpu = number, memory = number })
+  default     = { cpu = 2048, memory = 8192 }
+
+  validation {
+    condition     = contains(lookup(local.fargate_sizes, tostring(var.node_size.cpu), []), var.node_size.memory)
+    error_message = "Set node_size to a size of Fargate. ${local.fargate_hint}"
+  }
+}
+
+variable "spot" {
+  description = "Run the nodes of the third zone on Fargate Spot. If AWS reclaims them all, the cluster loses no more than one zone."
+  type        = bool
+  default     = false
+}
+
+variable "node_generations" {
+  description = "Raise a node's generation to give it an empty data directory and a new identity: { 4 = 2 }. The default is 1."
+  type        = map(number)
+  default     = {}
+
+  validation {
+    condition     = alltrue([for node, generation in var.node_generations : can(regex("^([1-9]|1[0-2])/[1-9][0-9]*$", "${node}/${generation}"))])
+    error_message = "Use node numbers from 1 to 12 as the keys of node_generations, and whole numbers from 1 as the values."
+  }
+}
+
+variable "restart_marker" {
+  description = "Change this text to restart the nodes one by one, and then the frontends, for example after a secret has changed."
+  type        = string
+  default     = "1"
+}
+
+variable "architecture" {
+  description = "The processor that the image is built for."
+  type        = string
+  default     = "X86_64"
+
+  validation {
+    condition     = contains(["X86_64", "ARM64"], var.architecture)
+    error_message = "Set architecture to X86_64 or ARM64."
+  }
+}
+
+variable "frontend_count" {
+  description = "The limits between which the frontends scale."
+  type        = object({ min = optional(number, 2), max = optional(number, 50) })
+  default     = {}
+
+  validation {
+    condition     = contains(range(2, 51), var.frontend_count.min) && contains(range(2, 51), var.frontend_count.max) && var.frontend_count.min <= var.frontend_count.max
+    error_message = "Set frontend_count.min and frontend_count.max to whole numbers from 2 to 50, with min not above max."
+  }
+}
+
+variable "frontend_size" {
+  description = "The CPU units and the MiB of each frontend."
+  type        = object({ cpu = number, memory = number })
+  default     = { cpu = 1024, memory = 2048 }
+
+  validation {
+    condition     = contains(lookup(local.fargate_sizes, tostring(var.frontend_size.cpu), []), var.frontend_size.memory)
+    error_message = "Set frontend_size to a size of Fargate. ${local.fargate_hint}"
+  }
+}
+
+# ---- network and database -------------------------------------------------------------------------
+
+variable "vpc_cidr" {
+  description = "The addresses of a new VPC."
+  type        = string
+  default     = "10.42.0.0/16"
+
+  validation {
+    condition     = can(cidrnetmask(var.vpc_cidr)) && can(regex("/(1[6-9]|20)$", var.vpc_cidr))
+    error_message = "Set vpc_cidr to an IPv4 range from /16 to /20, such as 10.42.0.0/16."
+  }
+}
+
+variable "client_cidrs" {
+  description = "Address ranges that may reach the load balancers, besides the members of the clients' security group."
+  type        = list(string)
+  default     = []
+
+  validation {
+    condition     = alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr)) && can(regex("/([89]|[1-3][0-9])$", cidr))])
+    error_message = "Set client_cidrs to the IPv4 ranges of your applications, /8 or smaller, such as 10.0.0.0/16. The cache must not be open to the world."
+  }
+}
+
+variable "allow_cluster_clients" {
+  description = "Let the clients' security group reach port 6380 of the nodes. This path has no frontend and no TLS."
+  type        = bool
+  default     = false
+}
+
+variable "database" {
+  description = "The database that the stack creates without existing_database. Raise password_version for a new password."
+  type = object({
+    instance_class      = optional(string, "db.m7g.large")
+    major_version       = optional(number, 17)
+    storage_gib         = optional(number, 100)
+    replicas            = optional(number, 2)
+    deletion_protection = optional(bool, true)
+    password_version    = optional(number, 1)
+  })
+  default = {}
+
+  validation {
+    condition     = contains(range(0, 6), var.database.replicas)
+    error_message = "Set database.replicas to a whole number from 0 to 5."
+  }
+
+  validation {
+    condition     = var.database.major_version >= 13 && floor(var.database.major_version) == var.database.major_version
+    error_message = "Set database.major_version to a whole number from 13, which the change feed needs."
+  }
+
+  validation {
+    condition     = var.database.storage_gib >= 20 && var.database.storage_gib <= 16000
+    error_message = "Set database.storage_gib to a number from 20 to 16000."
+  }
+}
+
+variable "database_url_parameters" {
+  description = "The parameters of the database's URL. sslmode=require encrypts, but does not verify the server."
+  type        = string
+  default     = "sslmode=require"
+
+  validation {
+    condition     = can(regex("^[^ ?]+$", var.database_url_parameters)) && !strcontains(var.database_url_parameters, "password")
+    error_message = "Set database_url_parameters to parameters without spaces and without a password, such as sslmode=verify-full&sslrootcert=/etc/rds.pem."
+  }
+}
+
+# ---- logs and alarms ------------------------------------------------------------------------------
+
+variable "alarm_topic_arn" {
+  description = "The SNS topic for alarms. Without it, the stack creates a topic."
+  type        = string
+  default     = null
+}
+
+variable "log_retention_days" {
+  description = "How long CloudWatch keeps the logs."
+  type        = number
+  default     = 30
+
+  validation {
+    condition     = contains([1, 3, 5, 7, 14, 30, 60, 90, 180, 365], var.log_retention_days)
+    error_message = "Set log_retention_days to 1, 3, 5, 7, 14, 30, 60, 90, 180 or 365."
+  }
+}
