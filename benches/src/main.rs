@@ -45,8 +45,8 @@ enum Measurement {
     Forwarded(forwarded::Options),
     Large(large::Options),
     Experiment(experiment::Options),
-    /// Runs all measurements except `hit-ratio` and the experiments. `compare` runs twice: with one worker and with
-    /// two.
+    /// Runs all measurements except `hit-ratio` and the experiments. `compare` runs twice: with one
+    /// worker and with two.
     All,
     HitRatio(hit_ratio::Options),
 }

@@ -47,7 +47,8 @@ const ACCEPTED: Measure = Measure::new("minority_seconds", "until the minority's
 const MINORITY_WRITES: Measure =
     Measure::new("minority_writes", "its writes after the majority took over", Unit::Count);
 
-/// A follower, the leader and a zone die, and a zone is cut off, each under load. Takes two minutes.
+/// A follower, the leader and a zone die, and a zone is cut off, each under load. Takes two
+/// minutes.
 #[derive(Args, Debug)]
 pub(super) struct Options {
     /// Only these faults. The partition needs root.

@@ -2,10 +2,14 @@
 
 use super::report::{Figure, Limit, Measure, Report};
 
+/// With more columns than this, the name of a measure stands above its figures.
+const CASES_BESIDE_LABEL: usize = 5;
+
 const STYLE: &str = "\
 body{font:16px/1.5 system-ui,sans-serif;color:#1a1a1a;background:#fff;max-width:56rem;margin:2rem auto;padding:0 1rem}\
 table{border-collapse:collapse;width:100%;font-size:14px}th,td{padding:.3rem .4rem;border-bottom:1px solid #ddd}\
 td,thead th{text-align:right;white-space:nowrap}tr>:first-child{text-align:left;font-weight:400;white-space:normal}\
+.above{border:0;padding-bottom:0}.above small{display:inline;margin-left:1rem}\
 small{display:block;color:#555}.missed{color:#a40000;font-weight:700}.wide{overflow-x:auto}svg{max-width:100%;height:auto}";
 
 pub(super) fn page(report: &Report) -> String {
@@ -34,7 +38,13 @@ fn table(figures: &[Figure]) -> String {
         let shared = distinct(of_row.iter().flatten().map(|figure| limits(figure)));
         let cells: String = of_row.iter().map(|figure| cell(*figure, shared.len() > 1)).collect();
         let below = if let [limits] = &shared[..] { limits } else { "" };
-        format!("<tr><th>{}{below}</th>{cells}</tr>\n", measure.label)
+        match cases.len() > CASES_BESIDE_LABEL {
+            false => format!("<tr><th>{}{below}</th>{cells}</tr>\n", measure.label),
+            true => {
+                let head = format!("<th class=\"above\" colspan=\"{}\">{}{below}</th>", cases.len() + 1, measure.label);
+                format!("<tr>{head}</tr>\n<tr><td></td>{cells}</tr>\n")
+            }
+        }
     };
     let rows: String = distinct(figures.iter().map(|figure| figure.measure)).into_iter().map(row).collect();
     format!("<table>\n<thead><tr><th></th>{heads}</tr></thead>\n{rows}</table>")

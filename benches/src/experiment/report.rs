@@ -66,7 +66,17 @@ impl Report {
         let judge = |all_met: &str, some_missed: &str, level: usize| {
             let limited = self.figures.iter().filter_map(|figure| Some((figure, figure.limits()[level].1?)));
             let missed = limited.clone().filter(|(figure, limit)| !limit.admits(figure.value));
-            let missed: Vec<String> = missed.map(|(figure, limit)| figure.beside(limit)).collect();
+            let mut missed: Vec<(&Figure, Limit)> = missed.collect();
+            missed.sort_by_key(|(figure, _)| figure.measure.figure);
+            // One figure stands for all misses of a measure, because the table has the others.
+            let of_measure = |misses: &[(&Figure, Limit)]| match misses {
+                [(figure, limit)] => figure.beside(*limit),
+                [others @ .., (figure, limit)] => {
+                    format!("{} (missed in {} cases)", figure.beside(*limit), others.len() + 1)
+                }
+                [] => String::new(),
+            };
+            let missed: Vec<String> = missed.chunk_by(|a, b| a.0.measure == b.0.measure).map(of_measure).collect();
             match missed.is_empty() {
                 true => format!("{all_met}: all {} figures are within their limits.", limited.count()),
                 false => format!("{some_missed}: {}.", missed.join("; ")),
@@ -160,7 +170,7 @@ impl Unit {
             Unit::Seconds => (value * 1e6, " µs"),
             Unit::Bytes => (value / 1024.0, " KiB"),
             Unit::Share => (value * 100.0, " %"),
-            Unit::Times => (value, " times"),
+            Unit::Times => (value, "×"),
         };
         three_digits(value) + unit
     }

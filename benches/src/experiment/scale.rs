@@ -34,17 +34,20 @@ const DEVIATION: Measure =
     Measure::new("key_deviation_ratio", "largest deviation of a node's keys from the mean", Unit::Share);
 const CONVERGED: Measure =
     Measure::new("converged_seconds", "from a node's start until all slots are in place", Unit::Seconds);
+const BUSY: Measure = Measure::new("busy_processors", "processors that the nodes use meanwhile", Unit::Count);
 const DROP: Measure = Measure::new("hit_ratio_drop", "drop of the hit ratio meanwhile", Unit::Share);
 const FAILED: Measure = Measure::new("failed_requests", "failed requests meanwhile", Unit::Count);
 const CPU: Measure = Measure::new("cpu_seconds_per_request", "processor time of a GET, cluster client", Unit::Seconds);
-const CPU_RATIO: Measure = Measure::new("cpu_ratio", "the same beside three nodes", Unit::Times);
+const CPU_RATIO: Measure = Measure::new("cpu_ratio", "processor time beside three nodes, cluster client", Unit::Times);
 const CAPACITY: Measure = Measure::new("capacity_ratio", "capacity beside three nodes, cluster client", Unit::Times);
 const PLAIN_CPU: Measure =
     Measure::new("plain_cpu_seconds_per_request", "processor time of a GET, plain client", Unit::Seconds);
+const PLAIN_CPU_RATIO: Measure =
+    Measure::new("plain_cpu_ratio", "processor time beside three nodes, plain client", Unit::Times);
 const PLAIN_CAPACITY: Measure =
     Measure::new("plain_capacity_ratio", "capacity beside three nodes, plain client", Unit::Times);
 
-/// A cluster grows from three nodes, one node at a time, under load. Takes three minutes.
+/// A cluster grows from three nodes, one node at a time, under load. Takes two minutes.
 #[derive(Args, Debug)]
 pub(super) struct Options {
     /// Number of nodes at the end.
@@ -67,6 +70,8 @@ struct Size {
 /// The effects of a node's join.
 struct Join {
     took: Duration,
+    /// The processors that all nodes used on average.
+    busy: f64,
     hit_ratio_drop: f64,
     failed: usize,
 }
@@ -102,11 +107,13 @@ fn add_node(cluster: &mut Cluster, origin: &OriginDatabase, clients: &LoadOption
     let before = hits.interval();
     cluster.prepare_node();
     let began = Instant::now();
+    let used = cost::processor_time(cluster);
     settling::start(cluster)?;
     let took = began.elapsed();
+    let busy = cost::processor_time(cluster).saturating_sub(used).div_duration_f64(took);
     progress::pause(STEADY)?;
     let hit_ratio_drop = before.hit_ratio() - hits.interval().hit_ratio();
-    Ok(Join { took, hit_ratio_drop, failed: load.end().failed() })
+    Ok(Join { took, busy, hit_ratio_drop, failed: load.end().failed() })
 }
 
 /// The largest difference between the keys that a node owns and the mean, as a share of the mean.
@@ -134,12 +141,14 @@ impl Size {
             CPU.of(nodes, cost.direct),
             PLAIN_CPU.of(nodes, cost.forwarded),
         ];
-        if let Some(Join { took, hit_ratio_drop, failed }) = self.join {
+        if let Some(Join { took, busy, hit_ratio_drop, failed }) = self.join {
             figures.extend([
                 CPU_RATIO.of(nodes, cost.direct / first.cost.direct).within(None, Some(AtMost(SAME_COST))),
+                PLAIN_CPU_RATIO.of(nodes, cost.forwarded / first.cost.forwarded).within(None, Some(AtMost(SAME_COST))),
                 CAPACITY.of(nodes, self.capacity(first, |cost| cost.direct)).within(Some(AtLeast(1.0)), None),
                 PLAIN_CAPACITY.of(nodes, self.capacity(first, |cost| cost.forwarded)).within(Some(AtLeast(1.0)), None),
                 CONVERGED.of(nodes, took.as_secs_f64()).within(Some(AtMost(10.0)), Some(AtMost(5.0))),
+                BUSY.of(nodes, busy),
                 DROP.of(nodes, hit_ratio_drop).within(Some(AtMost(0.2)), Some(AtMost(0.01))),
                 FAILED.of(nodes, failed as f64),
             ]);

@@ -32,6 +32,10 @@ const QUERY: &str = "SELECT 'report ' || $1::text || coalesce(pg_sleep(0.1)::tex
 /// A part of [`QUERY`] by which the database's statistics find it.
 const COUNTED: &str = "pg_sleep";
 
+/// The number of the key. All rounds use the same key, so that stored values take no further
+/// memory.
+const ID: usize = 1;
+
 /// The first rounds open connections to the database and fill buffers. They are not counted.
 const WARM_UP_ROUNDS: usize = 2;
 
@@ -57,8 +61,8 @@ pub(super) struct Options {
     /// Number of clients.
     #[arg(long, default_value_t = 1_000, value_parser = within(2..=5_000))]
     clients: usize,
-    /// Number of rounds, each with another missing key.
-    #[arg(long, default_value_t = 10, value_parser = within(1..=1_000))]
+    /// Number of rounds. The key is deleted before each of them.
+    #[arg(long, default_value_t = 20, value_parser = within(1..=1_000))]
     rounds: usize,
 }
 
@@ -115,17 +119,17 @@ fn measure(
     let mut info =
         |section, field| observer.info(section, field).and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
     let all = clients.connections.len();
-    for id in 0..WARM_UP_ROUNDS {
+    for _ in 0..WARM_UP_ROUNDS {
         progress.step(format!("{case}: warm-up"))?;
-        clients.read(all, id)?;
+        clients.read(all)?;
     }
-    let alone = clients.read(1, WARM_UP_ROUNDS)?[0];
+    let alone = clients.read(1)?[0];
     database.reset_statistics();
     let (watch, requests) = (database.watch_connections(), info("stats", "total_commands_processed"));
     let (mut latencies, mut memory) = (Vec::new(), vec![info("memory", "used_memory")]);
     let ran = (1..=rounds).try_for_each(|number| {
         progress.step(format!("{case}: round {number}"))?;
-        latencies.extend(clients.read(all, WARM_UP_ROUNDS + number)?);
+        latencies.extend(clients.read(all)?);
         memory.push(info("memory", "used_memory"));
         Ok::<_, Failure>(())
     });
@@ -155,15 +159,16 @@ impl<'r> Clients<'r> {
         Ok(Clients { runtime, application, connections: connections.map_err(Failure::Client)? })
     }
 
-    /// Lets `count` clients read one key at the same moment. Returns the time until each had the
-    /// value.
-    fn read(&mut self, count: usize, id: usize) -> Result<Vec<Duration>, Failure> {
+    /// Deletes the key, and lets `count` clients read it at the same moment. Returns the time until
+    /// each had the value.
+    fn read(&mut self, count: usize) -> Result<Vec<Duration>, Failure> {
+        self.runtime.block_on(self.connections[0].call(&["DEL", &format!("report:{ID}")])).map_err(Failure::Client)?;
         let (began, mut reads) = (Instant::now(), JoinSet::new());
         for mut client in self.connections.drain(..count) {
             let application = self.application.clone();
             reads.spawn(async move {
-                match tokio::time::timeout(TIMEOUT, application.read(&mut client, id)).await?? {
-                    value if value == Reply::bulk(&format!("report {id}")) => Ok((client, began.elapsed())),
+                match tokio::time::timeout(TIMEOUT, application.read(&mut client, ID)).await?? {
+                    value if value == Reply::bulk(&format!("report {ID}")) => Ok((client, began.elapsed())),
                     other => Err(io::Error::other(format!("the reply is {other}"))),
                 }
             });
@@ -202,14 +207,14 @@ fn report(options: &Options, all: &[Measured]) -> Report {
     let Options { clients, rounds } = *options;
     let mut answered =
         Plot::new("Clients that have their value", "milliseconds since the round began", "% of the clients");
-    let mut memory = Plot::new("Memory of the cache", "round", "KiB more than before the first round");
+    let mut memory = Plot::new("Memory of the cache", "round", "MiB");
     for Measured { case, latencies, memory: bytes, .. } in all {
         let at =
             |percent: usize| (latencies[(latencies.len() - 1) * percent / 100].as_secs_f64() * 1e3, percent as f64);
         answered.add(&case.replace('_', " "), std::iter::once((0.0, 0.0)).chain((0..=100).map(at)));
         memory.add(
             &case.replace('_', " "),
-            (0..).zip(bytes).map(|(round, now)| (f64::from(round), (now - bytes[0]) / 1024.0)),
+            (0..).zip(bytes).map(|(round, now)| (f64::from(round), now / 1024.0 / 1024.0)),
         );
     }
     Report {

@@ -79,7 +79,8 @@ pub struct Description {
     pub zone: Option<String>,
     /// The node's capacity relative to other nodes, in thousandths.
     pub weight: u32,
-    /// The version of its program. It tells which formats the node can read: see [`Member::release`].
+    /// The version of its program. It tells which formats the node can read: see
+    /// [`Member::release`].
     pub version: String,
 }
 

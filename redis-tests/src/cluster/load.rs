@@ -305,8 +305,8 @@ impl Report {
         closed.max().map_or(Duration::ZERO, |end| end - fault)
     }
 
-    /// The time from the start of `fault` to the end of the last request that failed, or took longer
-    /// than `slow`. Requests that were sent after the end of `fault` do not count.
+    /// The time from the start of `fault` to the end of the last request that failed, or took
+    /// longer than `slow`. Requests that were sent after the end of `fault` do not count.
     pub fn disturbed_for(&self, fault: Range<Duration>, slow: Duration) -> Duration {
         let is_disturbed =
             |sample: &&Sample| sample.began < fault.end && (sample.failure.is_some() || sample.took > slow);

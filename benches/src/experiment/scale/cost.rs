@@ -73,8 +73,12 @@ fn round(cluster: &Cluster, address: SocketAddr, tape: &Tape, idle: f64) -> Resu
 
 /// The seconds of processor time that all nodes use in each second while `work` runs.
 fn busy_share<T>(cluster: &Cluster, work: impl FnOnce() -> Result<T, Failure>) -> Result<(f64, T), Failure> {
-    let used = || cluster.nodes.iter().filter_map(Node::process_id).map(|id| CpuTime::of(id).total).sum::<Duration>();
-    let (before, began) = (used(), Instant::now());
+    let (before, began) = (processor_time(cluster), Instant::now());
     let result = work()?;
-    Ok((used().saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64(), result))
+    Ok((processor_time(cluster).saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64(), result))
+}
+
+/// The processor time of all nodes that run, since their starts.
+pub(super) fn processor_time(cluster: &Cluster) -> Duration {
+    cluster.nodes.iter().filter_map(Node::process_id).map(|id| CpuTime::of(id).total).sum()
 }
