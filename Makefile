@@ -1,11 +1,12 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup test test-cluster test-applications test-upgrade check proto test-upstream show show-cluster show-cloudmap show-freshness fuzz bench
+.PHONY: help setup test test-cluster test-deploy test-applications test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
 	@echo "make test-cluster    run the tests of clusters and of memory limits, with a release build"
+	@echo "make test-deploy     check the Terraform and CloudFormation stacks, the dashboards and the alerts"
 	@echo "make test-applications  run programs in Python, Go and Java, with the default settings of their libraries, while nodes are killed"
 	@echo "make test-upgrade    upgrade clusters of earlier releases under load, downgrade them, and open their data (FROM=COMMIT for one release)"
 	@echo "make check           check the format and the generated code, and lint everything"
@@ -15,6 +16,8 @@ help:
 	@echo "make show-cluster    test clusters under kills, partitions, joins, drains and restarts in full size, with figures"
 	@echo "make show-freshness  look for stale values for ten minutes. Then switch off each guard against them in turn, to check that stale values are found"
 	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
+	@echo "make show-aws        run the containers of the AWS stack with a local stand-in for Cloud Map, and replace one"
+	@echo "make show-dashboards run the query of each panel against a real cluster and a real Prometheus"
 	@echo "make bench           compare Forebay with redis-server and memcached (ARGS='compare --only get', benches/README.md)"
 	@echo "make fuzz            send ten million random frames to the decoder (FRAMES=… for another number)"
 
@@ -29,6 +32,10 @@ RELEASE = FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/release/foreb
 test-cluster: setup
 	cargo build --release -p forebay
 	$(RELEASE) cargo nextest run --workspace --no-fail-fast --profile cluster
+
+test-deploy: setup
+	deploy/aws/test
+	deploy/monitoring/test
 
 test-applications: setup
 	redis-tests/scripts/setup applications
@@ -89,11 +96,20 @@ show-freshness:
 	FOREBAY_CHECK_SECONDS=600 FOREBAY_CHECK_READERS=48 FOREBAY_CHECK_COMMITS=240 FOREBAY_FAULTS=all FOREBAY_OUTAGE_SECONDS=60 FOREBAY_RESTARTS=100 FOREBAY_CLAIMS=1 \
 		$(call IN_FULL_SIZE,$(SHOW_FRESHNESS))
 
-# Only this target builds the AWS SDK, because that takes long.
+show-dashboards: setup
+	cargo build --release -p forebay
+	$(RELEASE) deploy/monitoring/trial
+
+# Only these two targets build the AWS SDK, because that takes long.
+DEBUG = FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/debug/forebay"
+show-aws: setup
+	cargo build -p forebay --features cloudmap
+	$(DEBUG) deploy/aws/trial
+
 show-cloudmap:
 	redis-tests/scripts/setup cloudmap
 	cargo build -p forebay --features cloudmap
-	FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/debug/forebay" \
+	$(DEBUG) \
 		cargo nextest run -p forebay-redis-tests --ignore-default-filter --run-ignored all --no-capture -E 'test(/^cluster_cloudmap::/)'
 	cargo nextest run -p forebay-cluster --features cloudmap discovery
 
