@@ -42,8 +42,6 @@ pub struct Session {
     pub(crate) is_queueing: bool,
     /// The commands since MULTI, and the watched keys. `None` if there are none.
     pub(crate) transaction: Option<Box<Transaction>>,
-    /// True if `FOREBAY.EXEC` counts its commands, because it runs on the client's own thread.
-    pub(crate) counts_queued: bool,
     /// The requests come from this node itself, or from another node.
     pub(crate) is_internal: bool,
     /// Requests of a pipeline that were sent to the owners of their keys before their turn. `None`
@@ -162,7 +160,6 @@ impl Session {
             is_subscribed: false,
             is_queueing: false,
             transaction: None,
-            counts_queued: false,
             replies: Replies::On,
             no_touch: false,
             worker,
@@ -239,6 +236,12 @@ impl Session {
         if let Some(transaction) = self.transaction.as_mut().filter(|_| self.is_queueing) {
             transaction.is_aborted = true;
         }
+    }
+
+    /// True if this session runs a part of a request for one of this node's own connections, on the
+    /// connection's thread. Only a listed client has an id.
+    pub(crate) fn is_own_part(&self) -> bool {
+        self.entry_port == EntryPort::Peer && self.client.id != 0
     }
 
     /// Selects a database.

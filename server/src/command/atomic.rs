@@ -100,10 +100,11 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let queued = call.args.skip(after_keys + 2);
     call.reply.array(commands(queued).count());
     let (mut changes, mut clock) = (Changes::default(), call.node.clock.instant());
+    // In all other cases, the client's node counts the commands when it has their replies.
+    let is_counted = call.session.is_own_part();
     for args in commands(queued) {
         let command = Table::get().resolve(args).map_err(|unresolved| unresolved.error);
-        let counted =
-            command.as_ref().ok().copied().filter(|command| call.session.counts_queued && !command.is_internal());
+        let counted = command.as_ref().ok().copied().filter(|command| is_counted && !command.is_internal());
         let result = command.and_then(|command| run_one(call, keyspace, command, args, &mut changes));
         if let Err(error) = &result {
             statistics::answer_error(call.node, error, call.reply);

@@ -107,7 +107,7 @@ pub struct Spec {
     /// Returns how the command uses the key at an argument, if that depends on the arguments
     /// ([`KeyUse::VARIABLE_FLAGS`]).
     pub variable_use: fn(Args<'_>, usize) -> KeyUse,
-    /// Finds the fields or members that the command sets, whatever their present value is.
+    /// Finds the fields or members that the command sets regardless of their present values.
     pub sets: fn(Args<'_>) -> Positions,
     /// For a command that can write its last key in another database: finds the argument with the
     /// number of this database.

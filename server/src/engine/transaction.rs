@@ -94,7 +94,6 @@ impl Engine {
         // Run as a peer's request, because such a request is never forwarded. If the slot has
         // moved, `exec` takes over.
         let mut own = session.for_a_part(EntryPort::Peer, session.now);
-        own.counts_queued = true;
         match self.run_as_one(&mut own, transaction, topology, reply, load_results) {
             Some(ended @ (Ok(Step::Done) | Err(_))) => {
                 session.end_transaction();
