@@ -197,8 +197,15 @@ class Trial:
         self.nodes |= {number: self.new_task(number) for number in numbers}
         for number in numbers:
             self.nodes[number].register()
-        for number in numbers:
-            wait_until(f"node {number} is healthy", self.nodes[number].is_healthy)
+        others = [number for number in self.nodes if number not in numbers]
+
+        def are_healthy() -> bool:
+            # ECS goes on checking the other nodes, and would replace one that fails.
+            for other in others:
+                assert self.nodes[other].is_healthy(), f"node {other} is unhealthy"
+            return all(self.nodes[number].is_healthy() for number in numbers)
+
+        wait_until(f"the nodes {numbers} are healthy", are_healthy)
 
     def members(self) -> dict[str, list[str]]:
         """The number, id and zone of each member that is up, by its address."""

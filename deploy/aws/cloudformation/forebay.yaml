@@ -403,6 +403,7 @@ Mappings:
             exit
         fi
         if [[ $1 -le 2 && $status == *"waiting for "[12]" more node"* ]]; then
+            : >/dev/shm/settled
             exit 0
         fi
         [ "$is_member" = yes ] || exit 1

@@ -9,7 +9,9 @@ if [ -e /dev/shm/settled ]; then
     exit
 fi
 # A new stack creates its nodes one by one. Nodes 1 and 2 cannot be members before node 3 exists.
+# After this first success, ECS counts each failure. So only node 3 waits until the slots are in place.
 if [[ $1 -le 2 && $status == *"waiting for "[12]" more node"* ]]; then
+    : >/dev/shm/settled
     exit 0
 fi
 [ "$is_member" = yes ] || exit 1
