@@ -59,6 +59,10 @@ pub struct Config {
     pub identity: IdentityConfig,
     pub role: ClusterRole,
     pub peer_tls: Option<PeerTlsFiles>,
+    /// With the placement `spread`, descriptions of the cluster for clients name replicas.
+    pub announce_replicas: bool,
+    /// The open port describes this node as the only one.
+    pub announce_alone: bool,
     /// The task metadata endpoint of Amazon ECS, if the process runs in an ECS task.
     pub ecs_metadata: Option<String>,
     /// Threads that serve connections.
@@ -200,6 +204,8 @@ impl Config {
             identity,
             role,
             peer_tls,
+            announce_replicas: reader.value("announce-replicas", parse::switch),
+            announce_alone: reader.value("announce-alone", parse::switch),
             ecs_metadata: (reader.environment)(ecs::ENDPOINT).and_then(|endpoint| endpoint.into_string().ok()),
             threads: reader.optional("threads", parse::at_least_one).unwrap_or_else(cores),
             maxclients: reader.value("maxclients", parse::at_least_one),

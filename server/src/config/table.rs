@@ -143,6 +143,22 @@ pub(super) static SETTINGS: &[Setting] = &[
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
+        "announce-replicas",
+        "",
+        "false",
+        "With the placement spread, name replicas in CLUSTER SLOTS and CLUSTER SHARDS; some client libraries fail on them",
+    )
+    .of_nodes(NO_SLOTS),
+    Setting::new(
+        Topic::Cluster,
+        "announce-alone",
+        "",
+        "false",
+        "At the open port, describe this node as the only one: for a node behind a load balancer, or with one published port",
+    )
+    .of_nodes("a frontend always describes itself as the only node"),
+    Setting::new(
+        Topic::Cluster,
         "min-acks",
         "COUNT",
         "1",

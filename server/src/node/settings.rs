@@ -58,6 +58,10 @@ pub struct Settings {
     pub freshness_samples: AtomicU64,
     /// The highest number of keys whose readers are remembered for client tracking. 0 for no limit.
     pub tracking_table_max_keys: AtomicUsize,
+    /// With the placement `spread`, descriptions of the cluster for clients name replicas.
+    pub announce_replicas: AtomicBool,
+    /// The open port describes this node as the only one, with all slots.
+    pub announce_alone: AtomicBool,
     /// `DEBUG SET-ACTIVE-EXPIRE 0` sets it to false.
     pub active_expire: AtomicBool,
     /// `DEBUG PAUSE-CRON` sets it to false.
@@ -199,6 +203,8 @@ impl Default for Settings {
             hot_key_reads: AtomicU64::new(0),
             freshness_samples: AtomicU64::new(0),
             tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
+            announce_replicas: AtomicBool::new(false),
+            announce_alone: AtomicBool::new(false),
             active_expire: AtomicBool::new(true),
             housekeeping: AtomicBool::new(true),
             remembered: Mutex::default(),

@@ -309,6 +309,8 @@ fn settings(config: &Config) -> Settings {
     settings.maxmemory.store(config.maxmemory, Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
+    settings.announce_replicas.store(config.announce_replicas, Relaxed);
+    settings.announce_alone.store(config.announce_alone, Relaxed);
     settings.maxclients.store(descriptors::raise_limit_for(config.maxclients), Relaxed);
     settings.requirepass.store(config.requirepass.as_ref().map(|password| Arc::new(password.clone().into_bytes())));
     settings
