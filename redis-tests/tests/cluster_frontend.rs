@@ -99,31 +99,12 @@ fn commands_on_all_keys_cover_all_nodes() {
     assert_eq!(client.command("DBSIZE"), Reply::Integer(0));
 }
 
-/// Cluster clients that start at a frontend learn the nodes' addresses and never the frontend's.
-#[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
-fn cluster_commands_list_the_nodes_and_not_the_frontend() {
-    let (cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    let frontend = &cluster.frontends[frontend];
-    assert_eq!(frontend.view(), cluster.nodes[0].view());
-    let mut client = frontend.connect();
-    let nodes = client.command("CLUSTER NODES").words();
-    assert_eq!(nodes.lines().count(), cluster.nodes.len(), "{nodes}");
-    assert!(!nodes.contains("myself") && !nodes.contains(&frontend.host().to_string()), "{nodes}");
-    let info = client.command("CLUSTER INFO").words();
-    assert!(info.contains("cluster_state:ok") && info.contains("cluster_known_nodes:3"), "{info}");
-    assert_eq!(client.command("CLUSTER SHARDS").items().expect("shards").len(), 3);
-    assert!(client.command("CLUSTER MYID").is_error("ERR"));
-    let listed = cluster.nodes[0].connect().command("CLUSTER NODES");
-    assert!(!listed.words().contains(&frontend.host().to_string()), "the nodes list the frontend as a member");
-}
-
 #[test]
 #[ignore = "takes minutes: run it by make show-cluster"]
 fn client_libraries_get_no_error() {
     let (cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let address = cluster.frontends[frontend].address();
-    // Cluster clients use the frontend only to find the nodes.
+    // Cluster clients see the frontend as a cluster of one node.
     for mode in ["plain", "cluster"] {
         let place = [mode.to_owned(), address.ip().to_string(), address.port().to_string()];
         run_script("python/bin/python", "redis_py_cluster.py", &place);

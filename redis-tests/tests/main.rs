@@ -26,6 +26,7 @@ mod cluster_moves;
 mod cluster_partitions;
 mod cluster_tls;
 mod cluster_together;
+mod cluster_topology;
 mod cluster_tracking;
 mod cluster_transactions;
 mod cluster_writes;

@@ -1,4 +1,4 @@
-//! Reads the state of the cluster from a node, by CLUSTER SLOTS and INFO.
+//! Reads the state of the cluster from a node, by FOREBAY.SLOTS, CLUSTER SLOTS and INFO.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,11 @@ pub struct Range {
 impl View {
     /// Sends CLUSTER SLOTS. Returns `None` without a valid reply.
     pub fn ask(connection: &mut Connection) -> Option<Self> {
-        let raw = connection.call(&["CLUSTER", "SLOTS"]).ok()?;
+        Self::from_command(connection, &["CLUSTER", "SLOTS"])
+    }
+
+    fn from_command(connection: &mut Connection, command: &[&str]) -> Option<Self> {
+        let raw = connection.call(command).ok()?;
         let reply = Reply::parse(&raw);
         let ranges: Option<Vec<Range>> = reply.items()?.iter().map(Range::read).collect();
         let mut ranges = ranges?;
@@ -93,11 +97,14 @@ impl Range {
 }
 
 impl Node {
-    /// The node's view of the cluster, or `None` without a valid reply. With `placement together`,
-    /// only the cluster port replies.
+    /// The node's view of the cluster with all replicas, or `None` without a valid reply. Earlier
+    /// releases lack FOREBAY.SLOTS, and have the same list in CLUSTER SLOTS. With `placement
+    /// together`, only their cluster port replies.
     pub fn view(&self) -> Option<View> {
-        let ask = |address| View::ask(&mut Connection::open(address).ok()?);
-        ask(self.address()).or_else(|| ask(self.direct()))
+        let ask = |address, command: &[&str]| View::from_command(&mut Connection::open(address).ok()?, command);
+        ask(self.address(), &["FOREBAY.SLOTS"])
+            .or_else(|| ask(self.address(), &["CLUSTER", "SLOTS"]))
+            .or_else(|| ask(self.direct(), &["CLUSTER", "SLOTS"]))
     }
 
     /// The reason why the cluster is not settled: [`View::settled`] returns an error, or slots

@@ -1,28 +1,39 @@
 //! CLUSTER and related commands, with which cluster-aware clients find the owner of each slot.
 //!
-//! The replies name the *cluster port* of each node (6380 by default; this is not the port of
-//! Redis' cluster bus). There, a request for another node's key gets `-MOVED`. On the *open port*,
-//! the node forwards such a request. Every node is listed as a master, because every node can own
-//! slots. It also has replicas of other nodes' slots. A node without a cluster replies as a cluster
-//! of one. If all slots are placed together, the open port replies as a single Redis server.
+//! The replies depend on the port that the client has reached ([`layout`]). The *cluster port*
+//! (6380 by default; this is not the port of Redis' cluster bus) names the cluster port of each
+//! node. There, a request for another node's key gets `-MOVED`. The *open port* names the open
+//! ports, which forward such a request. A node without a cluster replies as a cluster of one. If
+//! all slots are placed together, the open port replies as a single Redis server.
 
 mod keys;
+mod layout;
 mod nodes;
 mod ranges;
+mod role;
 mod shards;
 mod slots;
 
-use forebay_cluster::{Node, SLOT_COUNT, Topology, slot_of};
+use forebay_cluster::{Node, slot_of};
 
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::help;
 use super::spec::{Categories, Flags, Spec};
+use crate::client::session::EntryPort;
+use layout::{Layout, Replicas};
+
+pub(super) use role::Role;
 
 const STALE: Flags = Flags::STALE.union(Flags::CLUSTER_MODE);
 const ADMIN: Flags = Flags::ADMIN.union(STALE);
 const SWITCH: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST);
 const TIPS: &[&str] = &["nondeterministic_output"];
+
+const NAMED_REPLICAS: &str = "With the placement `spread`, [replicas are named](cluster.md#reads-from-replicas) only with \
+                              `--announce-replicas`.";
+const REPLICAS_OF_SLOTS: &str =
+    "Empty with the placement `spread`, where a replica belongs to a slot, and not to a node.";
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("asking", 1, Flags::FAST, Categories::CONNECTION)
@@ -91,14 +102,14 @@ pub(super) const TABLE: &[Spec] = &[
                 "",
             ),
             Spec::new("myshardid", 2, STALE, Categories::empty())
-                .on_node(my_id)
+                .on_node(my_shard_id)
                 .tips(TIPS)
-                .differs("The same id as that of `CLUSTER MYID`.")
+                .differs("The id of the shard's master.")
                 .docs("cluster", "7.2.0", "O(1)", "Returns the id of this node's shard.", ""),
             Spec::new("nodes", 2, STALE, Categories::empty())
                 .on_node(nodes)
                 .tips(TIPS)
-                .differs("Every node is listed as a master, because every node can own slots.")
+                .differs("With the placement `spread`, every node is a master, because every node owns slots.")
                 .docs(
                     "cluster",
                     "3.0.0",
@@ -109,7 +120,7 @@ pub(super) const TABLE: &[Spec] = &[
             Spec::new("replicas", 3, ADMIN, Categories::empty())
                 .on_node(replicas)
                 .tips(TIPS)
-                .differs("Always empty: a replica belongs to a slot, and not to a node.")
+                .differs(REPLICAS_OF_SLOTS)
                 .docs(
                     "cluster",
                     "5.0.0",
@@ -117,18 +128,18 @@ pub(super) const TABLE: &[Spec] = &[
                     "Lists the replicas of a node.",
                     "node-id",
                 ),
-            Spec::new("shards", 2, STALE, Categories::empty()).on_node(shards).tips(TIPS).docs(
+            Spec::new("shards", 2, STALE, Categories::empty()).on_node(shards).tips(TIPS).differs(NAMED_REPLICAS).docs(
                 "cluster",
                 "7.0.0",
                 "O(N), N being the number of slots",
-                "Lists the slots that each node owns, and the nodes that have replicas of all these slots.",
+                "Lists each master with its slots and its replicas.",
                 "",
             ),
             Spec::new("slaves", 3, ADMIN, Categories::empty())
                 .on_node(replicas)
                 .tips(TIPS)
                 .deprecated("5.0.0", "`CLUSTER REPLICAS`")
-                .differs("Always empty: a replica belongs to a slot, and not to a node.")
+                .differs(REPLICAS_OF_SLOTS)
                 .docs(
                     "cluster",
                     "3.0.0",
@@ -140,6 +151,7 @@ pub(super) const TABLE: &[Spec] = &[
                 .on_node(slots)
                 .tips(TIPS)
                 .deprecated("7.0.0", "`CLUSTER SHARDS`")
+                .differs(NAMED_REPLICAS)
                 .docs(
                     "cluster",
                     "3.0.0",
@@ -149,9 +161,20 @@ pub(super) const TABLE: &[Spec] = &[
                 ),
         ])
         .docs("cluster", "3.0.0", "Depends on subcommand.", "Reports on the cluster.", ""),
+    Spec::new("forebay.slots", 1, Flags::READONLY.union(Flags::LOADING).union(Flags::STALE), Categories::empty())
+        .on_node(all_slots)
+        .tips(TIPS)
+        .docs(
+            "cluster",
+            "7.2.0",
+            "O(N), N being the number of slots",
+            "Lists the owner and the replicas of all slots in the format of `CLUSTER SLOTS`, regardless of the port \
+             and of the settings.",
+            "",
+        ),
     Spec::new("readonly", 1, SWITCH, Categories::CONNECTION)
         .on_node(readonly)
-        .differs("If the node lacks the key, the request goes to the owner, because only owners query the database.")
+        .differs("If the replica lacks a key of a group, the node forwards the read to the owner, because only owners query the database.")
         .docs(
             "cluster",
             "3.0.0",
@@ -169,35 +192,48 @@ pub(super) const TABLE: &[Spec] = &[
 ];
 
 fn slots(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    slots::write(&call.node.topology.load(), call.reply);
+    slots::write(&Layout::of(call.node, call.session), call.reply);
+    Ok(Flow::Continue)
+}
+
+fn all_slots(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    slots::write(&Layout::new(call.node.topology.load_full(), EntryPort::Direct, Replicas::OfSlots), call.reply);
     Ok(Flow::Continue)
 }
 
 fn shards(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    shards::write(&call.node.topology.load(), call.reply);
+    shards::write(&Layout::of(call.node, call.session), call.reply);
     Ok(Flow::Continue)
 }
 
 fn nodes(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let text = nodes::list(&call.node.topology.load());
+    let text = nodes::list(&Layout::of(call.node, call.session));
     call.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)
 }
 
 fn info(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let text = nodes::info(&call.node.topology.load());
+    let text = nodes::info(&Layout::of(call.node, call.session), &call.node.topology.load());
     call.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)
 }
 
 fn my_id(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    if call.node.is_frontend() {
-        return Err(CommandError::text("ERR This is a frontend, which is not a node of the cluster"));
-    }
-    let topology = call.node.topology.load();
-    let here = topology.here().ok_or(CommandError::text("CLUSTERDOWN This process is not a member of the cluster"))?;
-    call.reply.bulk(here.id.as_str().as_bytes());
+    let layout = Layout::of(call.node, call.session);
+    call.reply.bulk(myself(&layout)?.id.as_str().as_bytes());
     Ok(Flow::Continue)
+}
+
+fn my_shard_id(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let layout = Layout::of(call.node, call.session);
+    let here = myself(&layout)?;
+    let master = layout.as_replica(here).map_or(here, |replica| replica.master);
+    call.reply.bulk(master.id.as_str().as_bytes());
+    Ok(Flow::Continue)
+}
+
+fn myself(layout: &Layout) -> Result<&Node, CommandError> {
+    layout.topology.here().ok_or(CommandError::text("CLUSTERDOWN This process is not a member of the cluster"))
 }
 
 fn keyslot(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -206,25 +242,28 @@ fn keyslot(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn replicas(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    expect_node(call)?;
-    call.reply.array(0);
+    let layout = Layout::of(call.node, call.session);
+    let master = named_node(call, &layout)?;
+    if layout.as_replica(master).is_some() {
+        return Err(CommandError::text("ERR The specified node is not a master"));
+    }
+    let lines: Vec<_> = layout.replicas_of(master).map(|replica| nodes::line(&layout, replica.node, &[])).collect();
+    call.reply.array(lines.len());
+    lines.iter().for_each(|line| call.reply.bulk(line.as_bytes()));
     Ok(Flow::Continue)
 }
 
 /// Always 0, because nodes do not vote on failures: the leader alone decides.
 fn count_failure_reports(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    expect_node(call)?;
+    named_node(call, &Layout::of(call.node, call.session))?;
     call.reply.integer(0);
     Ok(Flow::Continue)
 }
 
-/// Fails unless argument 2 is the id of a node.
-fn expect_node(call: &Call<'_>) -> Result<(), CommandError> {
-    let topology = call.node.topology.load();
-    match topology.nodes().iter().any(|node| node.id.as_str().as_bytes() == call.arg(2)) {
-        true => Ok(()),
-        false => Err(CommandError::from(format!("ERR Unknown node {}", call.text(2)))),
-    }
+/// The node whose id is argument 2.
+fn named_node<'l>(call: &Call<'_>, layout: &'l Layout) -> Result<&'l Node, CommandError> {
+    let named = layout.topology.nodes().iter().find(|node| node.id.as_str().as_bytes() == call.arg(2));
+    named.ok_or_else(|| CommandError::from(format!("ERR Unknown node {}", call.text(2))))
 }
 
 fn links(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -249,25 +288,6 @@ fn readwrite(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.readonly = false;
     call.reply.ok();
     Ok(Flow::Continue)
-}
-
-/// The port for cluster-aware clients. A node without a cluster port has only its open port.
-fn client_port(node: &Node) -> u16 {
-    if node.direct_port == 0 { node.open_port } else { node.direct_port }
-}
-
-/// The slots of each node, in the topology's order of nodes. A slot without an owner is listed for
-/// the node that will probably own it soon.
-fn owned(topology: &Topology) -> Vec<Vec<u16>> {
-    let mut owned = vec![Vec::new(); topology.nodes().len()];
-    for slot in 0..SLOT_COUNT {
-        let owner = topology.owner_or_heir_of(slot).map(|owner| owner.number);
-        let place = owner.and_then(|owner| topology.nodes().iter().position(|node| node.number == owner));
-        if let Some(place) = place {
-            owned[place].push(slot);
-        }
-    }
-    owned
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_resp::Protocol;
 
 use super::call::{Call, Flow};
+use super::cluster::Role;
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
 use crate::client::session::Replies;
@@ -227,7 +228,10 @@ fn write_server_facts(call: &mut Call<'_>) {
     reply.bulk(b"mode");
     reply.bulk(call.session.entry_port.mode().as_bytes());
     reply.bulk(b"role");
-    reply.bulk(b"master");
+    reply.bulk(match Role::of(call.node, call.session) {
+        Role::Master { .. } => &b"master"[..],
+        Role::Replica { .. } => b"replica",
+    });
     reply.bulk(b"modules");
     reply.array(0);
 }

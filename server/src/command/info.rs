@@ -14,7 +14,7 @@ use std::fmt::Write;
 use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
-use crate::client::session::EntryPort;
+use crate::client::session::Session;
 use crate::node::Node;
 
 pub(super) const TABLE: &[Spec] = &[Spec::new("info", -1, Flags::LOADING.union(Flags::STALE), Categories::DANGEROUS)
@@ -52,8 +52,7 @@ const SECTIONS: &[Section] = &[
 ];
 
 fn info(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let mut report =
-        Report { node: call.node, entry_port: call.session.entry_port, now: call.now, text: String::new() };
+    let mut report = Report { node: call.node, session: call.session, now: call.now, text: String::new() };
     for section in SECTIONS.iter().filter(|section| is_wanted(call, section)) {
         report.section(section);
     }
@@ -75,8 +74,7 @@ fn is_wanted(call: &Call<'_>, section: &Section) -> bool {
 /// The reply so far.
 struct Report<'n> {
     node: &'n Node,
-    /// The port that the client is connected to.
-    entry_port: EntryPort,
+    session: &'n Session,
     /// Unix time in milliseconds.
     now: i64,
     text: String,

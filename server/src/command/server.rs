@@ -3,6 +3,7 @@
 mod lolwut;
 
 use super::call::{Call, Flow};
+use super::cluster::Role;
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
 
@@ -20,7 +21,10 @@ pub(super) const TABLE: &[Spec] = &[
         Categories::ADMIN.union(Categories::DANGEROUS),
     )
     .on_node(role)
-    .differs("Always a master without replicas, also in a cluster.")
+    .differs(
+        "A master without replicas, except at port 6380 with the placement `together`. The offset only shows whether \
+         a replica is in sync.",
+    )
     .docs("server", "2.8.12", "O(1)", "Returns the replication role.", ""),
     Spec::new(
         "shutdown",
@@ -55,13 +59,30 @@ fn time(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::Continue)
 }
 
-/// Every node reports that it is a master at offset 0 without replicas, because Forebay does not
-/// use Redis' replication.
 fn role(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.reply.array(3);
-    call.reply.bulk(b"master");
-    call.reply.integer(0);
-    call.reply.array(0);
+    let reply = &mut *call.reply;
+    match Role::of(call.node, call.session) {
+        Role::Master { offset, replicas } => {
+            reply.array(3);
+            reply.bulk(b"master");
+            reply.integer(offset);
+            reply.array(replicas.len());
+            for (host, port) in replicas {
+                reply.array(3);
+                reply.bulk(host.as_bytes());
+                reply.bulk_integer(i64::from(port));
+                reply.bulk_integer(offset);
+            }
+        }
+        Role::Replica { offset, master: (host, port), is_in_sync } => {
+            reply.array(5);
+            reply.bulk(b"slave");
+            reply.bulk(host.as_bytes());
+            reply.integer(i64::from(port));
+            reply.bulk(if is_in_sync { &b"connected"[..] } else { b"sync" });
+            reply.integer(if is_in_sync { offset } else { -1 });
+        }
+    }
     Ok(Flow::Continue)
 }
 

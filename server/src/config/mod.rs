@@ -63,6 +63,8 @@ pub struct Config {
     pub announce_replicas: bool,
     /// The open port describes this node as the only one.
     pub announce_alone: bool,
+    /// The host and the port under which the open port describes this process as the only node.
+    pub announce_address: Option<(String, u16)>,
     /// The task metadata endpoint of Amazon ECS, if the process runs in an ECS task.
     pub ecs_metadata: Option<String>,
     /// Threads that serve connections.
@@ -206,6 +208,7 @@ impl Config {
             peer_tls,
             announce_replicas: reader.value("announce-replicas", parse::switch),
             announce_alone: reader.value("announce-alone", parse::switch),
+            announce_address: reader.optional("announce-address", parse::client_address),
             ecs_metadata: (reader.environment)(ecs::ENDPOINT).and_then(|endpoint| endpoint.into_string().ok()),
             threads: reader.optional("threads", parse::at_least_one).unwrap_or_else(cores),
             maxclients: reader.value("maxclients", parse::at_least_one),

@@ -234,6 +234,16 @@ pub(super) fn host_and_port(text: &str) -> Result<String, Complaint> {
 }
 
 /// A source that lists nodes.
+/// A host and a port for clients. Redis' replies have IPv6 addresses without brackets.
+pub(super) fn client_address(text: &str) -> Result<(String, u16), Complaint> {
+    let split = |(name, number): (&str, &str)| {
+        let name = host(name.trim_start_matches('[').trim_end_matches(']')).ok()?;
+        Some((name, number.parse().ok().filter(|port| *port != 0)?))
+    };
+    let complaint = || Complaint::new(format!("{text:?} is not a host with a port"), "write cache.example.com:6379");
+    text.rsplit_once(':').and_then(split).ok_or_else(complaint)
+}
+
 pub(super) fn discovery(text: &str) -> Result<Discovery, Complaint> {
     text.parse::<Discovery>().map_err(|invalid| Complaint::new(invalid.problem, invalid.hint))
 }

@@ -159,6 +159,14 @@ pub(super) static SETTINGS: &[Setting] = &[
     .of_nodes("a frontend always describes itself as the only node"),
     Setting::new(
         Topic::Cluster,
+        "announce-address",
+        "HOST:PORT",
+        "",
+        "At the open port, describe this node or frontend as the only one, at this address: that of a load balancer, or a \
+         mapped port",
+    ),
+    Setting::new(
+        Topic::Cluster,
         "min-acks",
         "COUNT",
         "1",

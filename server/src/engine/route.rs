@@ -66,6 +66,7 @@ pub(super) fn choose<'t>(
         (EntryPort::Peer, ..) => Ok(Route::Nowhere(Step::Misplaced { epoch: topology.epoch() })),
         (EntryPort::Open, Some(owner), _) => Ok(Route::To(owner)),
         (EntryPort::Direct, Some(owner), _) if is_moving(node, topology, keys) => Ok(Route::To(owner)),
+        (EntryPort::Direct, Some(owner), _) if is_replica_read(node, session, command, keys) => Ok(Route::To(owner)),
         (EntryPort::Direct, Some(owner), _) => Err(moved(keys, owner)),
         (EntryPort::Open, None, Some(merge)) => Ok(Route::Nowhere(Step::Wait(Wait::Split(merge)))),
         // All slots are about to have the same owner.
@@ -91,6 +92,15 @@ fn is_moving(node: &Node, topology: &Topology, keys: &[Key<'_>]) -> bool {
     let now = Instant::now();
     let is_moving = |slot| topology.may_be_successor(slot) || cluster.former_slots.contains(slot, now);
     keys.iter().all(|key| is_moving(key.slot()))
+}
+
+/// True if the client reads after READONLY, and this node is a replica of the keys' slots. If the
+/// replica cannot answer, for example because a key must be loaded, the read is forwarded. Redis
+/// never redirects such a read, and libraries such as ioredis would send it to a replica again.
+fn is_replica_read(node: &Node, session: &Session, command: &Command, keys: &[Key<'_>]) -> bool {
+    session.readonly
+        && command.spec.flags.contains(Flags::READONLY)
+        && keys.iter().all(|key| node.roles.get(key.slot()) == Role::Replica)
 }
 
 /// True if the command only reads, and this node can answer it from complete replicas.

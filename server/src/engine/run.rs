@@ -105,9 +105,19 @@ impl Engine {
         step
     }
 
-    /// True if a command about all keys, such as DBSIZE, must also run on other nodes.
+    /// True if a command about all keys, such as DBSIZE, must also run on other nodes. At the
+    /// cluster port, it does so only at the replica of a node with all slots. Clients that read
+    /// from replicas expect the master's keys there.
     fn has_others(&self, session: &Session, request: &Request<'_>) -> bool {
-        session.entry_port == EntryPort::Open && !request.topology.is_alone()
+        match session.entry_port {
+            EntryPort::Open => !request.topology.is_alone(),
+            EntryPort::Direct => {
+                request.topology.is_together()
+                    && request.command.spec.flags.contains(Flags::READONLY)
+                    && (0..SLOT_COUNT).all(|slot| request.topology.holds_whole(slot))
+            }
+            EntryPort::Peer => false,
+        }
     }
 
     pub(super) fn run_on_node(

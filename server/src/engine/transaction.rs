@@ -298,6 +298,11 @@ impl Engine {
         reply: &Reply,
     ) -> Result<Bytes, CommandError> {
         let mut own = self.internal_session(session);
+        if session.readonly && own.entry_port == EntryPort::Direct {
+            // A replica has accepted the transaction's reads when it queued them. So it forwards
+            // them, and does not redirect the client.
+            own.entry_port = EntryPort::Open;
+        }
         let outcome = self.run_part(&mut own, Args::from(request), reply.protocol()).await;
         self.absorb(session, own);
         content_of(outcome)

@@ -5,6 +5,7 @@
 //! `command/config.rs`.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -62,6 +63,8 @@ pub struct Settings {
     pub announce_replicas: AtomicBool,
     /// The open port describes this node as the only one, with all slots.
     pub announce_alone: AtomicBool,
+    /// The host and the port under which the open port describes this process as the only node.
+    pub announce_address: OnceLock<(String, u16)>,
     /// `DEBUG SET-ACTIVE-EXPIRE 0` sets it to false.
     pub active_expire: AtomicBool,
     /// `DEBUG PAUSE-CRON` sets it to false.
@@ -205,6 +208,7 @@ impl Default for Settings {
             tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
             announce_replicas: AtomicBool::new(false),
             announce_alone: AtomicBool::new(false),
+            announce_address: OnceLock::new(),
             active_expire: AtomicBool::new(true),
             housekeeping: AtomicBool::new(true),
             remembered: Mutex::default(),

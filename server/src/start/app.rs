@@ -311,6 +311,9 @@ fn settings(config: &Config) -> Settings {
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
     settings.announce_replicas.store(config.announce_replicas, Relaxed);
     settings.announce_alone.store(config.announce_alone, Relaxed);
+    if let Some(address) = &config.announce_address {
+        settings.announce_address.get_or_init(|| address.clone());
+    }
     settings.maxclients.store(descriptors::raise_limit_for(config.maxclients), Relaxed);
     settings.requirepass.store(config.requirepass.as_ref().map(|password| Arc::new(password.clone().into_bytes())));
     settings

@@ -4,35 +4,38 @@ use std::fmt::Write as _;
 
 use forebay_cluster::{Node, SLOT_COUNT, Standing, Topology};
 
+use super::layout::Layout;
 use super::ranges::ranges;
-use super::{client_port, owned};
 
-/// A line for each node: id, address, flags, master, times of the last ping and pong, epoch, link,
+/// The reply to CLUSTER NODES.
+pub(super) fn list(layout: &Layout) -> String {
+    layout.nodes().map(|(node, slots)| line(layout, node, slots) + "\n").collect()
+}
+
+/// Describes a node: id, address, flags, master, times of the last ping and pong, epoch, link,
 /// slots.
-pub(super) fn list(topology: &Topology) -> String {
-    let mut text = String::new();
-    for (node, slots) in topology.nodes().iter().zip(owned(topology)) {
-        let (flags, link) = (flags(topology, node), link(node));
-        let (id, host, epoch) = (&node.id, &node.host, topology.epoch());
-        let address = format!("{host}:{}@{}", client_port(node), node.peer_port);
-        text += &format!("{id} {address} {flags} - 0 0 {epoch} {link}");
-        for (first, last) in ranges(&slots) {
-            // Writing to a string cannot fail.
-            let _written = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
-        }
-        text.push('\n');
+pub(super) fn line(layout: &Layout, node: &Node, slots: &[u16]) -> String {
+    let (role, master) =
+        layout.as_replica(node).map_or(("master", "-"), |replica| ("slave", replica.master.id.as_str()));
+    let (flags, link) = (flags(&layout.topology, node, role), link(node));
+    let (id, host, epoch) = (&node.id, &node.host, layout.topology.epoch());
+    let address = format!("{host}:{}@{}", layout.port(node), node.peer_port);
+    let mut text = format!("{id} {address} {flags} {master} 0 0 {epoch} {link}");
+    for (first, last) in ranges(slots) {
+        // Writing to a string cannot fail.
+        let _written = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
     }
     text
 }
 
-fn flags(topology: &Topology, node: &Node) -> String {
+fn flags(topology: &Topology, node: &Node, role: &str) -> String {
     let myself = if topology.number_here() == Some(node.number) { "myself," } else { "" };
     let health = match node.standing {
         Standing::Down => ",fail?",
         Standing::Lost => ",fail",
         Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained => "",
     };
-    format!("{myself}master{health}")
+    format!("{myself}{role}{health}")
 }
 
 fn link(node: &Node) -> &'static str {
@@ -43,21 +46,20 @@ fn link(node: &Node) -> &'static str {
 }
 
 /// The reply to CLUSTER INFO. `cluster_state` is `fail` if a slot has no owner, because requests
-/// for this slot must wait.
-pub(super) fn info(topology: &Topology) -> String {
-    let owners = (0..SLOT_COUNT).map(|slot| topology.owner_of(slot));
-    let served = owners.filter(Option::is_some).count();
-    let owned_slots = owned(topology);
-    let assigned: usize = owned_slots.iter().map(Vec::len).sum();
+/// for this slot must wait. The state and the epoch are those of the real `topology`, even if
+/// `layout` shows only this process.
+pub(super) fn info(layout: &Layout, topology: &Topology) -> String {
+    let served = (0..SLOT_COUNT).filter_map(|slot| topology.owner_of(slot)).count();
+    let assigned: usize = layout.nodes().map(|(_, slots)| slots.len()).sum();
     let state = if served == usize::from(SLOT_COUNT) { "ok" } else { "fail" };
-    let (size, epoch) = (owned_slots.iter().filter(|slots| !slots.is_empty()).count(), topology.epoch());
+    let (size, epoch) = (layout.nodes().filter(|(_, slots)| !slots.is_empty()).count(), topology.epoch());
     let mut text = format!("cluster_state:{state}\r\n");
     for (name, value) in [
         ("cluster_slots_assigned", assigned as u64),
         ("cluster_slots_ok", served as u64),
-        ("cluster_slots_pfail", (assigned - served) as u64),
+        ("cluster_slots_pfail", assigned.saturating_sub(served) as u64),
         ("cluster_slots_fail", 0),
-        ("cluster_known_nodes", topology.nodes().len() as u64),
+        ("cluster_known_nodes", layout.nodes().count() as u64),
         ("cluster_size", size as u64),
         ("cluster_current_epoch", epoch),
         ("cluster_my_epoch", epoch),

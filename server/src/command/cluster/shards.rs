@@ -1,42 +1,50 @@
-//! CLUSTER SHARDS: the slots of each owner.
+//! CLUSTER SHARDS: each master with its slots and its replicas.
 
-use forebay_cluster::{Node, Standing, Topology};
+use forebay_cluster::{Node, Standing};
 use forebay_resp::Reply;
 
+use super::layout::{Layout, Replica, Replicas};
 use super::ranges::ranges;
-use super::{client_port, owned};
 
-pub(super) fn write(topology: &Topology, reply: &mut Reply) {
-    reply.array(topology.nodes().len());
-    for (owner, slots) in topology.nodes().iter().zip(owned(topology)) {
-        let full_replicas = full_replicas(topology, owner, &slots);
+pub(super) fn write(layout: &Layout, reply: &mut Reply) {
+    let masters: Vec<_> = layout.nodes().filter(|(node, _)| layout.as_replica(node).is_none()).collect();
+    reply.array(masters.len());
+    for (master, slots) in masters {
         reply.map(2);
         reply.bulk(b"slots");
-        let ranges: Vec<_> = ranges(&slots).collect();
+        let ranges: Vec<_> = ranges(slots).collect();
         reply.array(2 * ranges.len());
         for (first, last) in ranges {
             reply.integer(i64::from(first));
             reply.integer(i64::from(last));
         }
+        let replicas = replicas(layout, master, slots);
         reply.bulk(b"nodes");
-        reply.array(1 + full_replicas.len());
-        write_node(owner, "master", reply);
-        full_replicas.iter().for_each(|node| write_node(node, "replica", reply));
+        reply.array(1 + replicas.len());
+        write_node(layout, master, "master", true, reply);
+        replicas.iter().for_each(|replica| write_node(layout, replica.node, "replica", replica.is_in_sync, reply));
     }
 }
 
-/// The nodes with replicas of all these slots. As with a replica in Redis, clients may read any of
-/// the slots there.
-fn full_replicas<'t>(topology: &'t Topology, owner: &Node, slots: &[u16]) -> Vec<&'t Node> {
-    let has_all = |node: &&Node| slots.iter().all(|slot| topology.replicas(*slot).any(|other| other == *node));
-    let others = topology.nodes().iter().filter(|node| node.number != owner.number && !slots.is_empty());
-    others.filter(has_all).collect()
+/// The replicas of a shard. Clients may read any of the shard's slots there, so a node with only
+/// some of them is left out.
+fn replicas<'l>(layout: &'l Layout, master: &'l Node, slots: &[u16]) -> Vec<Replica<'l>> {
+    match layout.replicas {
+        Replicas::OfMasters => layout.replicas_of(master).collect(),
+        Replicas::OfSlots if !slots.is_empty() => {
+            let others = layout.topology.nodes().iter().filter(|node| node.number != master.number);
+            let complete = others.filter(|node| layout.has_all(node, slots));
+            complete.map(|node| Replica { node, master, is_in_sync: true }).collect()
+        }
+        Replicas::OfSlots | Replicas::Hidden => Vec::new(),
+    }
 }
 
-fn write_node(node: &Node, role: &str, reply: &mut Reply) {
+fn write_node(layout: &Layout, node: &Node, role: &str, is_in_sync: bool, reply: &mut Reply) {
     let health = match node.standing {
         Standing::Down | Standing::Lost => "fail",
-        Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained => "online",
+        Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained if is_in_sync => "online",
+        Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained => "loading",
     };
     let text = |reply: &mut Reply, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
@@ -45,11 +53,11 @@ fn write_node(node: &Node, role: &str, reply: &mut Reply) {
     reply.map(7);
     text(reply, "id", node.id.as_str());
     reply.bulk(b"port");
-    reply.integer(i64::from(client_port(node)));
+    reply.integer(i64::from(layout.port(node)));
     text(reply, "ip", &node.host);
-    text(reply, "endpoint", &node.host);
+    text(reply, "endpoint", layout.endpoint(node));
     text(reply, "role", role);
     reply.bulk(b"replication-offset");
-    reply.integer(0);
+    reply.integer(layout.offset(is_in_sync));
     text(reply, "health", health);
 }

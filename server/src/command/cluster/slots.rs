@@ -1,40 +1,52 @@
 //! CLUSTER SLOTS: the nodes of each range of slots, with the owner first.
 
-use forebay_cluster::{Node, SLOT_COUNT, Topology};
+use forebay_cluster::{Node, SLOT_COUNT};
 use forebay_resp::Reply;
 
-use super::client_port;
+use super::layout::{Layout, Replicas};
 
 /// Consecutive slots with the same owner and the same replicas.
 struct Range<'t> {
     first: u16,
     last: u16,
-    /// The owner, then the slots' replicas that are in sync. Never empty.
+    /// The owner, then the replicas that are named. Never empty.
     nodes: Vec<&'t Node>,
 }
 
-pub(super) fn write(topology: &Topology, reply: &mut Reply) {
-    let (first_ranges, ranges) = ranges(topology);
+pub(super) fn write(layout: &Layout, reply: &mut Reply) {
+    let (first_ranges, ranges) = ranges(layout);
     reply.array(first_ranges.len() + ranges.len());
-    first_ranges.iter().chain(&ranges).for_each(|range| range.write(reply));
+    first_ranges.iter().chain(&ranges).for_each(|range| range.write(layout, reply));
 }
 
-/// All slots in two lists. The first has one slot of each owner, without its replicas. The second
-/// has the other slots.
+/// All slots in two lists. With [`Replicas::OfSlots`], the first has one slot of each owner,
+/// without its replicas. Otherwise it is empty. The second has the other slots.
 ///
 /// This order is for redis-py's `RedisCluster`. The first range that names a node decides whether
 /// the client treats that node as a primary or as a replica. It sends FLUSHALL, DBSIZE and SCAN
-/// only to primaries. In Forebay, every node is both, so every node must appear as an owner first.
-fn ranges(topology: &Topology) -> (Vec<Range<'_>>, Vec<Range<'_>>) {
+/// only to primaries. So a node that is both must appear as an owner first.
+fn ranges(layout: &Layout) -> (Vec<Range<'_>>, Vec<Range<'_>>) {
+    let topology = &layout.topology;
+    let in_sync = topology.nodes().iter().filter_map(|node| layout.as_replica(node));
+    let in_sync: Vec<_> = in_sync.filter(|replica| replica.is_in_sync).collect();
     let (mut first_ranges, mut ranges) = (Vec::<Range<'_>>::new(), Vec::<Range<'_>>::new());
     for slot in 0..SLOT_COUNT {
         let Some(owner) = topology.owner_or_heir_of(slot) else { continue };
-        if !first_ranges.iter().any(|range| range.nodes[0].number == owner.number) {
-            first_ranges.push(Range { first: slot, last: slot, nodes: vec![owner] });
-            continue;
+        let mut nodes = vec![owner];
+        match layout.replicas {
+            Replicas::Hidden => {}
+            Replicas::OfMasters => {
+                let own = in_sync.iter().filter(|replica| replica.master.number == owner.number);
+                nodes.extend(own.map(|replica| replica.node));
+            }
+            Replicas::OfSlots if first_ranges.iter().any(|range| range.nodes[0].number == owner.number) => {
+                nodes.extend(topology.replicas(slot).filter(|replica| replica.number != owner.number));
+            }
+            Replicas::OfSlots => {
+                first_ranges.push(Range { first: slot, last: slot, nodes });
+                continue;
+            }
         }
-        let replicas = topology.replicas(slot).filter(|replica| replica.number != owner.number);
-        let nodes: Vec<_> = std::iter::once(owner).chain(replicas).collect();
         match ranges.last_mut() {
             Some(range) if range.continues_with(slot, &nodes) => range.last = slot,
             _ => ranges.push(Range { first: slot, last: slot, nodes }),
@@ -48,14 +60,14 @@ impl Range<'_> {
         self.last + 1 == slot && self.nodes.iter().map(|node| node.number).eq(nodes.iter().map(|node| node.number))
     }
 
-    fn write(&self, reply: &mut Reply) {
+    fn write(&self, layout: &Layout, reply: &mut Reply) {
         reply.array(2 + self.nodes.len());
         reply.integer(i64::from(self.first));
         reply.integer(i64::from(self.last));
         for node in &self.nodes {
             reply.array(4);
-            reply.bulk(node.host.as_bytes());
-            reply.integer(i64::from(client_port(node)));
+            reply.bulk(layout.endpoint(node).as_bytes());
+            reply.integer(i64::from(layout.port(node)));
             reply.bulk(node.id.as_str().as_bytes());
             // There are no further addresses.
             reply.map(0);

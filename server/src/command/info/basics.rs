@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::Report;
 use crate::client::session::EntryPort;
+use crate::command::cluster::Role;
 use crate::node::gates::PauseMode;
 use crate::node::identity::REDIS_VERSION;
 use crate::node::process;
@@ -26,7 +27,7 @@ pub(super) fn server(report: &mut Report<'_>) {
         ("redis_git_sha1", "00000000"),
         ("redis_git_dirty", "0"),
         ("redis_build_id", "0"),
-        ("redis_mode", report.entry_port.mode()),
+        ("redis_mode", report.session.entry_port.mode()),
     ]);
     report.field("os", operating_system());
     report.field("arch_bits", usize::BITS);
@@ -83,17 +84,43 @@ fn pause(report: &mut Report<'_>) {
     report.field("paused_timeout_milliseconds", paused.map_or(0, |(_, until)| until - report.now));
 }
 
-/// Every node is reported as a master without replicas, because the replicas of the cluster do not
-/// use Redis' replication.
+/// The role is explained at [`Role::of`].
 pub(super) fn replication(report: &mut Report<'_>) {
-    report.field("role", "master");
-    report.field("connected_slaves", 0);
+    let offset = match Role::of(report.node, report.session) {
+        Role::Master { offset, replicas } => {
+            as_master(report, &replicas, offset);
+            offset
+        }
+        Role::Replica { offset, master, is_in_sync } => {
+            as_replica(report, &master, offset, is_in_sync);
+            offset
+        }
+    };
     report.field("master_failover_state", "no-failover");
     report.field("master_replid", &report.node.identity.run_id);
     report.field("master_replid2", "0".repeat(40));
-    report.fields([("master_repl_offset", 0), ("second_repl_offset", -1), ("repl_backlog_active", 0)]);
+    report.fields([("master_repl_offset", offset), ("second_repl_offset", -1), ("repl_backlog_active", 0)]);
     report.field("repl_backlog_size", 1 << 20);
     report.zeros(&["repl_backlog_first_byte_offset", "repl_backlog_histlen"]);
+}
+
+fn as_master(report: &mut Report<'_>, replicas: &[(String, u16)], offset: i64) {
+    report.field("role", "master");
+    report.field("connected_slaves", replicas.len());
+    for (at, (host, port)) in replicas.iter().enumerate() {
+        report.line(format_args!("slave{at}:ip={host},port={port},state=online,offset={offset},lag=0"));
+    }
+}
+
+fn as_replica(report: &mut Report<'_>, (host, port): &(String, u16), offset: i64, is_in_sync: bool) {
+    report.field("role", "slave");
+    report.field("master_host", host);
+    report.field("master_port", port);
+    report.field("master_link_status", if is_in_sync { "up" } else { "down" });
+    report.field("master_last_io_seconds_ago", if is_in_sync { 0 } else { -1 });
+    report.field("master_sync_in_progress", u8::from(!is_in_sync));
+    report.fields([("slave_read_repl_offset", offset), ("slave_repl_offset", offset)]);
+    report.fields([("slave_priority", 100), ("slave_read_only", 1), ("replica_announced", 1), ("connected_slaves", 0)]);
 }
 
 pub(super) fn cpu(report: &mut Report<'_>) {
@@ -112,7 +139,7 @@ pub(super) fn cpu(report: &mut Report<'_>) {
 /// `redis-cli --cluster` requires the field. Client libraries that ask whether they are connected
 /// to a cluster read `redis_mode` instead (`EntryPort::mode`).
 pub(super) fn cluster(report: &mut Report<'_>) {
-    let is_single_server = report.entry_port == EntryPort::Open && report.node.topology.load().is_together();
+    let is_single_server = report.session.entry_port == EntryPort::Open && report.node.topology.load().is_together();
     report.field("cluster_enabled", u8::from(!is_single_server));
     let state = report.node.cluster.as_ref().map(|cluster| Arc::clone(&cluster.state().borrow()));
     let is_settled = state.is_none_or(|state| state.is_settled());
