@@ -30,6 +30,21 @@ fn zone_and_advertised_address_come_from_the_task_metadata() {
     assert_eq!(host(&node), "10.0.2.108");
 }
 
+/// On EC2 in host mode, ECS gives an empty string as the address.
+#[test]
+fn a_task_in_host_mode_has_its_zone_and_its_node_id() {
+    let endpoint = Endpoint::saying(
+        "200 OK",
+        &format!(
+            r#"{{"TaskARN": "{TASK}", "LaunchType": "EC2", "AvailabilityZone": "eu-west-1c",
+            "Containers": [{{"Name": "forebay", "Networks": [{{"NetworkMode": "host", "IPv4Addresses": [""]}}]}}]}}"#
+        ),
+    );
+    let node = start(&endpoint, &[], None);
+    assert_eq!((zone(&node), host(&node)), ("eu-west-1c".to_owned(), "127.0.0.1".to_owned()));
+    assert_eq!(text(&node, "CLUSTER MYID"), text(&start(&Endpoint::of_task(TASK), &[], None), "CLUSTER MYID"));
+}
+
 #[test]
 fn flags_override_the_task_metadata() {
     let id = "5".repeat(40);

@@ -58,29 +58,31 @@ pub enum TaskError {
     Json(#[from] serde_json::Error),
 }
 
-/// The fields that are used here, with their names in ECS.
+/// The fields that are used here, with their names in ECS. Depending on the network mode and on
+/// the state of a container, ECS leaves out a field, or gives it as null.
 #[derive(Deserialize)]
 struct Description {
     #[serde(rename = "TaskARN")]
     arn: String,
     #[serde(rename = "AvailabilityZone")]
     zone: Option<String>,
-    #[serde(rename = "Containers", default)]
-    containers: Vec<Container>,
+    #[serde(rename = "Containers")]
+    containers: Option<Vec<Container>>,
 }
 
 #[derive(Deserialize)]
 struct Container {
-    #[serde(rename = "Networks", default)]
-    networks: Vec<Network>,
+    #[serde(rename = "Networks")]
+    networks: Option<Vec<Network>>,
 }
 
 #[derive(Deserialize)]
 struct Network {
-    #[serde(rename = "NetworkMode", default)]
-    mode: String,
-    #[serde(rename = "IPv4Addresses", default)]
-    addresses: Vec<Ipv4Addr>,
+    #[serde(rename = "NetworkMode")]
+    mode: Option<String>,
+    /// In host mode, the only element is an empty string.
+    #[serde(rename = "IPv4Addresses")]
+    addresses: Option<Vec<Option<String>>>,
 }
 
 impl Task {
@@ -102,17 +104,18 @@ impl Task {
     }
 
     fn of(description: &Description) -> Task {
-        let networks = description.containers.iter().flat_map(|container| &container.networks);
+        let networks =
+            description.containers.iter().flatten().flat_map(|container| container.networks.iter().flatten());
         // All containers of a task share its address.
-        let mut addresses =
-            networks.filter(|network| network.mode == OWN_ADDRESS).flat_map(|network| &network.addresses);
+        let own = networks.filter(|network| network.mode.as_deref() == Some(OWN_ADDRESS));
+        let mut addresses = own.flat_map(|network| network.addresses.iter().flatten().flatten());
         let digest = Sha256::digest(description.arn.as_bytes());
         let mut id = [0; 20];
         id.copy_from_slice(&digest[..20]);
         Task {
             node_id: NodeId::from_bytes(id),
             zone: description.zone.clone().filter(|zone| !zone.is_empty()),
-            address: addresses.next().copied(),
+            address: addresses.find_map(|address| address.parse().ok()),
         }
     }
 }
@@ -172,6 +175,21 @@ mod tests {
         assert_eq!(described.address, Some(Ipv4Addr::new(10, 0, 0, 108)));
         assert_eq!(described.node_id, task(FARGATE).node_id);
         assert_ne!(described.node_id, task(&FARGATE.replace("e9028f8d", "e9028f8e")).node_id);
+    }
+
+    #[test]
+    fn a_description_without_an_address_is_taken() {
+        let addresses = [r#"[""]"#, "[]", "[null]", "null"];
+        let addresses = addresses.map(|list| format!(r#"[{{"NetworkMode": "awsvpc", "IPv4Addresses": {list}}}]"#));
+        let networks = addresses.iter().map(String::as_str).chain([r#"[{"NetworkMode": null}]"#, "[{}]", "[]", "null"]);
+        let containers = networks.map(|networks| format!(r#"[{{"Networks": {networks}}}]"#));
+        for containers in containers.chain(["[]".to_owned(), "null".to_owned()]) {
+            let described =
+                task(&format!(r#"{{"TaskARN": "t", "AvailabilityZone": "a", "Containers": {containers}}}"#));
+            assert_eq!((described.zone.as_deref(), described.address), (Some("a"), None), "{containers}");
+        }
+        let second = task(&FARGATE.replace(r#"["10.0.0.108"]"#, r#"["", "10.0.0.108"]"#));
+        assert_eq!(second.address, Some(Ipv4Addr::new(10, 0, 0, 108)));
     }
 
     /// In bridge mode, only the same machine can reach the address.
