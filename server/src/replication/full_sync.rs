@@ -31,6 +31,11 @@ const AT_ONCE: usize = 4;
 const ENTRIES: u64 = if cfg!(test) { 3 } else { 64 };
 const BYTES: usize = 64 * 1024;
 
+/// One step sends several small slots, until it has sent this many, or this many bytes wait. One
+/// message for each slot would cost much more than the entries of a nearly empty cache.
+const SLOTS_PER_STEP: usize = 64;
+const BYTES_PER_STEP: usize = 4 * 1024;
+
 /// While more bytes than this wait in the peer's outbox, full syncs add no entries to it. The peer
 /// or the network is then slower than this node.
 const MAX_QUEUED: usize = 4 * 1024 * 1024;
@@ -53,12 +58,17 @@ impl<'p> FullSyncs<'p> {
         if self.peer.outbox.queued() > MAX_QUEUED {
             return true;
         }
-        if self.slots.len() < AT_ONCE {
-            self.slots.extend(self.peer.next_requested());
-        }
-        if let Some(slot) = self.slots.pop_front() {
+        for _ in 0..SLOTS_PER_STEP {
+            if self.slots.len() < AT_ONCE {
+                self.slots.extend(self.peer.next_requested());
+            }
+            let Some(slot) = self.slots.pop_front() else { break };
             if self.send_some(replication, host, slot) {
                 self.slots.push_back(slot);
+                break;
+            }
+            if self.peer.outbox.queued() >= BYTES_PER_STEP {
+                break;
             }
         }
         !self.slots.is_empty() || self.peer.has_requested()
