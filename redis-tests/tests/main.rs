@@ -49,6 +49,7 @@ mod freshness;
 mod herd;
 mod hosted;
 mod hostile;
+mod info_format;
 mod large_requests;
 mod manual;
 mod memory;

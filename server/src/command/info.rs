@@ -6,10 +6,11 @@
 
 mod basics;
 mod forebay;
+mod line;
 mod statistics;
 mod storage;
 
-use std::fmt::Write;
+use std::fmt::Display;
 
 use super::call::{Call, Flow};
 use super::error::CommandError;
@@ -85,20 +86,26 @@ impl Report<'_> {
         if !self.text.is_empty() {
             self.text.push_str("\r\n");
         }
-        self.line(format_args!("# {}", section.title));
+        self.text += &format!("# {}\r\n", section.title);
         (section.write)(self);
     }
 
-    fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        // Writing to a string cannot fail.
-        let _written = write!(self.text, "{line}\r\n");
+    fn field(&mut self, name: &str, value: impl Display) {
+        line::field(&mut self.text, name, &value);
     }
 
-    fn field(&mut self, name: &str, value: impl std::fmt::Display) {
-        self.line(format_args!("{name}:{value}"));
+    /// A field with several named values: `db0:keys=1,expires=0`.
+    fn record(&mut self, name: &str, values: &[(&str, &dyn Display)]) {
+        line::record(&mut self.text, name, values);
     }
 
-    fn fields<T: std::fmt::Display>(&mut self, fields: impl IntoIterator<Item = (&'static str, T)>) {
+    /// As [`Self::record`], for names that are computed.
+    fn record_of(&mut self, name: &str, values: &[(String, impl Display)]) {
+        let values: Vec<_> = values.iter().map(|(name, value)| (name.as_str(), value as &dyn Display)).collect();
+        self.record(name, &values);
+    }
+
+    fn fields<T: Display>(&mut self, fields: impl IntoIterator<Item = (&'static str, T)>) {
         for (name, value) in fields {
             self.field(name, value);
         }
@@ -121,7 +128,7 @@ impl Report<'_> {
 /// A size in a readable form: `1.50M`.
 struct Human(u64);
 
-impl std::fmt::Display for Human {
+impl Display for Human {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];
         if self.0 < 1024 {

@@ -50,7 +50,7 @@ pub(super) fn server(report: &mut Report<'_>) {
     report.field("config_file", identity.config_file.as_deref().unwrap_or("".as_ref()).display());
     report.field("io_threads_active", u8::from(identity.worker_threads > 1));
     report.field("availability_zone", identity.zone.as_deref().unwrap_or_default());
-    report.field("listener0", format_args!("name=tcp,bind={},port={}", identity.bind, identity.port));
+    report.record("listener0", &[("name", &"tcp"), ("bind", &identity.bind), ("port", &identity.port)]);
 }
 
 pub(super) fn clients(report: &mut Report<'_>) {
@@ -108,7 +108,10 @@ fn as_master(report: &mut Report<'_>, replicas: &[(String, u16)], offset: i64) {
     report.field("role", "master");
     report.field("connected_slaves", replicas.len());
     for (at, (host, port)) in replicas.iter().enumerate() {
-        report.line(format_args!("slave{at}:ip={host},port={port},state=online,offset={offset},lag=0"));
+        report.record(
+            &format!("slave{at}"),
+            &[("ip", host), ("port", port), ("state", &"online"), ("offset", &offset), ("lag", &0)],
+        );
     }
 }
 

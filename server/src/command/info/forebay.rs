@@ -8,7 +8,6 @@ use forebay_origin::{BreakerState, OriginStatus, Role};
 use super::Report;
 use crate::database::freshness::Freshness;
 use crate::database::freshness::meter::{AGES, Place, Verdict};
-use crate::database::groups::one_line;
 use crate::hot::Hot;
 
 pub(super) fn forebay(report: &mut Report<'_>) {
@@ -88,8 +87,8 @@ fn freshness(report: &mut Report<'_>) {
         write("_null_keys", &status.counts.null_keys);
         write("_untold_keys", &status.counts.untold_keys);
         write("_interruptions", &status.counts.interruptions);
-        write("_fault", &status.faults.first().map(one_line).unwrap_or_default());
-        write("_last_error", &status.last_error.replace(['\r', '\n'], " "));
+        write("_fault", &status.faults.first().map(ToString::to_string).unwrap_or_default());
+        write("_last_error", &status.last_error);
     }
 }
 
@@ -107,9 +106,9 @@ fn meter(report: &mut Report<'_>) {
     }
     for place in Place::ALL {
         let counts = AGES.iter().enumerate().flat_map(|(age, (_, name))| {
-            Verdict::ALL.map(|verdict| format!("{}_{name}={}", verdict.as_str(), totals.of(age, place, verdict)))
+            Verdict::ALL.map(|verdict| (format!("{}_{name}", verdict.as_str()), totals.of(age, place, verdict)))
         });
-        report.field(&format!("freshness_{}", place.as_str()), counts.collect::<Vec<_>>().join(","));
+        report.record_of(&format!("freshness_{}", place.as_str()), &counts.collect::<Vec<_>>());
     }
 }
 
@@ -147,7 +146,7 @@ fn groups(report: &mut Report<'_>) {
         ("groups_dropped_entries", report.node.groups.dropped()),
     ]);
     if let Some(fault) = agreed.faults.first() {
-        report.line(format_args!("groups_first_fault:{}", one_line(fault)));
+        report.field("groups_first_fault", fault);
     }
 }
 
@@ -162,24 +161,34 @@ fn origin(report: &mut Report<'_>, status: &OriginStatus) {
     report.field("origin_refused_loads", status.refused_loads);
     for (at, target) in status.targets.iter().enumerate() {
         let role = if target.role == Role::Primary { "primary" } else { "replica" };
-        report.line(format_args!(
-            "target{at}:url={},role={role},breaker={},in_use={},idle={},max_connections={},latency_us={},queries={},failures={},openings={}",
-            target.url,
-            word_of(target.breaker),
-            target.in_use,
-            target.idle,
-            target.max_connections,
-            target.latency.map_or(0, |latency| latency.as_micros()),
-            target.queries,
-            target.failures,
-            target.openings,
-        ));
+        report.record(
+            &format!("target{at}"),
+            &[
+                ("url", &target.url),
+                ("role", &role),
+                ("breaker", &word_of(target.breaker)),
+                ("in_use", &target.in_use),
+                ("idle", &target.idle),
+                ("max_connections", &target.max_connections),
+                ("latency_us", &target.latency.map_or(0, |latency| latency.as_micros())),
+                ("queries", &target.queries),
+                ("failures", &target.failures),
+                ("openings", &target.openings),
+            ],
+        );
     }
     for group in &status.groups {
-        report.line(format_args!(
-            "group_{}:loads={},waiting={},absent_unasked={},queries={},keys={},errors={}",
-            group.name, group.loads, group.waiting, group.absent_unasked, group.queries, group.keys, group.errors,
-        ));
+        report.record(
+            &format!("group_{}", group.name),
+            &[
+                ("loads", &group.loads),
+                ("waiting", &group.waiting),
+                ("absent_unasked", &group.absent_unasked),
+                ("queries", &group.queries),
+                ("keys", &group.keys),
+                ("errors", &group.errors),
+            ],
+        );
     }
 }
 

@@ -81,21 +81,23 @@ pub(super) fn commands(report: &mut Report<'_>) {
         let totals = report.node.telemetry.workers.totals(command.id);
         if totals.calls + totals.rejected + totals.failed > 0 {
             let micros = totals.nanos / 1000;
-            report.line(format_args!(
-                "cmdstat_{}:calls={},usec={micros},usec_per_call={:.2},rejected_calls={},failed_calls={}",
-                command.full_name,
-                totals.calls,
-                ratio(micros, totals.calls),
-                totals.rejected,
-                totals.failed,
-            ));
+            report.record(
+                &format!("cmdstat_{}", command.full_name),
+                &[
+                    ("calls", &totals.calls),
+                    ("usec", &micros),
+                    ("usec_per_call", &format!("{:.2}", ratio(micros, totals.calls))),
+                    ("rejected_calls", &totals.rejected),
+                    ("failed_calls", &totals.failed),
+                ],
+            );
         }
     }
 }
 
 pub(super) fn errors(report: &mut Report<'_>) {
     for (code, count) in report.node.telemetry.errors.all() {
-        report.line(format_args!("errorstat_{code}:count={count}"));
+        report.record(&format!("errorstat_{code}"), &[("count", &count)]);
     }
 }
 
@@ -109,9 +111,10 @@ pub(super) fn latencies(report: &mut Report<'_>) {
     for command in Table::get().all() {
         let totals = report.node.telemetry.workers.totals(command.id);
         if totals.calls > 0 {
-            let shown = |percentile: &f64| format!("p{percentile}={:.3}", totals.percentile_micros(*percentile));
+            let shown =
+                |percentile: &f64| (format!("p{percentile}"), format!("{:.3}", totals.percentile_micros(*percentile)));
             let shown: Vec<_> = percentiles.iter().map(shown).collect();
-            report.line(format_args!("latency_percentiles_usec_{}:{}", command.full_name, shown.join(",")));
+            report.record_of(&format!("latency_percentiles_usec_{}", command.full_name), &shown);
         }
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn keyspace(report: &mut Report<'_>) {
         let keys = store.len(db);
         if keys > 0 {
             let (volatile, ttl) = (store.volatile_len(db), store.average_ttl(db, report.now));
-            report.line(format_args!("db{db}:keys={keys},expires={volatile},avg_ttl={ttl}"));
+            report.record(&format!("db{db}"), &[("keys", &keys), ("expires", &volatile), ("avg_ttl", &ttl)]);
         }
     }
 }
