@@ -54,6 +54,7 @@ mod large_requests;
 mod manual;
 mod memory;
 mod messages;
+mod one_database;
 mod outage;
 mod pressure;
 mod readthrough;

@@ -21,6 +21,8 @@ pub(crate) struct Transaction {
     bytes: usize,
     /// True once a command was refused. EXEC then runs nothing.
     pub is_aborted: bool,
+    /// True if the cluster port refuses one of the commands. EXEC runs only the others.
+    pub has_refused: bool,
     pub watched: Vec<WatchedKey>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::Protocol;
+use forebay_resp::{Args, Protocol};
 
 use super::call::{Call, Flow};
 use super::cluster::Role;
@@ -63,6 +63,8 @@ pub(super) const TABLE: &[Spec] = &[
     ),
     Spec::new("select", 2, SELECT, Categories::CONNECTION)
         .on_node(select)
+        .refused_in_cluster(select_in_cluster)
+        .differs("Port 6380 has only database 0, as Redis Cluster.")
         .docs("connection", "1.0.0", "O(1)", "Selects the database of the connection.", "index"),
 ];
 
@@ -145,6 +147,12 @@ fn select(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.select(db);
     call.reply.ok();
     Ok(Flow::Continue)
+}
+
+/// An argument that is no `int` gets the handler's error.
+fn select_in_cluster(args: Args<'_>) -> Option<&'static str> {
+    let db = i32::try_from(forebay_store::parse_integer(args.get(1)?)?).ok()?;
+    (db != 0).then_some("ERR SELECT is not allowed in cluster mode")
 }
 
 /// The arguments of HELLO.

@@ -7,6 +7,7 @@ use crate::node::Flushed;
 
 const DANGEROUS: Categories = Categories::KEYSPACE.union(Categories::DANGEROUS);
 const ALL_SHARDS_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
+const NO_SWAP: &str = "ERR SWAPDB is not allowed in cluster mode";
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("dbsize", 1, Flags::READONLY.union(Flags::FAST), Categories::KEYSPACE)
@@ -47,7 +48,8 @@ pub(super) const TABLE: &[Spec] = &[
         .docs("generic", "1.0.0", "O(1)", "Returns a random key of the database.", ""),
     Spec::new("swapdb", 3, Flags::WRITE.union(Flags::FAST).union(Flags::SPLITS_TRANSACTION), DANGEROUS)
         .on_node(swapdb)
-        .differs("Refused in a cluster of several nodes.")
+        .refused_in_cluster(|_| Some(NO_SWAP))
+        .differs("Refused in a cluster of several nodes, and at port 6380.")
         .docs(
             "server",
             "4.0.0",
@@ -109,7 +111,7 @@ fn randomkey(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if !call.node.topology.load().is_alone() {
-        return Err(CommandError::text("ERR SWAPDB is not allowed in cluster mode"));
+        return Err(CommandError::text(NO_SWAP));
     }
     // As in Redis, both arguments must be integers before one of them is checked as a database.
     call.int(1).map_err(|_| CommandError::text("ERR invalid first DB index"))?;

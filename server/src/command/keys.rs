@@ -26,7 +26,8 @@ pub(super) const TABLE: &[Spec] = &[
         .load(Load::AllBefore)
         .on_keys(copy)
         .other_database(database_of_copy)
-        .differs("Refused if a group [writes](writes.md) the destination to the SQL database.")
+        .refused_in_cluster(copy_in_cluster)
+        .differs("Refused if a group [writes](writes.md) the destination to the SQL database. Port 6380 has only database 0.")
         .docs(
             "generic",
             "6.2.0",
@@ -59,7 +60,8 @@ pub(super) const TABLE: &[Spec] = &[
         .load(Load::OnMiss)
         .on_keys(move_to_database)
         .other_database(|_| Some(2))
-        .differs("Refused if a group [writes](writes.md) the key to the SQL database.")
+        .refused_in_cluster(|_| Some("ERR MOVE is not allowed in cluster mode"))
+        .differs("Refused if a group [writes](writes.md) the key to the SQL database, and at port 6380.")
         .docs("generic", "1.0.0", "O(1)", "Moves a key to another database.", "key db"),
     Spec::new("rename", 3, Flags::WRITE, Categories::KEYSPACE)
         .keys(&[KeySpec::at(TAKEN, 1), KeySpec::at(KeyUse::OW.union(KeyUse::UPDATE), 2)])
@@ -216,6 +218,11 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 /// The argument behind the option DB. If DB is given several times, the last one counts.
 fn database_of_copy(args: Args<'_>) -> Option<usize> {
     (3..args.len()).rev().find(|at| args[*at].eq_ignore_ascii_case(b"DB")).map(|at| at + 1)
+}
+
+fn copy_in_cluster(args: Args<'_>) -> Option<&'static str> {
+    let db = forebay_store::parse_integer(args.get(database_of_copy(args)?)?)?;
+    (db > 0).then_some("ERR Copying to another database is not allowed in cluster mode")
 }
 
 impl CopyOptions {

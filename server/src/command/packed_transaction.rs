@@ -25,9 +25,12 @@ pub(crate) struct QueuedCommand<'t> {
     counted: &'t [&'t [u8]],
 }
 
+/// The commands of a transaction.
+pub(crate) type QueuedCommands<'t> = SmallVec<[QueuedCommand<'t>; FEW]>;
+
 impl<'t> QueuedCommand<'t> {
     /// The commands in the result of `Transaction::arguments`.
-    pub(crate) fn all_in(mut arguments: &'t [&'t [u8]]) -> SmallVec<[QueuedCommand<'t>; FEW]> {
+    pub(crate) fn all_in(mut arguments: &'t [&'t [u8]]) -> QueuedCommands<'t> {
         let (table, mut commands) = (Table::get(), SmallVec::new());
         while let Some(count) = arguments.first().and_then(|count| parse_integer(count)) {
             let counted;

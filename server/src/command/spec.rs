@@ -112,6 +112,9 @@ pub struct Spec {
     /// For a command that can write its last key in another database: finds the argument with the
     /// number of this database.
     pub other_database: Option<fn(Args<'_>) -> Option<usize>>,
+    /// For a command that Redis Cluster restricts: returns the error with which the cluster port
+    /// refuses these arguments.
+    pub refused_in_cluster: Option<fn(Args<'_>) -> Option<&'static str>>,
 }
 
 /// The version that deprecated a command, and the replacement.
@@ -160,6 +163,7 @@ impl Spec {
             secrets: no_arguments,
             sets: no_arguments,
             other_database: None,
+            refused_in_cluster: None,
             variable_use: read_and_write,
         }
     }
@@ -236,6 +240,12 @@ impl Spec {
     /// Sets the function that finds the number of another database.
     pub const fn other_database(mut self, find: fn(Args<'_>) -> Option<usize>) -> Spec {
         self.other_database = Some(find);
+        self
+    }
+
+    /// Sets the function that finds the error at the cluster port.
+    pub const fn refused_in_cluster(mut self, error: fn(Args<'_>) -> Option<&'static str>) -> Spec {
+        self.refused_in_cluster = Some(error);
         self
     }
 

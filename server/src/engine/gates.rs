@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_origin::Value;
+use forebay_resp::Args;
 use forebay_store::UnixMillis;
 
 use crate::client::session::{EntryPort, Session};
@@ -53,6 +54,16 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
         return Err(CommandError::OutOfMemory);
     }
     Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
+}
+
+/// The error for a request that the cluster port refuses, because Redis Cluster does. The node of
+/// the client checks this, because the owner of the keys does not know the client's port.
+#[inline]
+pub(super) fn refusal_in_cluster(session: &Session, command: &Command, args: Args<'_>) -> Option<CommandError> {
+    if session.entry_port != EntryPort::Direct {
+        return None;
+    }
+    command.spec.refused_in_cluster?(args).map(CommandError::text)
 }
 
 /// Waits until a request may run that [`pass`] has held back.

@@ -125,7 +125,13 @@ impl Engine {
     fn admit(&self, session: &mut Session, request: &Request<'_>, reply: &mut Reply, clock: &mut Instant) -> Step {
         match gates::pass(&self.node, session, request.command) {
             Ok(true) if session.is_queueing => self.queue(session, request, reply, clock),
-            Ok(true) => self.run(session, request, reply, &[], clock),
+            Ok(true) => match gates::refusal_in_cluster(session, request.command, request.args) {
+                None => self.run(session, request, reply, &[], clock),
+                Some(error) => {
+                    self.reject(session, request.command, &error, reply);
+                    Step::Done
+                }
+            },
             Ok(false) => Step::Wait(Wait::Gate),
             Err(error) => {
                 self.reject(session, request.command, &error, reply);

@@ -23,7 +23,7 @@ use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::error::CommandError;
-use crate::command::packed_transaction::{PackedTransaction, QueuedCommand};
+use crate::command::packed_transaction::{PackedTransaction, QueuedCommand, QueuedCommands};
 use crate::command::spec::Flags;
 use crate::node::clock::Instant;
 
@@ -55,7 +55,9 @@ impl Engine {
             }
             _ => None,
         };
+        let is_refused = gates::refusal_in_cluster(session, command, args).is_some();
         let transaction = session.transaction.get_or_insert_default();
+        transaction.has_refused |= is_refused;
         // A transaction does not wait for elements.
         let attempt = match command.spec.flags.contains(Flags::BLOCKING) {
             true => BlockingRequest::parse(args).ok().map(|request| request.attempt(None, Phase::First)),
@@ -119,7 +121,12 @@ impl Engine {
         let queued = QueuedCommand::all_in(&arguments);
         let is_one_request = queued.iter().all(|queued| queued.uses_keys() && !queued.is_about_all_keys())
             && transaction.watched.iter().all(|key| key.db == own.db);
-        if transaction.is_aborted || queued.is_empty() || !is_one_request || self.is_paused(&queued, own) {
+        if transaction.is_aborted
+            || transaction.has_refused
+            || queued.is_empty()
+            || !is_one_request
+            || self.is_paused(&queued, own)
+        {
             return None;
         }
         let mut packed = PackedTransaction::new(&queued, &transaction.watched);
@@ -177,7 +184,8 @@ impl Engine {
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
         let arguments = transaction.arguments();
-        let queued = QueuedCommand::all_in(&arguments);
+        let mut queued = QueuedCommand::all_in(&arguments);
+        let refused = take_refused(session, &mut queued);
         if self.is_paused(&queued, session) {
             session.client.blocked.store(true, Relaxed);
             self.node.gates.unpaused(&self.node.clock).await;
@@ -219,9 +227,20 @@ impl Engine {
                 watched.clear();
             }
         }
-        reply.array(replies.len());
-        replies.into_iter().for_each(|content| forward::conclude(reply, content));
+        self.write_replies(replies, refused, reply);
         Ok(())
+    }
+
+    /// Writes the reply to EXEC, with the errors of refused commands at their places.
+    fn write_replies(&self, replies: Vec<Bytes>, refused: Vec<(usize, CommandError)>, reply: &mut Reply) {
+        reply.array(replies.len() + refused.len());
+        let (mut replies, mut next) = (replies.into_iter(), 0);
+        for (at, error) in refused {
+            replies.by_ref().take(at - next).for_each(|content| forward::conclude(reply, content));
+            self.answer_error(&error, reply);
+            next = at + 1;
+        }
+        replies.for_each(|content| forward::conclude(reply, content));
     }
 
     /// Runs the commands that use keys as one request, and checks the watched keys. Returns false
@@ -328,6 +347,20 @@ impl Engine {
         let len = own.remaining();
         own.copy_to_bytes(len)
     }
+}
+
+/// Removes the commands that the cluster port refuses, and returns their places and errors. As in
+/// Redis, the other commands run.
+fn take_refused(session: &Session, queued: &mut QueuedCommands<'_>) -> Vec<(usize, CommandError)> {
+    let (mut refused, mut at) = (Vec::new(), 0);
+    queued.retain(|queued| {
+        let refusal = gates::refusal_in_cluster(session, queued.command, queued.args());
+        let runs = refusal.is_none();
+        refused.extend(refusal.map(|error| (at, error)));
+        at += 1;
+        runs
+    });
+    refused
 }
 
 /// Splits off the next commands that run as one request, and the following command, which runs
