@@ -14,12 +14,16 @@ const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADIN
 /// distinguish the replies to other commands from messages.
 const WHILE_SUBSCRIBED: [&str; 5] = ["subscribe", "unsubscribe", "ping", "quit", "reset"];
 
+/// StackExchange.Redis subscribes to this channel whenever it connects. Its clients use the channel
+/// to report that they have reconfigured a server, which cannot happen here.
+const RECONFIGURED: &[u8] = b"__Booksleeve_MasterChanged";
+
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("subscribe", -2, ANY_TIME, Categories::PUBSUB)
         .on_node(subscribe)
         .differs(
             "The only channel is `__redis__:invalidate`, for [client-side caching](client-caching.md). There is no \
-             `PUBLISH` yet.",
+             `PUBLISH` yet. The configuration channel of StackExchange.Redis is accepted, and has no messages.",
         )
         .docs(
             "pubsub",
@@ -52,7 +56,8 @@ pub fn check_while_subscribed(speaks_resp2: bool, command: &str) -> Result<(), C
 }
 
 fn subscribe(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    if let Some(other) = call.args.iter().skip(1).find(|channel| *channel != CHANNEL.as_bytes()) {
+    if let Some(other) = call.args.iter().skip(1).find(|channel| ![CHANNEL.as_bytes(), RECONFIGURED].contains(channel))
+    {
         return Err(CommandError::from(format!(
             "ERR there is no channel '{}': the only one is '{CHANNEL}', because PUBLISH is not supported",
             String::from_utf8_lossy(other)
