@@ -65,12 +65,11 @@ impl Layout {
         Layout::new(topology, session.entry_port, replicas)
     }
 
-    /// Describes all members of `topology`. A slot without an owner is listed for the node that
-    /// will probably own it soon.
+    /// Describes all members of `topology`.
     pub(super) fn new(topology: Arc<Topology>, port: EntryPort, replicas: Replicas) -> Layout {
         let mut owned = vec![Vec::new(); topology.nodes().len()];
         for slot in 0..SLOT_COUNT {
-            let owner = topology.owner_or_heir_of(slot);
+            let owner = master_of(&topology, slot);
             let place = |owner: &Member| topology.nodes().binary_search_by_key(&owner.number, |node| node.number).ok();
             if let Some(place) = owner.and_then(place) {
                 owned[place].push(slot);
@@ -153,6 +152,13 @@ impl Layout {
     pub(super) fn offset(&self, is_in_sync: bool) -> i64 {
         if is_in_sync && self.replicas == Replicas::OfMasters { self.topology.epoch() as i64 } else { 0 }
     }
+}
+
+/// The owner of a slot, or the node that will probably own it soon. Slots that are placed together
+/// get the same node, so that the other nodes remain replicas.
+pub(super) fn master_of(topology: &Topology, slot: u16) -> Option<&Member> {
+    let common = || topology.replicas(slot).min_by_key(|node| node.number).filter(|_| topology.is_together());
+    topology.owner_of(slot).or_else(common).or_else(|| topology.owner_or_heir_of(slot))
 }
 
 /// True if the open port describes this process as the only node.

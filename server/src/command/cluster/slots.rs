@@ -3,7 +3,7 @@
 use forebay_cluster::{Node, SLOT_COUNT};
 use forebay_resp::Reply;
 
-use super::layout::{Layout, Replicas};
+use super::layout::{Layout, Replicas, master_of};
 
 /// Consecutive slots with the same owner and the same replicas.
 struct Range<'t> {
@@ -31,7 +31,7 @@ fn ranges(layout: &Layout) -> (Vec<Range<'_>>, Vec<Range<'_>>) {
     let in_sync: Vec<_> = in_sync.filter(|replica| replica.is_in_sync).collect();
     let (mut first_ranges, mut ranges) = (Vec::<Range<'_>>::new(), Vec::<Range<'_>>::new());
     for slot in 0..SLOT_COUNT {
-        let Some(owner) = topology.owner_or_heir_of(slot) else { continue };
+        let Some(owner) = master_of(topology, slot) else { continue };
         let mut nodes = vec![owner];
         match layout.replicas {
             Replicas::Hidden => {}
