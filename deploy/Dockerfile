@@ -14,9 +14,12 @@ COPY --from=build /source/target/dist/forebay /usr/local/bin/forebay
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER forebay
 WORKDIR /var/lib/forebay
+# A new volume of Docker or Fargate at this path gets the owner of this directory. So the node can write to it, and the
+# root file system can be read-only.
 VOLUME /var/lib/forebay
 # The node listens on all interfaces of the container. So it starts only with a password (FOREBAY_REQUIREPASS), with TLS
-# (FOREBAY_TLS_…), or with FOREBAY_INSECURE=true.
+# (FOREBAY_TLS_…), or with FOREBAY_INSECURE=true. FOREBAY_CLUSTER_SECRET and FOREBAY_REQUIRE_CLUSTER_SECRET=true protect
+# ports 8001 and 7000.
 ENV FOREBAY_BIND=0.0.0.0 \
     FOREBAY_DATA_DIR=/var/lib/forebay \
     FOREBAY_LOG_FORMAT=json
