@@ -1,6 +1,6 @@
 # Three nodes that discover each other by the DNS name `forebay`, a Postgres with example data, Prometheus and Grafana:
 #
-#   docker compose -f deploy/compose.yaml up --build
+#   FOREBAY_REQUIRE_CLUSTER_SECRET=true docker compose -f deploy/compose.yaml up --build
 #   redis-cli -a forebay GET product:1                         # the first node; port 6378 is the second, 6377 the third
 #   docker compose -f deploy/compose.yaml exec postgres psql -U shop -c 'UPDATE products SET price = 1 WHERE id = 1'
 #   redis-cli -a forebay GET product:1                         # the new price
@@ -8,6 +8,9 @@
 #   docker compose -f deploy/compose.yaml exec forebay-1 forebay cluster status
 #   open http://127.0.0.1:3000                                 # the dashboards, see docs/monitoring.md
 #   open http://127.0.0.1:9090/alerts
+#
+# The default password and cluster secret are public, so all ports are published on 127.0.0.1 only. README.md says how to
+# set your own, and how to upgrade a running cluster.
 
 x-node: &node
   build:
@@ -19,8 +22,17 @@ x-node: &node
     FOREBAY_BOOTSTRAP_EXPECT: 3
     FOREBAY_ORIGIN: postgres://shop:shop@postgres:5432/shop
     FOREBAY_GROUPS: /etc/forebay/groups.toml
-    FOREBAY_REQUIREPASS: forebay
+    FOREBAY_REQUIREPASS: ${FOREBAY_REQUIREPASS:-forebay}
+    FOREBAY_CLUSTER_SECRET: ${FOREBAY_CLUSTER_SECRET:-only-for-this-machine}
+    FOREBAY_OTHER_CLUSTER_SECRET: ${FOREBAY_OTHER_CLUSTER_SECRET:-}
+    # The default is false, so that a running cluster without the secret gets it first.
+    FOREBAY_REQUIRE_CLUSTER_SECRET: ${FOREBAY_REQUIRE_CLUSTER_SECRET:-false}
+    # Clients on the host cannot reach the containers' addresses, so a node must not name the other nodes to them.
+    FOREBAY_ANNOUNCE_ALONE: "true"
     FOREBAY_MAXMEMORY: 256mb
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
   # All nodes share this DNS name. The ports between nodes are not published.
   networks:
     default:
