@@ -6,11 +6,24 @@ from typing import Any
 
 from stack import Stack, Table
 
+REQUIRE = "FOREBAY_REQUIRE_CLUSTER_SECRET"
+SECRET, OTHER = "FOREBAY_CLUSTER_SECRET", "FOREBAY_OTHER_CLUSTER_SECRET"
+
 
 def nodes(table: Table) -> list[dict[str, Any]]:
     found = [value for name, value in table.items() if "-node-" in name]
     assert len(found) >= 3, list(table)
     return found
+
+
+def cluster_secrets(stack: Stack) -> list[str]:
+    """The cluster secret of all tasks, and then their other one, if any."""
+    found = {
+        tuple(secrets[name] for name in (SECRET, OTHER) if name in secrets)
+        for secrets in (task["container"]["secrets"] for task in stack.tasks.values())
+    }
+    assert len(found) == 1, found
+    return list(found.pop())
 
 
 def no_port_is_open_to_the_world(stack: Stack) -> None:
@@ -28,7 +41,7 @@ def no_port_is_open_to_the_world(stack: Stack) -> None:
     )
 
 
-def only_nodes_and_frontends_reach_the_ports_without_a_password(stack: Stack) -> None:
+def only_nodes_and_frontends_reach_the_ports_between_nodes(stack: Stack) -> None:
     def sources(port: int) -> set[str]:
         return {
             source.rsplit("-", 1)[1]
@@ -43,16 +56,71 @@ def only_nodes_and_frontends_reach_the_ports_without_a_password(stack: Stack) ->
     assert sources(7000) == sources(2049) == {"nodes"}
 
 
+def clients_can_reach_each_address_that_is_named_to_them(stack: Stack) -> None:
+    """A node names the same port of all other nodes. A frontend names only itself."""
+    assert not any(service["targets"] for service in nodes(stack.services))
+    [[group]] = {tuple(service["groups"]) for service in nodes(stack.services)}
+    for _, source, target, ports in stack.rules:
+        if target == group and ports in ("tcp/6379-6379", "tcp/6380-6380"):
+            assert source.endswith("-clients") and ports == "tcp/6380-6380", source
+
+
+def frontends_announce_the_load_balancer(stack: Stack) -> None:
+    announced = {
+        family: task["container"]["environment"].get("FOREBAY_ANNOUNCE_ADDRESS")
+        for family, task in stack.tasks.items()
+    }
+    port = stack.listeners["resp"]["port"]
+    assert announced.pop("forebay-frontend") == f"cache.example.com:{port}"
+    assert not any(announced.values()), announced
+
+
 def secrets_are_not_in_the_environment(stack: Stack) -> None:
     for family, task in stack.tasks.items():
         container = task["container"]
         for name, value in container["environment"].items():
-            assert not re.search("PASS|SECRET|TOKEN", name), (family, name)
+            is_secret = name != REQUIRE and re.search("PASS|SECRET|TOKEN", name)
+            assert not is_secret, (family, name)
             assert not re.search(r"://[^/@]*:[^/@]*@|password=", value), (family, name)
-        wanted = {"FOREBAY_REQUIREPASS"} | (
+
+
+def all_tasks_have_the_password_and_the_same_cluster_secrets(stack: Stack) -> None:
+    for family, task in stack.tasks.items():
+        wanted = {"FOREBAY_REQUIREPASS", SECRET} | (
             set() if family.endswith("-frontend") else {"PGPASSWORD"}
         )
-        assert container["secrets"].keys() == wanted, family
+        assert task["container"]["secrets"].keys() - {OTHER} == wanted, family
+    # A client has the password, so the cluster secrets must be other secrets.
+    drawn = [name for name, is_drawn in stack.drawn_secrets.items() if is_drawn]
+    assert sorted(cluster_secrets(stack)) == drawn
+
+
+def the_cluster_secret_is_required(stack: Stack) -> None:
+    for family, task in stack.tasks.items():
+        assert task["container"]["environment"][REQUIRE] == "true", family
+
+
+def by_default_nodes_without_the_cluster_secret_are_accepted(stack: Stack) -> None:
+    """Otherwise, the first upgraded node of a running stack would refuse all others."""
+    for family, task in stack.tasks.items():
+        assert task["container"]["environment"][REQUIRE] == "false", family
+
+
+def tasks_discover_only_the_nodes_of_their_stack(stack: Stack) -> None:
+    for family, task in stack.tasks.items():
+        if family.endswith("-admin"):
+            continue
+        source = task["container"]["environment"]["FOREBAY_DISCOVER"]
+        namespace, service = source.removeprefix("cloudmap:").split("/")
+        [discovery] = [
+            found
+            for found in task["run"]
+            if "servicediscovery:DiscoverInstances" in found["action"]
+        ]
+        assert discovery["condition"]["stringequals"] == {
+            "servicediscovery:namespacename": namespace,
+            "servicediscovery:servicename": service,
+        }, family
 
 
 def roles_allow_only_what_their_task_uses(stack: Stack) -> None:
@@ -70,6 +138,8 @@ def roles_allow_only_what_their_task_uses(stack: Stack) -> None:
             secret.removesuffix(":password::")
             for secret in task["container"]["secrets"].values()
         }
+        # During a deployment, a task of the former definition can need the other cluster secret.
+        used |= stack.drawn_secrets.keys()
         assert set(allowed["secretsmanager:GetSecretValue"]) == used, family
         assert allowed["ecr:BatchGetImage"] == [
             "arn:aws:ecr:eu-west-1:111122223333:repository/forebay"
@@ -161,8 +231,11 @@ def the_database_survives_a_zone_and_has_a_logical_log(stack: Stack) -> None:
 
 OF_EVERY_STACK = [
     no_port_is_open_to_the_world,
-    only_nodes_and_frontends_reach_the_ports_without_a_password,
+    only_nodes_and_frontends_reach_the_ports_between_nodes,
+    clients_can_reach_each_address_that_is_named_to_them,
     secrets_are_not_in_the_environment,
+    all_tasks_have_the_password_and_the_same_cluster_secrets,
+    tasks_discover_only_the_nodes_of_their_stack,
     roles_allow_only_what_their_task_uses,
     each_node_can_mount_only_its_own_directory,
     the_old_task_of_a_node_stops_first,
@@ -172,4 +245,11 @@ OF_EVERY_STACK = [
     containers_have_no_privileges,
     clients_use_tls_and_frontends_scale,
 ]
-OF_THE_FULL_STACK = [the_database_survives_a_zone_and_has_a_logical_log]
+OF_VARIANT = {
+    "full": [
+        the_database_survives_a_zone_and_has_a_logical_log,
+        the_cluster_secret_is_required,
+        frontends_announce_the_load_balancer,
+    ],
+    "existing": [by_default_nodes_without_the_cluster_secret_are_accepted],
+}

@@ -11,10 +11,12 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import fields
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import promises
+import small_setups
 import template
 from offline_terraform import Terraform, resources
 from stack import FromCloudFormation, FromTerraform, Stack
@@ -29,7 +31,14 @@ REQUIRED = {
 }
 # The same as the runs of terraform/tests/stack.tftest.hcl.
 VARIANTS = {
-    "full": {"NodeCount": "12", "Spot": "true", "AllowClusterClients": "true"},
+    "full": {
+        "NodeCount": "12",
+        "Spot": "true",
+        "AllowClusterClients": "true",
+        "RequireClusterSecret": "true",
+        "ClusterSecrets": "b,a",
+        "RespName": "cache.example.com",
+    },
     "existing": {
         "Name": "shop-cache",
         "Groups": '[[group]]\nname = "${literal}"',
@@ -63,7 +72,11 @@ MISTAKES = [
     ({"ExistingVpcId": "vpc-01"}, "Set ExistingSubnet1"),
     ({"ExistingDatabaseHost": "db.shop"}, "Set ExistingVpcId"),
     ({"ExistingReplicaUrls": "postgres://app:secret@db/shop"}, "without passwords"),
+    ({"ClusterSecrets": "a-secret-in-the-clear"}, "These are names"),
+    ({"RespName": "cache.example.com:6379"}, "without a port"),
 ]
+# The values of ClusterSecrets during two changes of the secret.
+SECRET_CHANGES = ["a", "b,a", "b", "a,b", "a"]
 
 
 class Report:
@@ -83,9 +96,7 @@ class Report:
         return result
 
     def check_promises(self, tool: str, variant: str, stack: Stack) -> None:
-        for promise in promises.OF_EVERY_STACK + (
-            promises.OF_THE_FULL_STACK if variant == "full" else []
-        ):
+        for promise in promises.OF_EVERY_STACK + promises.OF_VARIANT[variant]:
             self.check(
                 f"{tool}, {variant}: {promise.__name__.replace('_', ' ')}",
                 promise,
@@ -104,6 +115,8 @@ def main() -> int:
     ):
         try:
             linted = pool.submit(lint)
+            for check in small_setups.CHECKS:
+                report.check(check.__name__.replace("_", " "), check)
             stacks = check_cloudformation(report)
             if os.environ["TERRAFORM"]:
                 check_terraform(report, pool, Path(scratch), stacks)
@@ -124,6 +137,14 @@ def check_cloudformation(report: Report) -> dict[str, Stack]:
     report.check(
         "cloudformation: 3 to 12 nodes change one by one, before the frontends",
         template_is_ordered,
+    )
+    report.check(
+        "cloudformation: the README's command requires the cluster secret",
+        command_requires_the_secret,
+    )
+    report.check(
+        "cloudformation: old and new tasks accept each other while the secret changes",
+        secret_changes_under_load,
     )
     for parameters, message in MISTAKES:
         report.check(
@@ -174,6 +195,11 @@ def check_terraform(
             report.check(
                 f"terraform, {variant}: the plan has no password",
                 plan_has_no_password,
+                plan,
+            )
+            report.check(
+                f"terraform, {variant}: the example requires the cluster secret",
+                plan_requires_the_secret,
                 plan,
             )
     for variant, stack in (
@@ -240,6 +266,32 @@ def template_is_ordered() -> None:
         )
 
 
+def command_requires_the_secret() -> None:
+    readme = (template.AWS / "README.md").read_text()
+    command = readme.split("aws cloudformation deploy")[1].split("```")[0]
+    assert "RequireClusterSecret=true" in command.split(), command
+
+
+def secret_changes_under_load() -> None:
+    stacks = {
+        names: template_stack({"ClusterSecrets": names})
+        for names in set(SECRET_CHANGES)
+    }
+    for names, stack in stacks.items():
+        wanted = [f"The cluster secret {name}" for name in names.split(",")]
+        assert promises.cluster_secrets(stack) == wanted, names
+    for step in pairwise(SECRET_CHANGES):
+        old, new = (stacks[names] for names in step)
+        before, after = (set(promises.cluster_secrets(stack)) for stack in (old, new))
+        # Two tasks accept each other if they share one secret.
+        assert before & after, step
+        redrawn = {
+            name for name, _ in old.drawn_secrets.items() ^ new.drawn_secrets.items()
+        }
+        # The shared secret keeps its value, and a retired value never returns.
+        assert redrawn == before ^ after, step
+
+
 def missing_variables_are_explained(terraform: Terraform) -> None:
     said = " ".join(
         terraform.run("plan", "-input=false", "-lock=false", check=False).split()
@@ -264,6 +316,9 @@ def plan_is_ordered(plan: dict[str, Any]) -> None:
         if found["address"] == "aws_ecs_service.frontend"
     ]
     assert "module.node_12" in frontend["depends_on"]
+    first = root["module_calls"]["node_1"]["depends_on"]
+    assert "aws_secretsmanager_secret_version.cluster" in first
+    assert "aws_iam_role_policy.execution" in first
     services = [
         found
         for found in resources(plan["planned_values"]["root_module"])
@@ -285,6 +340,10 @@ def plan_has_no_password(plan: dict[str, Any]) -> None:
     for found in holders:
         for key in ("secret_string", "secret_string_wo", "password", "password_wo"):
             assert found["values"].get(key) is None, (found["address"], key)
+
+
+def plan_requires_the_secret(plan: dict[str, Any]) -> None:
+    assert plan["variables"]["require_cluster_secret"]["value"] is True
 
 
 def tested_stacks(tested: Future[str]) -> dict[str, Stack]:

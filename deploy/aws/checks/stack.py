@@ -21,6 +21,8 @@ class Stack:
     scaling: Table
     alarms: Table
     file_system: dict[str, Any]
+    # For each cluster secret, a flag whose change makes the tool draw a new value.
+    drawn_secrets: dict[str, bool]
 
 
 def plain(value: Any) -> Any:
@@ -158,7 +160,14 @@ class FromTerraform:
                 self.at("aws_efs_file_system.this"), "encrypted throughputmode"
             )
             | {"policy": self.policy("aws_efs_file_system_policy.this")},
+            drawn_secrets=dict(map(self.drawn_secret, "ab")),
         )
+
+    def drawn_secret(self, name: str) -> tuple[str, bool]:
+        secret = self.at(f'aws_secretsmanager_secret.cluster["{name}"]')
+        version = self.at(f'aws_secretsmanager_secret_version.cluster["{name}"]')
+        assert version["secretid"] == secret["id"]
+        return secret["description"], version["secretstringwoversion"] == "1"
 
     def task(self, task: dict[str, Any]) -> dict[str, Any]:
         [definition] = plain(json.loads(task["containerdefinitions"]))
@@ -327,7 +336,13 @@ class FromCloudFormation:
             },
             file_system=pick(file_system, "encrypted throughputmode")
             | {"policy": file_system["filesystempolicy"]["statement"]},
+            drawn_secrets=dict(map(self.drawn_secret, "AB")),
         )
+
+    def drawn_secret(self, name: str) -> tuple[str, bool]:
+        secret = self.at(f"ClusterSecret{name}")
+        length = secret["generatesecretstring"]["passwordlength"]
+        return secret["description"], length == "40"
 
     def rules(self) -> list[tuple[str, str, str, str]]:
         others = "sourcesecuritygroupid destinationsecuritygroupid cidrip cidripv6 sourceprefixlistid"

@@ -23,9 +23,10 @@ POSTGRES = Path("/usr/lib/postgresql/15/bin")
 ZONES = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
 KEYS = [f"plain:{number}" for number in range(1000)]
 # A plan cannot know the ARN of a new secret, and a container definition with one unknown value is
-# unknown as a whole. This override file gives the ARN a value.
+# unknown as a whole. This override file gives the ARNs values.
 OVERRIDE = """locals {
-  client_secret = { name = "FOREBAY_REQUIREPASS", valueFrom = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:clients" }
+  client_secret_arn   = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:clients"
+  cluster_secret_arns = { for name in ["a", "b"] : name => "arn:aws:secretsmanager:eu-west-1:111122223333:secret:cluster-${name}" }
 }
 """
 
@@ -107,6 +108,9 @@ class Trial:
         [namespace] = self.all("service_discovery_private_dns_namespace")
         self.fargate = Fargate(scratch, namespace["name"], "nodes")
         self.fargate.secrets.create_secret(Name="clients", SecretString=self.password)
+        self.fargate.secrets.create_secret(
+            Name="cluster-a", SecretString=secrets.token_hex(20)
+        )
         self.start_postgres(scratch / "postgres")
 
     def all(self, kind: str) -> list[dict[str, Any]]:

@@ -104,11 +104,22 @@ Parameters:
     Description: Let the clients' security group reach port 6380 of the nodes. This path has no TLS.
     Default: "false"
     AllowedValues: ["true", "false"]
+  RequireClusterSecret:
+    Type: String
+    Description: Refuse nodes, frontends and commands without the cluster secret. Set it for a new stack. In a running stack, set it only when all tasks send the secret.
+    Default: "false"
+    AllowedValues: ["true", "false"]
   DatabaseDeletionProtection:
     Type: String
     Description: Refuse to delete the new database.
     Default: "true"
     AllowedValues: ["true", "false"]
+  ClusterSecrets:
+    Type: String
+    Description: The valid ones of the stack's two cluster secrets. To change the secret, deploy "b,a", and then "b". For the next change, deploy "a,b", and then "a".
+    Default: a
+    AllowedValues: [a, "a,b", "b,a", b]
+    ConstraintDescription: Set ClusterSecrets to "a", "a,b", "b,a" or "b". These are names, and the stack creates the secrets themselves.
   NodeGenerations:
     Type: CommaDelimitedList
     Description: Twelve numbers, one for each node. Raise one of them to give the node an empty data directory and a new identity.
@@ -136,6 +147,12 @@ Parameters:
     Default: ""
     AllowedPattern: '|(\d{1,3}\.){3}\d{1,3}/([89]|[12]\d|3[0-2])'
     ConstraintDescription: Set ClientCidr to the IPv4 range of your applications, /8 or smaller. The cache must not be open to the world.
+  RespName:
+    Type: String
+    Description: The name of your certificate that points at the NLB. Frontends name it to clients that ask for the topology.
+    Default: ""
+    AllowedPattern: "[A-Za-z0-9.-]*"
+    ConstraintDescription: Set RespName to a host name without a port, such as cache.example.com.
   DatabaseInstanceClass:
     Type: String
     Description: The size of the new database and its replicas.
@@ -370,8 +387,13 @@ Conditions:
   HasPasswordKey: !Not [!Equals [!Ref ExistingDatabasePasswordKey, ""]]
   HasKmsKey: !Not [!Equals [!Ref ExistingDatabaseKmsKeyArn, ""]]
   HasClientCidr: !Not [!Equals [!Ref ClientCidr, ""]]
+  HasRespName: !Not [!Equals [!Ref RespName, ""]]
   AllowsClusterClients: !Equals [!Ref AllowClusterClients, "true"]
   UsesSpot: !Equals [!Ref Spot, "true"]
+  UsesSecretA: !Not [!Equals [!Ref ClusterSecrets, b]]
+  UsesSecretB: !Not [!Equals [!Ref ClusterSecrets, a]]
+  UsesBothSecrets: !And [!Condition UsesSecretA, !Condition UsesSecretB]
+  IsSecretAFirst: !Or [!Equals [!Ref ClusterSecrets, a], !Equals [!Ref ClusterSecrets, "a,b"]]
   HasReplica1: !And [!Condition CreatesDatabase, !Not [!Equals [!Ref DatabaseReplicas, "0"]]]
   HasReplica2: !And [!Condition HasReplica1, !Equals [!Ref DatabaseReplicas, "2"]]
   HasNode4: !Not [!Equals [!Ref NodeCount, "3"]]
@@ -910,6 +932,22 @@ Resources:
     Properties:
       Description: The password of the cache
       GenerateSecretString: {PasswordLength: 40, ExcludePunctuation: true}
+  ClusterSecretA:
+    Type: AWS::SecretsManager::Secret
+    DeletionPolicy: Delete
+    UpdateReplacePolicy: Delete
+    Properties:
+      Description: The cluster secret a
+      # A changed length gives the secret a new value when ClusterSecrets begins or ceases to name it.
+      GenerateSecretString: {PasswordLength: !If [UsesSecretA, 40, 41], ExcludePunctuation: true}
+  ClusterSecretB:
+    Type: AWS::SecretsManager::Secret
+    DeletionPolicy: Delete
+    UpdateReplacePolicy: Delete
+    Properties:
+      Description: The cluster secret b
+      # A changed length gives the secret a new value when ClusterSecrets begins or ceases to name it.
+      GenerateSecretString: {PasswordLength: !If [UsesSecretB, 40, 41], ExcludePunctuation: true}
   DatabaseSecret:
     Type: AWS::SecretsManager::Secret
     Condition: CreatesDatabase
@@ -1079,7 +1117,7 @@ Resources:
               - {Effect: Allow, Action: ["logs:CreateLogStream", "logs:PutLogEvents"], Resource: [!GetAtt NodesLogs.Arn]}
               - Effect: Allow
                 Action: ["secretsmanager:GetSecretValue"]
-                Resource: [!Ref ClientSecret, !If [CreatesDatabase, !Ref DatabaseSecret, !Ref ExistingDatabaseSecretArn]]
+                Resource: [!Ref ClientSecret, !Ref ClusterSecretA, !Ref ClusterSecretB, !If [CreatesDatabase, !Ref DatabaseSecret, !Ref ExistingDatabaseSecretArn]]
               - !If
                 - HasKmsKey
                 - Effect: Allow
@@ -1129,7 +1167,7 @@ Resources:
               - {Effect: Allow, Action: ["logs:CreateLogStream", "logs:PutLogEvents"], Resource: [!GetAtt FrontendsLogs.Arn]}
               - Effect: Allow
                 Action: ["secretsmanager:GetSecretValue"]
-                Resource: [!Ref ClientSecret]
+                Resource: [!Ref ClientSecret, !Ref ClusterSecretA, !Ref ClusterSecretB]
 
   # ---- node 1 ----
 
@@ -1199,6 +1237,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1211,6 +1254,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1345,6 +1389,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1357,6 +1406,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1469,6 +1519,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1481,6 +1536,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1596,6 +1652,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1608,6 +1669,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1724,6 +1786,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1736,6 +1803,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1852,6 +1920,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1864,6 +1937,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -1980,6 +2054,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -1992,6 +2071,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2108,6 +2188,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2120,6 +2205,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2236,6 +2322,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2248,6 +2339,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2364,6 +2456,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2376,6 +2473,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2492,6 +2590,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2504,6 +2607,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2620,6 +2724,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2632,6 +2741,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2704,6 +2814,11 @@ Resources:
             Options: {awslogs-group: !Ref NodesLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: nodes, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
             - Name: PGPASSWORD
               ValueFrom: !If
                 - CreatesDatabase
@@ -2716,6 +2831,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
                 - CreatesDatabase
@@ -2857,12 +2973,19 @@ Resources:
             Options: {awslogs-group: !Ref FrontendsLogs, awslogs-region: !Ref "AWS::Region", awslogs-stream-prefix: frontends, mode: non-blocking}
           Secrets:
             - {Name: FOREBAY_REQUIREPASS, ValueFrom: !Ref ClientSecret}
+            - {Name: FOREBAY_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretA, !Ref ClusterSecretB]}
+            - !If
+              - UsesBothSecrets
+              - {Name: FOREBAY_OTHER_CLUSTER_SECRET, ValueFrom: !If [IsSecretAFirst, !Ref ClusterSecretB, !Ref ClusterSecretA]}
+              - !Ref AWS::NoValue
           Environment:
             - {Name: AWS_REGION, Value: !Ref "AWS::Region"}
             - {Name: FOREBAY_BIND, Value: 0.0.0.0}
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
+            - {Name: FOREBAY_ANNOUNCE_ADDRESS, Value: !If [HasRespName, !Sub "${RespName}:6379", ""]}
           Command: [frontend]
           PortMappings: [{ContainerPort: 6379}, {ContainerPort: 9999}, {ContainerPort: 2112}]
           HealthCheck:

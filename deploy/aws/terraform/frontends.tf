@@ -1,5 +1,12 @@
 # The frontends, and the rules by which they scale.
 
+locals {
+  # Without this address, a frontend names its own to most libraries, and clients cannot reach that.
+  frontend_environment = merge(local.environment, {
+    FOREBAY_ANNOUNCE_ADDRESS = var.resp_name == "" ? "" : "${var.resp_name}:${local.balancers.resp.port}"
+  })
+}
+
 resource "aws_ecs_task_definition" "frontend" {
   family                   = "${var.name}-frontend"
   requires_compatibilities = ["FARGATE"]
@@ -13,8 +20,8 @@ resource "aws_ecs_task_definition" "frontend" {
 
   container_definitions = jsonencode([merge(local.container, {
     command          = ["frontend"]
-    environment      = [for name, value in local.environment : { name = name, value = value }]
-    secrets          = [local.client_secret]
+    environment      = [for name, value in local.frontend_environment : { name = name, value = value } if value != ""]
+    secrets          = local.common_secrets
     portMappings     = [for port in [6379, 9999, 2112] : { containerPort = port }]
     logConfiguration = local.log_configurations.frontends
     healthCheck = {

@@ -33,8 +33,8 @@ locals {
 
   # Frontends have no connection to the database, so they cannot read its password.
   readable_secrets = {
-    nodes     = [aws_secretsmanager_secret.clients.arn, local.database_secret_arn]
-    frontends = [aws_secretsmanager_secret.clients.arn]
+    nodes     = concat([local.client_secret_arn], values(local.cluster_secret_arns), [local.database_secret_arn])
+    frontends = concat([local.client_secret_arn], values(local.cluster_secret_arns))
   }
   usable_keys = {
     nodes     = local.creates_database ? [] : compact([var.existing_database.kms_key_arn])

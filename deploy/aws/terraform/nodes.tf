@@ -17,7 +17,7 @@ locals {
 
   node_container = merge(local.container, {
     entryPoint       = ["bash", "-c", local.scripts.start, "start"]
-    secrets          = [local.client_secret, local.database_secret]
+    secrets          = concat(local.common_secrets, [local.database_secret])
     logConfiguration = local.log_configurations.nodes
     dockerLabels     = { restart = var.restart_marker, password = tostring(var.database.password_version) }
   })
@@ -56,6 +56,7 @@ module "node_1" {
     aws_route.private,
     aws_route_table_association.private,
     aws_secretsmanager_secret_version.clients,
+    aws_secretsmanager_secret_version.cluster,
     aws_secretsmanager_secret_version.database,
     aws_vpc_security_group_egress_rule.aws,
     aws_vpc_security_group_egress_rule.connection,

@@ -1,10 +1,21 @@
-# The passwords. They are ephemeral and write-only, so neither the plan nor the state contains them.
+# The passwords and the cluster secrets. They are ephemeral and write-only, so neither the plan nor
+# the state contains them.
 
 locals {
   database_secret_arn = local.creates_database ? aws_secretsmanager_secret.database[0].arn : var.existing_database.password_secret_arn
   database_secret_key = local.creates_database ? "password" : var.existing_database.password_key
 
-  client_secret = { name = "FOREBAY_REQUIREPASS", valueFrom = aws_secretsmanager_secret.clients.arn }
+  client_secret_arn   = aws_secretsmanager_secret.clients.arn
+  cluster_secret_arns = { for name, secret in aws_secretsmanager_secret.cluster : name => secret.arn }
+
+  # The secrets of every task.
+  common_secrets = concat(
+    [{ name = "FOREBAY_REQUIREPASS", valueFrom = local.client_secret_arn }],
+    [for index, name in split(",", var.cluster_secrets) : {
+      name      = index == 0 ? "FOREBAY_CLUSTER_SECRET" : "FOREBAY_OTHER_CLUSTER_SECRET"
+      valueFrom = local.cluster_secret_arns[name]
+    }],
+  )
   database_secret = {
     name      = "PGPASSWORD"
     valueFrom = local.database_secret_key == "" ? local.database_secret_arn : "${local.database_secret_arn}:${local.database_secret_key}::"
@@ -25,6 +36,28 @@ resource "aws_secretsmanager_secret_version" "clients" {
   secret_id                = aws_secretsmanager_secret.clients.id
   secret_string_wo         = ephemeral.random_password.clients.result
   secret_string_wo_version = 1
+}
+
+ephemeral "random_password" "cluster" {
+  for_each = toset(["a", "b"])
+  length   = 40
+  special  = false
+}
+
+# Both secrets always exist, so that a task of the former definition can start during a deployment.
+resource "aws_secretsmanager_secret" "cluster" {
+  for_each    = toset(["a", "b"])
+  name_prefix = "${var.name}/cluster-${each.key}-"
+  description = "The cluster secret ${each.key}"
+}
+
+# A secret gets a new value when cluster_secrets begins or ceases to name it. At both times, all
+# tasks share the other secret.
+resource "aws_secretsmanager_secret_version" "cluster" {
+  for_each                 = toset(["a", "b"])
+  secret_id                = aws_secretsmanager_secret.cluster[each.key].id
+  secret_string_wo         = ephemeral.random_password.cluster[each.key].result
+  secret_string_wo_version = strcontains(var.cluster_secrets, each.key) ? 1 : 2
 }
 
 ephemeral "random_password" "database" {

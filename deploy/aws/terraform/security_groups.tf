@@ -1,5 +1,8 @@
-# The parties, and the connections between them. The password does not protect ports 8001 and 7000,
-# so these rules are their only protection.
+# The parties, and the connections between them. Until require_cluster_secret is set, these rules
+# are the only protection against reads and writes at ports 8001 and 7000.
+#
+# Port 6379 of the nodes stays closed. It names the other nodes' addresses to clients, so the load
+# balancers reach only frontends, which describe themselves as the only node.
 
 locals {
   parties = merge(

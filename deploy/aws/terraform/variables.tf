@@ -141,9 +141,34 @@ variable "settings" {
 
   validation {
     condition = !anytrue([for name in keys(var.settings) : can(regex(
-      "^FOREBAY_(REQUIREPASS|FEED_PASSWORD|ORIGIN|ORIGIN_REPLICA|BIND|(.*_)?PORT|DATA_DIR|NODE_ID|ADVERTISE|ZONE|JOIN|DISCOVER|BOOTSTRAP_EXPECT|GRACE|LOG_FORMAT)$", name
+      "^FOREBAY_((REQUIREPASS|ORIGIN|ORIGIN_REPLICA)(_FILE)?|FEED_PASSWORD|BIND|(.*_)?PORT|DATA_DIR|NODE_ID|ADVERTISE|ZONE|JOIN|DISCOVER|BOOTSTRAP_EXPECT|GRACE|LOG_FORMAT)$", name
     ))])
     error_message = "Remove passwords, origins, ports, addresses, discovery, the data directory, the grace and the log format from settings. The stack depends on its own values, and settings are not secret."
+  }
+
+  validation {
+    condition     = !anytrue([for name in keys(var.settings) : strcontains(name, "CLUSTER_SECRET")])
+    error_message = "Remove the cluster secret from settings. The stack creates it. Use the variables require_cluster_secret and cluster_secrets."
+  }
+}
+
+# The default is false, so that a running stack without the secret gets it first.
+variable "require_cluster_secret" {
+  description = "Refuse nodes, frontends and commands without the cluster secret. Set it for a new stack. In a running stack, set it only when all tasks send the secret."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
+variable "cluster_secrets" {
+  description = "The valid ones of the stack's two cluster secrets. To change the secret, apply \"b,a\", and then \"b\". For the next change, apply \"a,b\", and then \"a\"."
+  type        = string
+  default     = "a"
+  nullable    = false
+
+  validation {
+    condition     = contains(["a", "a,b", "b,a", "b"], var.cluster_secrets)
+    error_message = "Set cluster_secrets to \"a\", \"a,b\", \"b,a\" or \"b\". These are names: the stack creates the secrets themselves."
   }
 }
 
@@ -246,6 +271,18 @@ variable "client_cidrs" {
   validation {
     condition     = alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr)) && can(regex("/([89]|[1-3][0-9])$", cidr))])
     error_message = "Set client_cidrs to the IPv4 ranges of your applications, /8 or smaller, such as 10.0.0.0/16. The cache must not be open to the world."
+  }
+}
+
+variable "resp_name" {
+  description = "The name of your certificate that points at the NLB. Frontends name it to clients that ask for the topology."
+  type        = string
+  default     = ""
+  nullable    = false
+
+  validation {
+    condition     = can(regex("^[A-Za-z0-9.-]*$", var.resp_name))
+    error_message = "Set resp_name to a host name without a port, such as cache.example.com."
   }
 }
 

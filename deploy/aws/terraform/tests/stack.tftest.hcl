@@ -16,13 +16,26 @@ override_resource {
   values = { arn = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:database" }
 }
 
+override_resource {
+  target = aws_secretsmanager_secret.cluster["a"]
+  values = { arn = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:cluster-a" }
+}
+
+override_resource {
+  target = aws_secretsmanager_secret.cluster["b"]
+  values = { arn = "arn:aws:secretsmanager:eu-west-1:111122223333:secret:cluster-b" }
+}
+
 run "full" {
   state_key = "full"
 
   variables {
-    node_count            = 12
-    spot                  = true
-    allow_cluster_clients = true
+    node_count             = 12
+    spot                   = true
+    allow_cluster_clients  = true
+    require_cluster_secret = true
+    cluster_secrets        = "b,a"
+    resp_name              = "cache.example.com"
   }
 
   assert {
@@ -36,6 +49,7 @@ run "full" {
   }
 }
 
+# This run sets no variable of the cluster secret, like a running stack that does not have it yet.
 run "existing" {
   state_key = "existing"
 

@@ -47,18 +47,21 @@ run "passwords_and_mix_ups_are_refused" {
     settings                = { FOREBAY_REQUIREPASS = "secret" }
     database_url_parameters = "password=secret"
     groups                  = "groups.toml"
+    resp_name               = "cache.example.com:6379"
     existing_cluster_arn    = "shop"
     existing_vpc            = { id = "vpc-01", subnet_ids = { eu-west-1a = "subnet-0a" } }
     certificate_arn         = "arn:aws:acm:us-east-1:111122223333:certificate/1"
   }
 
-  expect_failures = [var.settings, var.database_url_parameters, var.groups, var.existing_cluster_arn, var.existing_vpc, var.certificate_arn]
+  expect_failures = [var.settings, var.database_url_parameters, var.groups, var.resp_name, var.existing_cluster_arn, var.existing_vpc, var.certificate_arn]
 }
 
-run "database_without_its_vpc_is_refused" {
+run "database_without_its_vpc_and_own_cluster_secrets_are_refused" {
   command = plan
 
   variables {
+    settings        = { FOREBAY_CLUSTER_SECRET = "a-secret-in-the-clear" }
+    cluster_secrets = "a-secret-in-the-clear"
     existing_database = {
       host                = "db.shop"
       name                = "shop"
@@ -68,5 +71,5 @@ run "database_without_its_vpc_is_refused" {
     }
   }
 
-  expect_failures = [var.existing_database]
+  expect_failures = [var.existing_database, var.settings, var.cluster_secrets]
 }
