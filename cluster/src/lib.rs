@@ -11,7 +11,7 @@ pub mod discovery;
 pub mod membership;
 
 use forebay_peer::refusal;
-pub use forebay_peer::{self as peer, PeerTls, PeerTlsError, PeerTlsFiles, listener, tls};
+pub use forebay_peer::{self as peer, Access, Listener, PeerTls, PeerTlsError, PeerTlsFiles, listener, tls};
 pub use forebay_proto::PEER_PROTOCOL;
 pub use forebay_slots::{
     Applied, AssignableNode, Change, ClusterId, ClusterState, Description, Holders, Incarnation, MAX_COPIES, Member,

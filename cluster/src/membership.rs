@@ -44,10 +44,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 use self::book::AddressBook;
 use self::channels::Channels;
@@ -58,15 +58,15 @@ use self::node::{Node, RaftNode};
 use self::proposing::Proposal;
 use self::writer::Writer;
 use crate::discovery::Seeds;
-use crate::listener;
+use crate::listener::PeerPort;
 use crate::slots::NodeNumber;
 use crate::state::{Applied, Change, ClusterId, ClusterState, Description, Incarnation, Placement};
-use crate::tls::PeerTls;
+use crate::{Access, Listener};
 
 pub use self::disk::DiskError;
 pub use self::lease::Lease;
 pub use self::proposing::ProposeError;
-pub use self::service::{MembershipHandler, Status};
+pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
 pub use self::timing::Timing;
 pub use self::watching::Watcher;
 
@@ -87,7 +87,7 @@ pub struct MembershipConfig {
     pub copies: u8,
     /// How a new cluster places its slots.
     pub placement: Placement,
-    pub tls: Option<PeerTls>,
+    pub access: Access,
     pub timing: Timing,
 }
 
@@ -157,7 +157,7 @@ impl Membership {
     /// limits contradict each other, or when a thread cannot be started.
     pub fn start(
         config: MembershipConfig,
-        raft_listener: TcpListener,
+        raft_listener: Listener,
     ) -> BoxFuture<'static, Result<Membership, MembershipError>> {
         async move {
             config.timing.check().map_err(MembershipError::Timing)?;
@@ -394,7 +394,7 @@ fn node(config: MembershipConfig, writer: Writer) -> Node {
         seeds: config.seeds,
         copies: config.copies,
         placement: config.placement,
-        channels: Arc::new(Channels::new(config.tls)),
+        channels: Arc::new(Channels::new(config.access)),
         book: Arc::new(AddressBook::default()),
         lease: Arc::new(Lease::none()),
         writer,
@@ -411,14 +411,7 @@ fn node(config: MembershipConfig, writer: Writer) -> Node {
 }
 
 /// Serves the raft port until the node ends.
-fn serve(node: &Arc<Node>, listener: TcpListener) -> JoinHandle<()> {
-    let router = listener::server().add_service(raft_server::service(node));
-    let node = Arc::clone(node);
-    tokio::spawn(async move {
-        let closing = node.closing.clone();
-        let served = listener::serve(router, listener, node.channels.tls(), closing.cancelled_owned()).await;
-        if let Err(error) = served {
-            node.fail(format!("the raft port: {error}"));
-        }
-    })
+fn serve(node: &Arc<Node>, listener: Listener) -> JoinHandle<()> {
+    let port = PeerPort::new(Routes::new(raft_server::service(node)), node.channels.access());
+    tokio::spawn(port.serve(listener, node.closing.clone()))
 }

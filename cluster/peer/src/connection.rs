@@ -9,13 +9,14 @@ use std::task::{Context, Poll};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
 use super::WINDOW;
 use super::link::{CONNECT, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT};
 use super::worker::{WorkerExecutor, WorkerStream, WorkerThread};
+use crate::access::Access;
+use crate::connector::Connector;
 use crate::tls::PeerTls;
 
 /// A connection for gRPC calls. After this value is dropped, the connection closes as soon as its
@@ -34,13 +35,12 @@ impl Connection {
     pub(crate) async fn open(
         worker: Rc<dyn WorkerThread>,
         address: &str,
-        tls: Option<&PeerTls>,
+        access: &Access,
     ) -> Result<Connection, Failure> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT:?}"));
-        let stream = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await.map_err(late)??;
-        stream.set_nodelay(true)?;
+        let stream = Connector::new(address, access, CONNECT).connect().await?;
         let stream = worker.register_socket(stream.into_std()?)?;
-        let stream = match tls {
+        let stream = match &access.tls {
             None => stream,
             Some(tls) => {
                 let agreed = tokio::time::timeout(CONNECT, secure(stream, address, tls));

@@ -8,9 +8,13 @@
 //! several, so it never breaks the stream that other requests share. Requests and replies are plain
 //! bytes here: this crate does not know what a command is.
 
+mod access;
 mod batch;
 mod connection;
+mod connection_limit;
+mod connector;
 mod counts;
+mod failed_logins;
 mod feed;
 mod hello;
 mod link;
@@ -19,16 +23,22 @@ mod peers;
 mod queue;
 pub mod refusal;
 mod serve;
+mod sockets;
 pub mod tls;
 mod worker;
 
+pub use access::{Access, ClusterSecrets, Credentials, Password};
+pub use connection_limit::{Admitted, Busy, ConnectionLimit};
+pub use connector::Connector;
 pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
+pub use failed_logins::FailedLogins;
 pub use feed::{Feed, FeedError};
 pub use hello::{CallerRefusal, Hello};
 pub use link::{Call, CallError};
 pub use peers::Peers;
 pub use queue::{gather_on_this_thread, send_gathered};
-pub use serve::{Answer, PeerHandler, PeerService};
+pub use serve::{Answer, Caller, PeerHandler, PeerService};
+pub use sockets::Listener;
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};
 pub use worker::{Entered, WorkerStream, WorkerThread, enter};
 

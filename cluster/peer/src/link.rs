@@ -21,7 +21,7 @@ use tonic::client::GrpcService;
 use tonic::codegen::StdError;
 use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::InvalidUri;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use tracing::{debug, info, warn};
 
@@ -33,8 +33,9 @@ use super::hello::Hello;
 use super::queue::{Batches, Queue};
 use super::worker::{self, WorkerThread};
 use super::{MAX_CALL, MAX_MESSAGE, WINDOW};
+use crate::access::Access;
+use crate::connector::Connector;
 use crate::refusal::{self, in_words};
-use crate::tls::PeerTls;
 
 /// The most pending calls of one link.
 const MAX_CALLS: usize = 100_000;
@@ -98,7 +99,7 @@ impl Future for Call {
 /// The settings that all links of a process share, and this node's identity.
 pub(crate) struct LinkSettings {
     pub(crate) runtime: tokio::runtime::Handle,
-    pub(crate) tls: Option<PeerTls>,
+    pub(crate) access: Access,
     pub(crate) hello: Mutex<Option<Hello>>,
     /// True while this process hears from its cluster. If false, the process is probably cut off.
     pub(crate) is_in_touch: Box<dyn Fn() -> bool + Send + Sync>,
@@ -286,7 +287,7 @@ impl Link {
         // Timeouts have a task of their own. Within the task that reads replies, their timer would
         // be polled with each reply.
         let ended = CancellationToken::new();
-        let timeouts = Arc::clone(self).time_out_calls(ended.clone());
+        let timeouts = Arc::clone(self).time_out_calls(self.settings.access.password.version(), ended.clone());
         match worker::here().filter(|_| self.is_worker_link) {
             Some(worker) => {
                 let stream_worker = Rc::clone(&worker);
@@ -318,7 +319,7 @@ impl Link {
         let last_sent = if is_refused { 0 } else { queue.last_taken() };
         let reason = match &ended {
             Ok(()) => "the node has closed the connection".to_owned(),
-            Err(status) => refusal::of(status, self.settings.tls.is_some()),
+            Err(status) => refusal::of(status, self.settings.access.tls.is_some()),
         };
         if last_sent == 0 {
             calls.failed = Some((tokio::time::Instant::now(), reason.clone()));
@@ -340,12 +341,19 @@ impl Link {
         self.read(answers).await
     }
 
-    /// Times out pending calls until the stream has ended.
-    async fn time_out_calls(self: Arc<Self>, ended: CancellationToken) {
+    /// Times out pending calls until the stream has ended. `proven` is the version of the password
+    /// when the stream began. After a change, an idle stream is ended, so that the next connection
+    /// proves the new password.
+    async fn time_out_calls(self: Arc<Self>, proven: u64, ended: CancellationToken) {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         while ended.run_until_cancelled(checks.tick()).await.is_some() {
             let is_in_touch = (self.settings.is_in_touch)();
-            self.calls.lock().check(is_in_touch);
+            let mut calls = self.calls.lock();
+            calls.check(is_in_touch);
+            let is_outdated = self.settings.access.password.version() != proven && calls.under_way.is_empty();
+            if let Some(queue) = calls.queue.as_ref().filter(|_| is_outdated) {
+                queue.close();
+            }
         }
     }
 
@@ -361,7 +369,7 @@ impl Link {
     async fn stream_on(&self, worker: Rc<dyn WorkerThread>, queue: &Arc<Queue>) -> Result<Streaming<Batch>, Status> {
         let hello = self.hello()?;
         let origin = self.origin()?;
-        let connection = Connection::open(worker, &self.address, self.settings.tls.as_ref()).await;
+        let connection = Connection::open(worker, &self.address, &self.settings.access).await;
         let connection = connection.map_err(|error| Status::unavailable(in_words(&*error)))?;
         let client = PeerClient::with_origin(connection, origin);
         let answers = limited(client).serve(hello.request(self.batches(queue))).await?.into_inner();
@@ -384,7 +392,7 @@ impl Link {
 
     /// The address as a URI, as gRPC needs it.
     fn origin(&self) -> Result<Uri, Status> {
-        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
+        let scheme = if self.settings.access.tls.is_some() { "https" } else { "http" };
         let origin = format!("{scheme}://{}", self.address).parse();
         origin.map_err(|error: InvalidUri| Status::unavailable(format!("{} is not an address: {error}", self.address)))
     }
@@ -422,7 +430,7 @@ impl Link {
         let stream =
             client.feed(hello.request(feed::outgoing(frames))).await.map_err(|status| match status.code() {
                 Code::PermissionDenied | Code::FailedPrecondition => FeedError::Refused(status.message().to_owned()),
-                _ => FeedError::Unreachable(refusal::of(&status, self.settings.tls.is_some())),
+                _ => FeedError::Unreachable(refusal::of(&status, self.settings.access.tls.is_some())),
             })?;
         let address = self.address.clone();
         self.settings.runtime.spawn(async move {
@@ -437,18 +445,14 @@ impl Link {
         if let Some(channel) = self.calls.lock().channel.clone() {
             return Ok(channel);
         }
-        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
-        let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", self.address))?
-            .connect_timeout(CONNECT)
-            .tcp_nodelay(true)
+        let connector = Connector::new(&self.address, &self.settings.access, CONNECT);
+        let endpoint = connector
+            .endpoint()?
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(4 * WINDOW)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
-        if let Some(tls) = &self.settings.tls {
-            endpoint = endpoint.tls_config(tls.client(&self.address, CONNECT))?;
-        }
-        let channel = endpoint.connect().await?;
+        let channel = endpoint.connect_with_connector(connector).await?;
         self.calls.lock().channel = Some(channel.clone());
         Ok(channel)
     }

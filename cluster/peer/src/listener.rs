@@ -1,208 +1,260 @@
-//! Accepts connections from other nodes: with TLS, if nodes have certificates. Rejected callers are
-//! logged.
+//! Accepts connections from other nodes, at the peer port and at the Raft port. Each caller is
+//! checked ([`Access`]) before its first request is read.
+//!
+//! A connection counts as unknown until its first accepted request. Unknown connections have a
+//! time limit and share a [`ConnectionLimit`], so strangers cannot keep nodes and health checks out.
 
-use std::collections::HashMap;
+use std::convert::Infallible;
 use std::error::Error;
-use std::future::{Future, ready};
+use std::future::{Future, Ready, pending, ready};
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::future::Either;
+use hyper::body::Incoming;
+use hyper::rt::bounds::Http2ServerConnExec;
 use hyper::server::conn::http2;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use parking_lot::Mutex;
+use hyper::service::Service;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::service::{TowerToHyperService, TowerToHyperServiceFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
-use tonic::transport::Server;
-use tonic::transport::server::{Router, TcpIncoming};
 
-use crate::refusal;
-use crate::tls::PeerTls;
+use crate::access::handshake::{self, SecretRefusal};
+use crate::access::{Access, Credentials};
+use crate::connection_limit::{Admitted, ConnectionLimit};
+use crate::sockets::Listener;
 use crate::worker::WorkerExecutor;
-use crate::{WINDOW, WorkerStream, WorkerThread};
+use crate::{WINDOW, WorkerThread, refusal};
 
-/// How long the TLS handshake with a caller may take.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// TLS handshakes at the same time. Other callers wait.
-const MAX_HANDSHAKES: usize = 64;
-/// If a caller is rejected repeatedly for the same reason, this is the least time between two log
-/// lines.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of rejected callers whose last log line is remembered.
-const MAX_REMEMBERED: usize = 256;
+/// The time from the connection to its first accepted request.
+const FIRST_REQUEST: Duration = Duration::from_secs(5);
+/// The most unknown connections of a port.
+const MAX_UNKNOWN: usize = 512;
 /// An idle connection is pinged after `KEEP_ALIVE`, and closed if no reply comes within
 /// `KEEP_ALIVE_TIMEOUT`. A caller that vanished never closes its connections, so they would stay
-/// forever.
+/// forever. This also ends the connection of a caller that does not read.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a connection could not be accepted. If the system has no descriptor or memory
+/// for it, an attempt without a pause would fail again at once, and the loop would spin.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Serves the services of `router` until `end` completes.
-///
-/// # Errors
-/// When the port cannot be served any longer.
-pub async fn serve(
-    router: Router,
-    listener: TcpListener,
-    tls: Option<&PeerTls>,
-    end: impl Future<Output = ()>,
-) -> Result<(), tonic::transport::Error> {
-    // Without TCP_NODELAY a reply of several packets waits 40 ms for the caller's delayed
-    // acknowledgement. tonic applies its own setting only to ports that it has opened itself.
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    match tls {
-        None => router.serve_with_incoming_shutdown(incoming, end).await,
-        Some(tls) => router.serve_with_incoming_shutdown(secured(incoming, tls), end).await,
-    }
-}
-
-/// A server that closes the connections of callers that have vanished.
-pub fn server() -> Server {
-    Server::builder().http2_keepalive_interval(Some(KEEP_ALIVE)).http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-}
-
-/// Serves the connections that a node's peer port has accepted. This happens on the worker threads,
-/// which also serve clients.
+/// A port for other nodes, with its services.
 pub struct PeerPort {
     routes: Routes,
+    access: Access,
     acceptor: Option<TlsAcceptor>,
-    handshakes: Semaphore,
-    rejected: RejectedCallers,
+    unknown: Arc<ConnectionLimit>,
 }
+
+/// A connection on which the proofs of secret and password have been exchanged.
+pub struct Checked {
+    stream: TcpStream,
+    caller: Arc<Caller>,
+}
+
+struct Caller {
+    address: IpAddr,
+    decision: Result<Credentials, SecretRefusal>,
+    admitted: Admitted,
+    deadline: Instant,
+    /// Cancelled by the first accepted request.
+    known: CancellationToken,
+}
+
+/// Passes the requests of an accepted caller to the services, and answers those of a refused one
+/// with the reason.
+struct CheckedService {
+    routes: TowerToHyperService<Routes>,
+    caller: Arc<Caller>,
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+type Answering =
+    Either<TowerToHyperServiceFuture<Routes, Request<Incoming>>, Ready<Result<Response<Body>, Infallible>>>;
 
 impl PeerPort {
     /// Offers the services of `routes`.
-    pub fn new(routes: Routes, tls: Option<&PeerTls>) -> PeerPort {
-        PeerPort {
+    pub fn new(routes: Routes, access: &Access) -> Arc<PeerPort> {
+        Arc::new(PeerPort {
             routes: routes.prepare(),
-            acceptor: tls.map(|tls| TlsAcceptor::from(tls.server())),
-            handshakes: Semaphore::new(MAX_HANDSHAKES),
-            rejected: RejectedCallers::default(),
+            access: access.clone(),
+            acceptor: access.tls.as_ref().map(|tls| TlsAcceptor::from(tls.server())),
+            unknown: ConnectionLimit::new(MAX_UNKNOWN),
+        })
+    }
+
+    /// Serves the port on the present runtime. After `closing` is cancelled, the requests under way
+    /// are still answered.
+    pub async fn serve(self: Arc<Self>, listener: Listener, closing: CancellationToken) {
+        let (port, end) = (Arc::clone(&self), closing.clone());
+        let serve = move |Checked { stream, caller }| {
+            let (port, end) = (Arc::clone(&port), end.clone().cancelled_owned());
+            async move { note_end(port.serve_stream(stream, &caller, TokioExecutor::new(), end).await, &caller) }
+        };
+        self.accept(listener, serve, closing).await;
+    }
+
+    /// Accepts and checks connections until `closing` is cancelled. `serve` gets each of them in a
+    /// task of its own. Returns when these tasks have ended.
+    pub async fn accept<F: Future<Output = ()> + Send>(
+        self: Arc<Self>,
+        mut listener: Listener,
+        serve: impl Fn(Checked) -> F + Clone + Send + 'static,
+        closing: CancellationToken,
+    ) {
+        let mut tasks = JoinSet::new();
+        while let Some((stream, address, admitted)) = closing.run_until_cancelled(self.next(&mut listener)).await {
+            while tasks.try_join_next().is_some() {}
+            let (port, serve, closing) = (Arc::clone(&self), serve.clone(), closing.clone());
+            tasks.spawn(async move {
+                if let Some(Some(checked)) = closing.run_until_cancelled(port.check(stream, address, admitted)).await {
+                    serve(checked).await;
+                }
+            });
+        }
+        drop(listener);
+        while tasks.join_next().await.is_some() {}
+    }
+
+    async fn next(&self, listener: &mut Listener) -> (TcpStream, IpAddr, Admitted) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, caller)) => return (stream, caller.ip(), self.unknown.admit(caller.ip()).await),
+                // Closing an unknown connection frees a descriptor.
+                Err(_) if self.unknown.make_room() => tokio::task::yield_now().await,
+                Err(error) => {
+                    tracing::warn!(%error, "another node's connection could not be accepted");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
         }
     }
 
-    /// Serves a connection on this worker thread until the connection ends.
-    pub async fn serve(&self, worker: Rc<dyn WorkerThread>, stream: std::net::TcpStream) {
-        let Ok(caller) = stream.peer_addr() else { return };
-        let served = match (worker.register_socket(stream), &self.acceptor) {
-            (Err(error), _) => Err(error.into()),
-            (Ok(stream), None) => self.serve_http2(worker, stream).await,
-            (Ok(stream), Some(acceptor)) => {
-                // Succeeds, because the semaphore is never closed.
-                let permit = self.handshakes.acquire().await;
-                let secured = handshake(stream, caller.ip(), acceptor, &self.rejected).await;
-                drop(permit);
-                match secured {
-                    Some(stream) => self.serve_http2(worker, stream).await,
-                    None => Ok(()),
-                }
-            }
-        };
-        if let Err(error) = served {
-            tracing::debug!(%error, %caller, "a peer's connection has ended");
+    /// `None` if the caller leaves or stays silent, as a TCP health check does.
+    async fn check(&self, mut stream: TcpStream, address: IpAddr, admitted: Admitted) -> Option<Checked> {
+        // Without TCP_NODELAY a reply of several packets waits 40 ms for the caller's delayed
+        // acknowledgement.
+        stream.set_nodelay(true).ok()?;
+        let deadline = Instant::now() + FIRST_REQUEST;
+        let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, &self.access)).await?.ok()?;
+        if let Err(refusal) = &decision {
+            self.note_refusal(address, &refusal.to_string());
         }
+        let caller = Caller { address, decision, admitted, deadline, known: CancellationToken::new() };
+        Some(Checked { stream, caller: Arc::new(caller) })
+    }
+
+    /// Serves a connection on this worker thread, which also serves clients, until it ends.
+    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, Checked { stream, caller }: Checked) {
+        let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
+            Ok(stream) => self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await,
+            Err(error) => Err(error.into()),
+        };
+        note_end(served, &caller);
+    }
+
+    async fn serve_stream(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        caller: &Arc<Caller>,
+        executor: impl Http2ServerConnExec<Answering, Body>,
+        end: impl Future<Output = ()>,
+    ) -> Result<(), Failure> {
+        let Some(acceptor) = &self.acceptor else { return self.serve_http2(stream, caller, executor, end).await };
+        match in_time(&caller.admitted, caller.deadline, acceptor.accept(stream)).await {
+            Some(Ok(stream)) => return self.serve_http2(stream, caller, executor, end).await,
+            Some(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof && caller.decision.is_ok() => {
+                self.note_refusal(caller.address, &refusal::in_words(&error));
+            }
+            Some(Err(_)) | None => {}
+        }
+        Ok(())
     }
 
     async fn serve_http2(
         &self,
-        worker: Rc<dyn WorkerThread>,
-        stream: impl WorkerStream + 'static,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let service = TowerToHyperService::new(self.routes.clone());
-        let connection = http2::Builder::new(WorkerExecutor(worker))
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        caller: &Arc<Caller>,
+        executor: impl Http2ServerConnExec<Answering, Body>,
+        end: impl Future<Output = ()>,
+    ) -> Result<(), Failure> {
+        let routes = TowerToHyperService::new(self.routes.clone());
+        let connection = http2::Builder::new(executor)
             .timer(TokioTimer::new())
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(4 * WINDOW)
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .serve_connection(TokioIo::new(stream), service);
+            .serve_connection(TokioIo::new(stream), CheckedService { routes, caller: Arc::clone(caller) });
+        let (mut connection, mut end) = (pin!(connection), pin!(end));
+        tokio::select! {
+            biased;
+            ended = &mut connection => return Ok(ended?),
+            known = in_time(&caller.admitted, caller.deadline, caller.known.cancelled()) => known.ok_or("it has sent no request")?,
+            () = &mut end => return Ok(()),
+        }
+        tokio::select! {
+            biased;
+            ended = &mut connection => return Ok(ended?),
+            () = end => connection.as_mut().graceful_shutdown(),
+        }
         Ok(connection.await?)
     }
+
+    fn note_refusal(&self, caller: IpAddr, why: &str) {
+        if self.access.failed_logins.note(caller, why) {
+            tracing::warn!("cluster: rejected a connection from {caller}: {why}");
+        }
+    }
 }
 
-fn secured(incoming: TcpIncoming, tls: &PeerTls) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
-    let acceptor = TlsAcceptor::from(tls.server());
-    let rejected = Arc::new(RejectedCallers::default());
-    let handshakes = incoming.map(move |accepted| {
-        let (acceptor, rejected) = (acceptor.clone(), Arc::clone(&rejected));
-        async move {
-            match accepted {
-                Ok(stream) => {
-                    let caller = stream.peer_addr().ok()?.ip();
-                    handshake(stream, caller, &acceptor, &rejected).await.map(Ok)
+impl Service<Request<Incoming>> for CheckedService {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Answering;
+
+    fn call(&self, mut request: Request<Incoming>) -> Answering {
+        let Caller { decision, admitted, known, .. } = &*self.caller;
+        match decision {
+            Err(refusal) => Either::Right(ready(Ok(Status::permission_denied(refusal.to_string()).into_http()))),
+            Ok(credentials) => {
+                if !known.is_cancelled() {
+                    admitted.release();
+                    known.cancel();
                 }
-                Err(error) => Some(Err(error)),
+                request.extensions_mut().insert(credentials.clone());
+                Either::Left(self.routes.call(request))
             }
         }
-    });
-    handshakes.buffer_unordered(MAX_HANDSHAKES).filter_map(ready)
-}
-
-async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    caller: IpAddr,
-    acceptor: &TlsAcceptor,
-    rejected: &RejectedCallers,
-) -> Option<TlsStream<S>> {
-    let why = match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => return Some(stream),
-        // The caller closed the connection before the handshake, as a TCP health check does.
-        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
-        Ok(Err(error)) => refusal::in_words(&error),
-        Err(_) => format!("no TLS handshake within {HANDSHAKE:?}"),
-    };
-    if rejected.should_log(caller, &why) {
-        tracing::warn!("cluster: rejected a connection from {caller}: {why}");
-    }
-    None
-}
-
-/// The rejected callers, with the reason and the time of the last log line.
-#[derive(Default)]
-struct RejectedCallers(Mutex<HashMap<IpAddr, (String, Instant)>>);
-
-impl RejectedCallers {
-    fn should_log(&self, caller: IpAddr, why: &str) -> bool {
-        let mut rejected = self.0.lock();
-        let is_known = rejected.get(&caller).is_some_and(|(logged, at)| logged == why && at.elapsed() < LOG_INTERVAL);
-        if is_known {
-            return false;
-        }
-        if rejected.len() >= MAX_REMEMBERED {
-            rejected.clear();
-        }
-        rejected.insert(caller, (why.to_owned(), Instant::now()));
-        true
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_same_rejection_is_logged_once() {
-        let rejected = RejectedCallers::default();
-        let caller = |last| IpAddr::from([10, 0, 0, last]);
-        assert!(rejected.should_log(caller(1), "no certificate"));
-        assert!(!rejected.should_log(caller(1), "no certificate"));
-        assert!(rejected.should_log(caller(1), "another authority"));
-        assert!(rejected.should_log(caller(2), "no certificate"));
+/// Runs a step of an unknown connection. `None` if its time is over, or its place is needed.
+async fn in_time<T>(admitted: &Admitted, deadline: Instant, step: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = step => Some(done),
+        () = admitted.displaced() => None,
+        () = tokio::time::sleep_until(deadline) => None,
     }
+}
 
-    #[test]
-    fn only_a_few_callers_are_remembered() {
-        let rejected = RejectedCallers::default();
-        for n in 0..2_000_u32 {
-            assert!(rejected.should_log(IpAddr::from(n.to_be_bytes()), "no certificate"));
-            assert!(rejected.0.lock().len() <= MAX_REMEMBERED);
-        }
+fn note_end(served: Result<(), Failure>, caller: &Caller) {
+    if let Err(error) = served {
+        tracing::debug!(%error, caller = %caller.address, "a peer's connection has ended");
     }
 }

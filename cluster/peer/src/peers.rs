@@ -16,7 +16,7 @@ use super::feed::{Feed, FeedError};
 use super::hello::Hello;
 use super::link::{Call, Link, LinkSettings};
 use super::worker;
-use crate::tls::PeerTls;
+use crate::access::Access;
 
 /// The connections to other nodes. A call opens the connection if it does not exist or has ended.
 pub struct Peers {
@@ -31,16 +31,15 @@ type Links = DashMap<String, Arc<Link>, RandomState>;
 
 impl Peers {
     /// Opens no connection yet. Each of the `worker_threads` worker threads will run its own
-    /// connections, and `runtime` all others. With `tls`, both sides of a connection show a
-    /// certificate. While `is_in_touch` returns false, the process has lost contact with its
-    /// cluster, and calls time out early.
+    /// connections, and `runtime` all others. While `is_in_touch` returns false, the process has
+    /// lost contact with its cluster, and calls time out early.
     pub fn new(
         runtime: Handle,
         worker_threads: usize,
-        tls: Option<PeerTls>,
+        access: Access,
         is_in_touch: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Peers {
-        let settings = LinkSettings { runtime, tls, hello: Mutex::default(), is_in_touch: Box::new(is_in_touch) };
+        let settings = LinkSettings { runtime, access, hello: Mutex::default(), is_in_touch: Box::new(is_in_touch) };
         let worker_links = (0..worker_threads).map(|_| Links::default()).collect();
         Peers { settings: Arc::new(settings), links: Links::default(), worker_links }
     }

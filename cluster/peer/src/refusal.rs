@@ -4,6 +4,9 @@ use std::error::Error;
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use tonic::Code;
+
+use crate::access::handshake::UnprovenNode;
 
 /// Explains why a call failed. `has_tls` is true if this end used certificates.
 pub fn of(status: &tonic::Status, has_tls: bool) -> String {
@@ -29,9 +32,11 @@ const DOUBTS_CERTIFICATE: &str = "the other end does not accept the certificate 
 
 /// Explains why a call failed, if the reason is that the two ends do not trust each other.
 pub fn of_trust(status: &tonic::Status) -> Option<String> {
-    let source = status.source()?;
+    let Some(source) = status.source() else {
+        return (status.code() == Code::PermissionDenied).then(|| status.message().to_owned());
+    };
     let mut causes = std::iter::successors(Some(source), |error| cause(*error));
-    causes.find_map(|cause| cause.downcast_ref::<rustls::Error>()).map(tls_in_words)
+    causes.any(|cause| cause.is::<rustls::Error>() || cause.is::<UnprovenNode>()).then(|| in_words(source))
 }
 
 /// The innermost cause of `error`, because tonic's own text only says that there was an error.

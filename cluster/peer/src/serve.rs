@@ -8,15 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use forebay_proto::peer::peer_server::{Peer, PeerServer};
 use forebay_proto::peer::{Batch, Frame};
+use forebay_slots::NodeNumber;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, error};
 
+use super::access::Credentials;
 use super::batch::Calls;
 use super::feed::{self, FRAMES, Feed};
-use super::hello::{CallerRefusal, Hello};
+use super::hello::Hello;
 use super::queue::{Batches, Queue};
 use super::{MAX_CALL, MAX_MESSAGE};
 
@@ -25,13 +27,20 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Runs a request that the caller routed by the topology of `epoch`, and answers it now or
     /// later. Must not block. The requests of one stream arrive in order. A caller may have several
     /// streams.
-    fn serve(&self, caller: &Hello, epoch: u64, request: Bytes, answer: Answer);
+    fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer);
 
     /// Handles a replication feed that another node has opened. Must not block.
     ///
     /// # Errors
     /// When the node refuses the feed. The text of the error is sent to the other node.
-    fn feed(&self, caller: &Hello, feed: Feed) -> Result<(), String>;
+    fn feed(&self, caller: &Caller, feed: Feed) -> Result<(), String>;
+}
+
+/// The node or frontend that has opened a stream.
+pub struct Caller {
+    /// `None` for a frontend, because it is not a member.
+    pub number: Option<NodeNumber>,
+    pub credentials: Credentials,
 }
 
 /// Sends the reply to one request.
@@ -97,9 +106,10 @@ impl<H: PeerHandler> PeerService<H> {
         PeerServer::new(self).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
     }
 
-    fn caller<T>(&self, request: &Request<T>) -> Result<Hello, CallerRefusal> {
+    fn caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let own = *self.hello.lock();
-        Hello::read(request.metadata(), own.as_ref())
+        let Hello { number, .. } = Hello::read(request.metadata(), own.as_ref())?;
+        Ok(Caller { number, credentials: Credentials::of(request)? })
     }
 }
 
@@ -139,7 +149,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
 /// thread.
 struct Serving<H> {
     handler: Arc<H>,
-    caller: Hello,
+    caller: Caller,
     requests: Streaming<Batch>,
     calls: Calls,
     queue: Arc<Queue>,

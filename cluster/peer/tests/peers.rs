@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use forebay_peer::listener::PeerPort;
 use forebay_peer::{
-    Answer, CallError, Failures, Feed, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerHandler, PeerService, Peers,
-    TIMED_EVERY, Traffic,
+    Access, Answer, CallError, Caller, Failures, Feed, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerHandler,
+    PeerService, Peers, TIMED_EVERY, Traffic,
 };
 use forebay_slots::{ClusterId, Incarnation, NodeNumber};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
-use tokio_stream::wrappers::TcpListenerStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 /// The longest that a test waits for anything.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -27,7 +29,7 @@ fn hello(cluster: ClusterId, number: u32) -> Hello {
 struct Echo;
 
 impl PeerHandler for Echo {
-    fn serve(&self, caller: &Hello, epoch: u64, request: Bytes, answer: Answer) {
+    fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
         assert_eq!((caller.number, epoch), (Some(NodeNumber(1)), 5));
         match &request[..] {
             b"later" => {
@@ -43,7 +45,7 @@ impl PeerHandler for Echo {
         }
     }
 
-    fn feed(&self, caller: &Hello, mut feed: Feed) -> Result<(), String> {
+    fn feed(&self, caller: &Caller, mut feed: Feed) -> Result<(), String> {
         if caller.number == Some(NodeNumber(9)) {
             return Err("no feeds of node 9".to_owned());
         }
@@ -83,14 +85,14 @@ async fn serve() -> (String, Server) {
         bound.send(listener.local_addr().expect("bound").to_string()).expect("the test waits for it");
         let service = PeerService::new(Arc::new(Echo));
         service.introduction()(hello(CLUSTER, 2));
-        let service = tonic::transport::Server::builder().add_service(service.into_server());
-        service.serve_with_incoming(TcpListenerStream::new(listener)).await.expect("served");
+        let port = PeerPort::new(Routes::new(service.into_server()), &Access::default());
+        port.serve(listener.into(), CancellationToken::new()).await;
     });
     (address.await.expect("bound"), Server(Some(runtime)))
 }
 
 fn peers(cluster: ClusterId, number: u32) -> Peers {
-    let peers = Peers::new(Handle::current(), 0, None, || true);
+    let peers = Peers::new(Handle::current(), 0, Access::default(), || true);
     peers.introduce(hello(cluster, number));
     peers
 }

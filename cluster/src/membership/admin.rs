@@ -13,10 +13,9 @@ use super::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroups};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
-use crate::refusal;
 use crate::release::Release;
 use crate::state::{Applied, Change, ClusterState, GroupsText, Member, Placement};
-use crate::tls::PeerTls;
+use crate::{Access, refusal};
 
 /// How long a proposal is repeated while the cluster has no leader, or while it is unknown whether
 /// the change was made. An election takes half a second.
@@ -50,12 +49,12 @@ impl Admin {
     ///
     /// # Errors
     /// When `address` or the certificates are invalid.
-    pub fn new(address: &str, tls: Option<&PeerTls>) -> Result<Admin, AdminError> {
-        let channel = dial(address, tls).map_err(|status| AdminError::Unreachable {
+    pub fn new(address: &str, access: &Access) -> Result<Admin, AdminError> {
+        let channel = dial(address, access).map_err(|status| AdminError::Unreachable {
             address: address.to_owned(),
             problem: status.message().to_owned(),
         })?;
-        Ok(Admin { address: address.to_owned(), has_tls: tls.is_some(), channel })
+        Ok(Admin { address: address.to_owned(), has_tls: access.tls.is_some(), channel })
     }
 
     /// The node's status, with its view of the cluster.
@@ -261,7 +260,11 @@ fn applied(applied: Applied) -> Result<Applied, AdminError> {
 }
 
 fn unreachable(address: &str, status: &tonic::Status, has_tls: bool) -> AdminError {
-    AdminError::Unreachable { address: address.to_owned(), problem: refusal::of(status, has_tls) }
+    let problem = refusal::of(status, has_tls);
+    match refusal::of_trust(status) {
+        Some(_) => AdminError::Refused(format!("{address}: {problem}")),
+        None => AdminError::Unreachable { address: address.to_owned(), problem },
+    }
 }
 
 fn is_meant(member: &Member, name: &str) -> bool {

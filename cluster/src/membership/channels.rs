@@ -5,11 +5,11 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::refusal;
-use crate::tls::PeerTls;
+use crate::peer::Connector;
+use crate::{Access, refusal};
 
 /// A node that accepts no connection within this time counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -21,9 +21,11 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All connections of the membership module.
 pub(super) struct Channels {
-    tls: Option<PeerTls>,
-    open: Mutex<HashMap<String, Channel>>,
-    /// By address: the last logged reason why TLS with the node there fails.
+    access: Access,
+    /// Each channel with the version of the password when it was created. After a change, a new
+    /// connection proves the new password.
+    open: Mutex<HashMap<String, (Channel, u64)>>,
+    /// By address: the last logged reason why this node and the node there do not trust each other.
     distrust: Mutex<HashMap<String, String>>,
     /// Set by tests: all calls to and from this node fail.
     #[cfg(test)]
@@ -31,9 +33,9 @@ pub(super) struct Channels {
 }
 
 impl Channels {
-    pub(super) fn new(tls: Option<PeerTls>) -> Channels {
+    pub(super) fn new(access: Access) -> Channels {
         Channels {
-            tls,
+            access,
             open: Mutex::default(),
             distrust: Mutex::default(),
             #[cfg(test)]
@@ -41,8 +43,8 @@ impl Channels {
         }
     }
 
-    pub(super) fn tls(&self) -> Option<&PeerTls> {
-        self.tls.as_ref()
+    pub(super) fn access(&self) -> &Access {
+        &self.access
     }
 
     /// The connection to `address`, which is `host:port`. It is opened by the first call.
@@ -51,11 +53,12 @@ impl Channels {
     /// When `address` is invalid.
     pub(super) fn to(&self, address: &str) -> Result<Channel, Status> {
         self.check()?;
-        if let Some(channel) = self.open.lock().get(address) {
+        let version = self.access.password.version();
+        if let Some((channel, _)) = self.open.lock().get(address).filter(|(_, proven)| *proven == version) {
             return Ok(channel.clone());
         }
-        let channel = dial(address, self.tls.as_ref())?;
-        self.open.lock().insert(address.to_owned(), channel.clone());
+        let channel = dial(address, &self.access)?;
+        self.open.lock().insert(address.to_owned(), (channel.clone(), version));
         Ok(channel)
     }
 
@@ -65,7 +68,7 @@ impl Channels {
         self.distrust.lock().retain(|address, _| known.contains(address));
     }
 
-    /// Logs why TLS with a node fails, once for each reason.
+    /// Logs why this node and another do not trust each other, once for each reason.
     pub(super) fn log_distrust(&self, address: &str, status: &Status) {
         let Some(why) = refusal::of_trust(status) else { return };
         if self.distrust.lock().insert(address.to_owned(), why.clone()).as_ref() != Some(&why) {
@@ -96,23 +99,16 @@ pub(super) fn was_not_sent(status: &Status) -> bool {
 ///
 /// # Errors
 /// When `address` is not `host:port`, or the certificates are invalid.
-pub(super) fn dial(address: &str, tls: Option<&PeerTls>) -> Result<Channel, Status> {
+pub(super) fn dial(address: &str, access: &Access) -> Result<Channel, Status> {
     let wrong = |error: tonic::transport::Error| {
         let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
         Status::invalid_argument(format!("{address}: {error}{cause}"))
     };
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
-        .map_err(wrong)?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true);
-    if let Some(tls) = tls {
-        endpoint = endpoint.tls_config(tls.client(address, CONNECT_TIMEOUT)).map_err(wrong)?;
-    }
-    Ok(endpoint.connect_lazy())
+    let connector = Connector::new(address, access, CONNECT_TIMEOUT);
+    let endpoint = connector.endpoint().map_err(wrong)?;
+    let endpoint =
+        endpoint.http2_keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_TIMEOUT).keep_alive_while_idle(true);
+    Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 #[cfg(test)]
@@ -124,7 +120,7 @@ mod tests {
     use super::super::service;
     use super::super::tests::{DEADLINE, empty_request};
     use super::*;
-    use crate::tls::PeerTlsFiles;
+    use crate::tls::{PeerTls, PeerTlsFiles};
 
     /// A certificate, signed by an authority of its own.
     fn tls(directory: &Path) -> PeerTls {
@@ -147,7 +143,7 @@ mod tests {
 
     #[tokio::test]
     async fn connections_to_unknown_addresses_are_closed() {
-        let channels = Channels::new(None);
+        let channels = Channels::new(Access::default());
         for address in ["10.0.0.1:8001", "10.0.0.2:8001"] {
             channels.to(address).expect("an address");
         }
@@ -161,7 +157,8 @@ mod tests {
         // The operating system accepts connections, but nothing reads from them.
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = silent.local_addr().expect("it is bound").to_string();
-        let channel = dial(&address, Some(&tls(directory.path()))).expect("an address");
+        let channel =
+            dial(&address, &Access { tls: Some(tls(directory.path())), ..Access::default() }).expect("an address");
         let answer = tokio::time::timeout(DEADLINE, service::client(channel).status(empty_request())).await;
         let status = answer.expect("it is given up").expect_err("there is no answer");
         assert!(was_not_sent(&status), "{status:?}");

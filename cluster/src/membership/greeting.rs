@@ -132,7 +132,7 @@ impl Node {
         let request = service::request(self.cluster(), &self.greeting());
         let reply = tokio::time::timeout(TIMEOUT, service::client(channel).hello(request)).await;
         let reply = reply.map_err(|_| format!("no answer within {TIMEOUT:?}"))?;
-        let reply = reply.map_err(|status| refusal::of(&status, self.channels.tls().is_some()))?;
+        let reply = reply.map_err(|status| refusal::of(&status, self.channels.access().tls.is_some()))?;
         wire::decode(&reply.into_inner().content).map_err(|status| status.message().to_owned())
     }
 

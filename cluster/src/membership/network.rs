@@ -239,8 +239,11 @@ mod tests {
     impl Scene {
         fn new() -> Scene {
             let state = ClusterState::new(ClusterId([1; 16]), 2);
-            let network =
-                Network { cluster: state.cluster(), channels: Arc::new(Channels::new(None)), book: Arc::default() };
+            let network = Network {
+                cluster: state.cluster(),
+                channels: Arc::new(Channels::new(Default::default())),
+                book: Arc::default(),
+            };
             let client =
                 PeerClient { network, to: 1, first_known: "127.0.0.1:1".to_owned(), called: None, silent_since: None };
             let mut scene = Scene { state, client };

@@ -169,6 +169,9 @@ impl Node {
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
                 refused(format!("{address}: {}", status.message()))
             }
+            Ok(Err(status)) if status.code() == Code::PermissionDenied => {
+                AttemptResult::Never(format!("{address}: {}", status.message()))
+            }
             // The call failed before the change was proposed.
             Ok(Err(status)) if super::channels::was_not_sent(&status) => {
                 AttemptResult::NotNow(format!("{address}: {}", status.message()))

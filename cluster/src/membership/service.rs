@@ -20,9 +20,10 @@ use super::node::{Node, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
 use super::wire::{self, MAX_MESSAGE};
+use crate::peer::Credentials;
 use crate::release::Release;
 use crate::slots::NodeNumber;
-use crate::state::{ClusterId, ClusterState};
+use crate::state::{Change, ClusterId, ClusterState, Member, Standing};
 
 /// The membership service of the peer port.
 #[derive(Clone)]
@@ -116,8 +117,36 @@ impl MembershipHandler {
         Ok(message)
     }
 
+    /// Refuses a caller that has proved neither the cluster's secret nor the clients' password.
+    fn check_password(&self, credentials: &Credentials) -> Result<(), tonic::Status> {
+        match credentials.may_administer() || has_member_without_proofs(&self.node.state()) {
+            true => Ok(()),
+            false => Err(tonic::Status::permission_denied(
+                "this needs the node's password: set FOREBAY_REQUIREPASS to it, or give all nodes the same FOREBAY_CLUSTER_SECRET",
+            )),
+        }
+    }
+
     fn groups(&self) -> Result<&dyn GroupsHandler, tonic::Status> {
         self.groups.as_deref().ok_or_else(|| tonic::Status::unimplemented("this node does not handle groups"))
+    }
+}
+
+/// True if a running member is of a version that cannot prove a password. Its clients' requests
+/// must go on working during an upgrade, so the password is not asked for meanwhile.
+pub fn has_member_without_proofs(state: &ClusterState) -> bool {
+    let is_older = |version: &str| Release::of(version) < Release::new(0, 4) || version == "0.4.0";
+    let is_running = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost);
+    state.members().filter(is_running).any(|member| is_older(&member.description.version))
+}
+
+/// True for the changes that only an operator asks for. Nodes need the others to keep the cluster
+/// running, even if their passwords differ.
+fn is_of_an_operator(change: &Change) -> bool {
+    match change {
+        Change::Drain { .. } | Change::Undrain { .. } | Change::Remove { .. } => true,
+        Change::Rebalance | Change::SetGroups { .. } => true,
+        change => change.is_placement(),
     }
 }
 
@@ -141,7 +170,11 @@ impl MembershipService for MembershipHandler {
     }
 
     async fn propose(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        let credentials = Credentials::of(&request)?;
         let mut proposal: Proposal = wire::decode(&self.open(request)?.content)?;
+        if is_of_an_operator(&proposal.change) {
+            self.check_password(&credentials)?;
+        }
         let raft_node = self.node.raft_node()?;
         let timing = &self.node.timing;
         let outcome = match raft_node.leader() {
@@ -172,6 +205,7 @@ impl MembershipService for MembershipHandler {
     }
 
     async fn apply_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.check_password(&Credentials::of(&request)?)?;
         let wanted: ApplyGroups = wire::decode(&self.open(request)?.content)?;
         Ok(Response::new(reply(&self.groups()?.apply(wanted).await)))
     }

@@ -17,10 +17,12 @@ use std::time::{Duration, Instant};
 use forebay_proto::membership::Request;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio_stream::wrappers::TcpListenerStream;
-use tonic::transport::Server;
+
+use tonic::service::Routes;
 
 use super::{Membership, MembershipConfig, MembershipError, Timing};
+use crate::Access;
+use crate::listener::PeerPort;
 use crate::slots::NodeNumber;
 use crate::state::{ClusterState, Description, Incarnation, Standing};
 use crate::topology::NodeId;
@@ -101,14 +103,12 @@ impl NodeSetup {
             bootstrap_expect: expect,
             copies: 2,
             placement: Default::default(),
-            tls: None,
+            access: Access::default(),
             timing: self.timing,
         };
-        let membership = Membership::start(config, self.raft).await?;
-        let router = Server::builder().add_service(membership.service(None));
-        let peer_port = tokio::spawn(async move {
-            router.serve_with_incoming(TcpListenerStream::new(self.peer)).await.expect("it serves");
-        });
+        let membership = Membership::start(config, self.raft.into()).await?;
+        let port = PeerPort::new(Routes::new(membership.service(None)), &Access::default());
+        let peer_port = tokio::spawn(port.serve(self.peer.into(), Default::default()));
         let follows = follow(&membership);
         Ok(Running { membership, peer_port, follows, address })
     }

@@ -19,7 +19,7 @@ use super::channels::dial;
 use super::{service, wire};
 use crate::discovery::Seeds;
 use crate::state::{ClusterId, ClusterState, Member, Standing};
-use crate::tls::PeerTls;
+use crate::{Access, refusal};
 
 /// How long a node may take to answer a request, and then to send its first state.
 pub(super) const FIRST: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ const REPLACED: Duration = Duration::from_secs(30);
 /// process has to restart, because epochs and node numbers have another meaning there.
 pub struct Watcher {
     seeds: Seeds,
-    tls: Option<PeerTls>,
+    access: Access,
     pub(super) state: watch::Sender<Arc<ClusterState>>,
     created: Instant,
     contact: Mutex<Contact>,
@@ -89,11 +89,11 @@ struct LoggedProblems {
 impl Watcher {
     /// Creates a watcher. It asks the seeds first. Later it asks the known members first, and then
     /// the seeds.
-    pub fn new(seeds: Seeds, tls: Option<PeerTls>) -> Watcher {
+    pub fn new(seeds: Seeds, access: Access) -> Watcher {
         let nothing = ClusterState::new(ClusterId([0; 16]), 1);
         Watcher {
             seeds,
-            tls,
+            access,
             state: watch::Sender::new(Arc::new(nothing)),
             created: Instant::now(),
             contact: Mutex::new(Contact::Never),
@@ -211,7 +211,7 @@ impl Watcher {
     /// The cluster of a node that refused to send the watched cluster's states, if it belongs to
     /// another one.
     async fn other_cluster_of(&self, address: &str) -> Option<ClusterId> {
-        let mut node = service::client(dial(address, self.tls.as_ref()).ok()?);
+        let mut node = service::client(dial(address, &self.access).ok()?);
         let reply = in_time(node.status(service::request(None, &()))).await.ok()?.into_inner();
         let status: service::Status = wire::decode(&reply.content).ok()?;
         let theirs = status.state.cluster();
@@ -286,7 +286,7 @@ impl Watcher {
     }
 
     async fn ask(&self, address: &str) -> Result<Streaming<Reply>, Status> {
-        let mut node = service::client(dial(address, self.tls.as_ref())?);
+        let mut node = service::client(dial(address, &self.access)?);
         Ok(in_time(node.watch(service::request(self.cluster(), &()))).await?.into_inner())
     }
 
@@ -360,9 +360,9 @@ impl LoggedProblems {
         if self.nodes.get(&address) == Some(&problem) {
             return;
         }
-        match why.code() {
-            Code::FailedPrecondition => tracing::error!("cluster: {address} cannot be followed: {problem}"),
-            _ => {
+        match why.code() == Code::FailedPrecondition || refusal::of_trust(why).is_some() {
+            true => tracing::error!("cluster: {address} cannot be followed: {problem}"),
+            false => {
                 tracing::info!("cluster: {address} sends no state of the cluster, and is asked repeatedly ({problem})")
             }
         }

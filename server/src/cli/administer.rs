@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::membership::Status;
 use forebay_cluster::membership::admin::{Admin, AdminError};
 use forebay_cluster::state::{Applied, Change, ClusterState, Member, Placement};
-use forebay_cluster::{NodeNumber, PeerTls, PeerTlsError, PeerTlsFiles};
+use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
 use crate::config::{ClusterAction, Config};
@@ -49,7 +49,7 @@ pub enum AdministerError {
 /// # Errors
 /// When the node does not answer or is cut off from the others, or the cluster refuses the change.
 pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), AdministerError> {
-    let admin = connect(&config.node, config.peer_tls.as_ref())?;
+    let admin = connect(config)?;
     match action {
         ClusterAction::Status => print_status(&admin, &config.node).await,
         ClusterAction::Drain { node } => drain::drain(&admin, node).await,
@@ -70,9 +70,8 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
     }
 }
 
-fn connect(node: &str, tls: Option<&PeerTlsFiles>) -> Result<Admin, AdministerError> {
-    let tls = tls.map(PeerTls::read).transpose()?;
-    Ok(Admin::new(node, tls.as_ref())?)
+fn connect(config: &Config) -> Result<Admin, AdministerError> {
+    Ok(Admin::new(&config.node, &config.access()?)?)
 }
 
 fn print_result(applied: &Applied) -> Result<(), AdministerError> {

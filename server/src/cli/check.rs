@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use forebay_cluster::PeerTls;
 use forebay_cluster::discovery::Seeds;
 use forebay_origin::{Checked, Fault, GroupConfig, ServedTables, serve_tables};
 
@@ -76,7 +75,7 @@ async fn list_tables(config: &Config) -> (ServedTables, Vec<Fault>) {
 /// Faults of the certificates. With any of them, a node would not start.
 fn file_faults(config: &Config) -> Vec<Fault> {
     let mut faults = config.tls.as_ref().and_then(|files| tls::acceptor(files).err()).unwrap_or_default();
-    if let Some(Err(error)) = config.peer_tls.as_ref().map(PeerTls::read) {
+    if let Err(error) = config.access() {
         faults.push(Fault::unplaced("--peer-tls-cert, --peer-tls-key, --peer-tls-ca", error.to_string(), ""));
     }
     faults

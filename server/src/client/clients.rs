@@ -65,6 +65,8 @@ pub struct Client {
     pub blocked: AtomicBool,
     /// As [`Unblocked`], while the client waits for an element. 0 if it does not wait.
     unblocked: AtomicU8,
+    /// True if the client has given the password, or has connected while there was none.
+    pub has_logged_in: AtomicBool,
     pub no_evict: AtomicBool,
     pub no_touch: AtomicBool,
     pub labels: Mutex<Labels>,
@@ -116,6 +118,9 @@ pub enum Order {
     Kill = 4,
 }
 
+/// A connection without a login keeps its place for at least this many milliseconds.
+const TIME_TO_LOG_IN: UnixMillis = 1_000;
+
 /// A bit that no [`Order`] uses. It is set while the mailbox has messages.
 const PUSHES: u8 = 0x80;
 
@@ -149,6 +154,17 @@ impl Clients {
     pub fn kill(&self, client: &Client) {
         self.by_id.remove(&client.id);
         client.order(Order::Kill);
+    }
+
+    /// Ends the oldest connection that has had time to log in and has not done so. So strangers
+    /// cannot keep clients out by filling `maxclients`.
+    pub fn end_one_without_login(&self, now: UnixMillis) {
+        let is_late =
+            |client: &Client| !client.has_logged_in.load(Relaxed) && now - client.connected_at >= TIME_TO_LOG_IN;
+        let oldest = self.by_id.iter().filter(|client| is_late(client)).map(|client| client.id).min();
+        if let Some(client) = oldest.and_then(|id| self.get(id)) {
+            self.kill(&client);
+        }
     }
 
     /// The connection with this number.
@@ -217,6 +233,7 @@ impl Client {
             is_waiting: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
             unblocked: AtomicU8::new(0),
+            has_logged_in: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
             labels: Mutex::new(Labels { user: "default".to_owned(), ..Labels::default() }),

@@ -17,7 +17,7 @@ use forebay_cluster::discovery::Seeds;
 use forebay_cluster::membership::Watcher;
 use forebay_cluster::peer::{Hello, Peers};
 use forebay_cluster::state::Incarnation;
-use forebay_cluster::{PeerTls, PeerTlsFiles, Topology};
+use forebay_cluster::{Access, Topology};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -31,17 +31,15 @@ use crate::start::app::StartError;
 /// [`follow_as_frontend`] has started its tasks. `workers` is the number of worker threads.
 ///
 /// # Errors
-/// If a file for TLS cannot be read or is invalid, if there is no DNS server for `--discover`, if
-/// neither `--discover` nor `--peer-port` gives the nodes' peer port, or if the system cannot start
-/// a thread.
-pub fn as_frontend(config: &FrontendConfig, workers: usize, tls: Option<&PeerTlsFiles>) -> Result<Cluster, StartError> {
+/// If there is no DNS server for `--discover`, if neither `--discover` nor `--peer-port` gives the
+/// nodes' peer port, or if the system cannot start a thread.
+pub fn as_frontend(config: &FrontendConfig, workers: usize, access: &Access) -> Result<Cluster, StartError> {
     let FrontendConfig { join, discover, peer_port, dns_server } = config;
-    let tls = tls.map(PeerTls::read).transpose()?;
     let seeds = Seeds::new(join.clone(), discover.as_ref(), *peer_port, *dns_server)?;
     let thread = PeerThread::start()?;
-    let watcher = Arc::new(Watcher::new(seeds, tls.clone()));
+    let watcher = Arc::new(Watcher::new(seeds, access.clone()));
     let watched = Arc::clone(&watcher);
-    let peers = Peers::new(thread.handle().clone(), workers, tls, move || watched.is_in_touch());
+    let peers = Peers::new(thread.handle().clone(), workers, access.clone(), move || watched.is_in_touch());
     let participant = Participant::Frontend(watcher);
     Ok(Cluster { participant, peers, thread, forwarded: Default::default(), former_slots: Default::default() })
 }

@@ -9,8 +9,7 @@ use forebay_cluster::listener::PeerPort;
 use forebay_cluster::membership::{Membership, MembershipConfig, Timing};
 use forebay_cluster::peer::{Hello, PeerService, Peers};
 use forebay_cluster::state::{Description, Incarnation};
-use forebay_cluster::{PeerTls, Release};
-use tokio::net::TcpListener;
+use forebay_cluster::{Access, Listener, Release};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
@@ -27,7 +26,7 @@ use crate::node::Node;
 use crate::replication::{Host, Replication};
 use crate::start::app::{Ports, StartError};
 use crate::start::data_dir;
-use crate::start::listeners::{ClusterListeners, port_of};
+use crate::start::listeners::ClusterListeners;
 use crate::start::node_address::NodeAddress;
 
 /// How long the start of a single node waits until the node has formed its cluster. After this
@@ -43,8 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The state of a member before its engine exists.
 pub struct JoiningMember {
     membership: Arc<Membership>,
-    peer: TcpListener,
-    tls: Option<PeerTls>,
+    peer: Listener,
+    access: Access,
     /// True if no other nodes are configured.
     is_alone: bool,
     data_dir: Option<PathBuf>,
@@ -53,19 +52,18 @@ pub struct JoiningMember {
 /// Begins to look for the other nodes.
 ///
 /// # Errors
-/// If the stored state of the cluster cannot be read or belongs to another node, if a certificate
-/// is invalid, if there is no DNS server for `--discover`, if the system does not report this
-/// node's peer port (the default port of nodes that `--discover` finds), or if the system cannot
-/// start a thread.
+/// If the stored state of the cluster cannot be read or belongs to another node, if there is no
+/// DNS server for `--discover`, if the system does not report this node's peer port (the default
+/// port of nodes that `--discover` finds), or if the system cannot start a thread.
 pub async fn join(
     config: &Config,
     cluster: &ClusterConfig,
     address: &NodeAddress,
     ports: Ports,
     listeners: ClusterListeners,
+    access: &Access,
 ) -> Result<(JoiningMember, Cluster), StartError> {
-    let tls = config.peer_tls.as_ref().map(PeerTls::read).transpose()?;
-    let peer_port = port_of(&listeners.peer);
+    let peer_port = listeners.peer.port();
     let seeds = Seeds::new(cluster.join.clone(), cluster.discover.as_ref(), peer_port, cluster.dns_server)?;
     let is_alone = seeds.is_none();
     let me = Description {
@@ -75,7 +73,7 @@ pub async fn join(
         direct_port: ports.direct.unwrap_or_default(),
         http_port: ports.http.unwrap_or_default(),
         peer_port,
-        raft_port: port_of(&listeners.raft),
+        raft_port: listeners.raft.port(),
         zone: address.zone.clone(),
         weight: cluster.weight,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -88,7 +86,7 @@ pub async fn join(
         bootstrap_expect: cluster.bootstrap_expect,
         copies: cluster.copies,
         placement: cluster.placement,
-        tls: tls.clone(),
+        access: access.clone(),
         timing: Timing::default(),
     };
     let membership = Arc::new(Membership::start(membership, listeners.raft).await?);
@@ -105,13 +103,13 @@ pub async fn join(
     let has_lease = move || lease.holds(Instant::now());
     let parts = Cluster {
         participant: Participant::Member(member),
-        peers: Peers::new(thread.handle().clone(), config.threads, tls.clone(), has_lease),
+        peers: Peers::new(thread.handle().clone(), config.threads, access.clone(), has_lease),
         thread,
         forwarded: Default::default(),
         former_slots: Default::default(),
     };
     let data_dir = config.identity.data_dir.clone();
-    Ok((JoiningMember { membership, peer: listeners.peer, tls, is_alone, data_dir }, parts))
+    Ok((JoiningMember { membership, peer: listeners.peer, access: access.clone(), is_alone, data_dir }, parts))
 }
 
 impl JoiningMember {
@@ -122,17 +120,17 @@ impl JoiningMember {
     pub async fn take_part<F: Future<Output = ()> + Send + 'static>(
         self,
         engine: &Arc<Engine>,
-        accept: impl FnOnce(TcpListener, PeerPort) -> F,
+        accept: impl FnOnce(Listener, Arc<PeerPort>) -> F,
         tasks: &mut JoinSet<()>,
         background: &Handle,
     ) {
-        let JoiningMember { membership, peer, tls, is_alone, data_dir } = self;
+        let JoiningMember { membership, peer, access, is_alone, data_dir } = self;
         let node = engine.node();
         let service = PeerService::new(Arc::new(PeerRequests::new(Arc::clone(engine), background.clone())));
         let introduction = service.introduction();
         let routes = Routes::new(service.into_server())
             .add_service(membership.service(Some(Arc::new(GroupsService::new(Arc::clone(node))))));
-        tasks.spawn_on(accept(peer, PeerPort::new(routes, tls.as_ref())), background);
+        tasks.spawn_on(accept(peer, PeerPort::new(routes, &access)), background);
         tasks.spawn_on(introduce(Arc::clone(engine), Arc::clone(&membership), introduction), background);
         if let Some(directory) = data_dir {
             tasks.spawn_on(store_level(directory, Arc::clone(&membership)), background);

@@ -7,7 +7,7 @@ use forebay_resp::{Args, Protocol};
 use super::call::{Call, Flow};
 use super::cluster::Role;
 use super::error::CommandError;
-use super::spec::{Categories, Flags, Spec};
+use super::spec::{Categories, Flags, Positions, Spec};
 use crate::client::session::Replies;
 use crate::node::identity::REDIS_VERSION;
 
@@ -25,6 +25,7 @@ const SELECT: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST).unio
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("auth", -2, ALWAYS, Categories::CONNECTION)
         .on_node(auth)
+        .secrets(|args| (1..args.len() as u32).collect())
         .differs("The only user is `default`. `--requirepass` sets its password.")
         .docs(
             "connection",
@@ -38,6 +39,7 @@ pub(super) const TABLE: &[Spec] = &[
         .docs("connection", "1.0.0", "O(1)", "Returns its argument.", "message"),
     Spec::new("hello", -1, ALWAYS.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
         .on_node(hello)
+        .secrets(secrets_of_hello)
         .differs("`mode` is `standalone` on the port for all clients (6379), and `cluster` on the one for cluster clients (6380).")
         .docs(
             "connection",
@@ -91,9 +93,11 @@ fn auth(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// There is only the user `default`, whose password is `requirepass`.
 fn authenticate(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
     if user != b"default" || !call.node.settings.admits(password) {
+        call.node.telemetry.logins.failed_by_resp(call.session.client.peer.ip());
         return Err(CommandError::WrongPass);
     }
     call.session.authenticated = true;
+    call.session.client.has_logged_in.store(true, Relaxed);
     Ok(())
 }
 
@@ -213,6 +217,12 @@ impl<'c> HelloOptions<'c> {
         }
         Ok(options)
     }
+}
+
+/// The two arguments after each AUTH, even if the command has a syntax error.
+fn secrets_of_hello(args: Args<'_>) -> Positions {
+    let options = (1..args.len() as u32).filter(|at| args[*at as usize].eq_ignore_ascii_case(b"AUTH"));
+    options.flat_map(|at| [at + 1, at + 2]).collect()
 }
 
 fn version_of(protocol: Protocol) -> i64 {

@@ -82,6 +82,14 @@ impl Table {
         self.commands().flat_map(|command| std::iter::once(command).chain(&command.subcommands))
     }
 
+    /// For each id, true if `names` has the command or its container. Empty if `names` is.
+    pub fn marked(&self, names: &[&str]) -> Box<[bool]> {
+        let is_named = |name: &str| {
+            names.contains(&name) || name.split_once('|').is_some_and(|(container, _)| names.contains(&container))
+        };
+        self.names.iter().filter(|_| !names.is_empty()).map(|name| is_named(name)).collect()
+    }
+
     /// The top-level command of this name, in upper or lower case.
     #[inline]
     pub fn by_name(&self, name: &[u8]) -> Option<&Command> {

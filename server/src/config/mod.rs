@@ -1,8 +1,11 @@
 //! The configuration: reads command line, environment and file into checked values, and reports all
 //! faults at once.
 
+mod access;
+mod bind;
 mod cluster;
 mod command_line;
+mod disabled;
 mod environment;
 mod file;
 mod kafka;
@@ -10,6 +13,7 @@ mod origin;
 mod origin_url;
 mod parse;
 mod reader;
+mod secret_arguments;
 mod setting;
 pub mod size;
 mod table;
@@ -20,6 +24,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::topology::address;
 use forebay_cluster::{NodeId, PeerTlsFiles};
 use forebay_origin::{Fault, GroupConfig, OriginConfig, TableSelection, TextFileError, read_text_file};
@@ -27,14 +32,17 @@ use forebay_store::EvictionPolicy;
 
 use crate::node::identity::DebugCommands;
 use crate::start::ecs;
+use access::{read_peer_tls, read_secrets, read_tls};
 use command_line::CommandLine;
 use file::ConfigFile;
 use origin::{read_groups, read_origin, read_tables};
 use reader::{Complaint, Environment, Reader};
 use table::{CONFIG_FILE, SETTINGS};
 
+pub use bind::{Bind, BindAddress};
 pub use cluster::{ClusterConfig, ClusterRole, FrontendConfig};
 pub use environment::unknown_variables;
+pub use secret_arguments::mask_secrets;
 pub use task::{ClusterAction, DemoOptions, FeedAction, GroupsAction, Task};
 
 /// The default of `--peer-port`.
@@ -59,6 +67,7 @@ pub struct Config {
     pub identity: IdentityConfig,
     pub role: ClusterRole,
     pub peer_tls: Option<PeerTlsFiles>,
+    pub cluster_secrets: Option<ClusterSecrets>,
     /// With the placement `spread`, descriptions of the cluster for clients name replicas.
     pub announce_replicas: bool,
     /// The open port describes this node as the only one.
@@ -90,15 +99,19 @@ pub struct Config {
     /// The network is trusted: listeners beyond loopback need neither a password nor TLS.
     pub insecure: bool,
     pub debug_commands: DebugCommands,
+    /// The full names of the commands that clients may not call.
+    pub disabled_commands: Vec<&'static str>,
+    /// The host names of `--http-host`.
+    pub http_hosts: Vec<String>,
     /// How long a shutdown waits for connections to end.
     pub grace: Duration,
     pub log: LogConfig,
 }
 
 /// The listeners. Port 0 takes a free port; `None` opens no listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerConfig {
-    pub bind: IpAddr,
+    pub bind: Bind,
     /// The open port: RESP for any client.
     pub port: u16,
     /// The cluster port: RESP for cluster-aware clients.
@@ -198,7 +211,7 @@ impl Config {
         let role = ClusterRole::read(reader);
         let peer_tls = read_peer_tls(reader);
         let insecure = reader.value("insecure", parse::switch);
-        refuse_open_listeners(reader, listeners.bind, insecure || requirepass.is_some() || tls.is_some());
+        refuse_open_listeners(reader, listeners.bind.main(), insecure || requirepass.is_some() || tls.is_some());
         Config {
             file,
             node,
@@ -206,6 +219,7 @@ impl Config {
             identity,
             role,
             peer_tls,
+            cluster_secrets: read_secrets(reader),
             announce_replicas: reader.value("announce-replicas", parse::switch),
             announce_alone: reader.value("announce-alone", parse::switch),
             announce_address: reader.optional("announce-address", parse::client_address),
@@ -225,6 +239,8 @@ impl Config {
             tls,
             insecure,
             debug_commands: reader.value("enable-debug-command", parse::debug_commands),
+            disabled_commands: reader.all("disable-commands", disabled::commands).concat(),
+            http_hosts: reader.all("http-host", parse::host),
             grace: reader.value("grace", parse::time),
             log: LogConfig {
                 level: reader.value("log-level", parse::log_level),
@@ -239,21 +255,12 @@ pub fn is_setting(key: &str) -> bool {
     SETTINGS.iter().any(|setting| setting.key() == key)
 }
 
-impl Config {
-    /// True if other machines can connect to the ports for nodes, and neither `--peer-tls-…` nor
-    /// `--insecure` is given. These ports never ask for a password.
-    pub fn has_unprotected_peer_ports(&self) -> bool {
-        let has_peer_ports = self.role.member().is_some();
-        has_peer_ports && !self.listeners.bind.is_loopback() && self.peer_tls.is_none() && !self.insecure
-    }
-}
-
 impl ListenerConfig {
     fn read(reader: &mut Reader<'_>) -> ListenerConfig {
         ListenerConfig {
             bind: match reader.command_line.task.is_command() {
-                true => IpAddr::V4(Ipv4Addr::LOCALHOST),
-                false => reader.value("bind", parse::address),
+                true => IpAddr::V4(Ipv4Addr::LOCALHOST).into(),
+                false => Bind::read(reader),
             },
             port: reader.value("port", parse::port),
             direct_port: reader.value("direct-port", parse::port_or_off),
@@ -301,7 +308,7 @@ fn read_node(reader: &mut Reader<'_>) -> String {
     }
     let given = reader.optional("node", parse::host_and_port);
     given.unwrap_or_else(|| {
-        let bind = match reader.value("bind", parse::address) {
+        let bind = match Bind::read(reader).main() {
             IpAddr::V4(all) if all.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             IpAddr::V6(all) if all.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),
             own => own,
@@ -310,36 +317,6 @@ fn read_node(reader: &mut Reader<'_>) -> String {
         let port = reader.value("peer-port", parse::port_or_off).filter(|port| *port > 0);
         address(&bind.to_string(), port.unwrap_or(PEER_PORT))
     })
-}
-
-fn read_tls(reader: &mut Reader<'_>) -> Option<TlsConfig> {
-    let cert = reader.optional("tls-cert", parse::path);
-    let key = reader.optional("tls-key", parse::path);
-    let ca = reader.optional("tls-ca", parse::path);
-    match (cert, key) {
-        (Some(cert), Some(key)) => Some(TlsConfig { cert, key, ca }),
-        (None, None) if ca.is_none() => None,
-        (given, _) => {
-            let lacking = if given.is_some() { "tls-key" } else { "tls-cert" };
-            reader.refuse(lacking, Complaint::new("it is missing", "give both the certificate and its private key"));
-            None
-        }
-    }
-}
-
-fn read_peer_tls(reader: &mut Reader<'_>) -> Option<PeerTlsFiles> {
-    let name = reader.optional("peer-tls-name", parse::text);
-    let parts = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"].map(|name| (name, reader.optional(name, parse::path)));
-    match parts {
-        [(_, Some(cert)), (_, Some(key)), (_, Some(ca))] => Some(PeerTlsFiles { cert, key, ca, name }),
-        [(_, None), (_, None), (_, None)] if name.is_none() => None,
-        some => {
-            let hint = "give all three: the certificate, its private key, and the authority of the nodes' certificates";
-            let lacking = some.into_iter().filter(|(_, path)| path.is_none());
-            lacking.for_each(|(name, _)| reader.refuse(name, Complaint::new("it is missing", hint)));
-            None
-        }
-    }
 }
 
 /// Refuses flags that a frontend does not have.

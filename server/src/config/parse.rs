@@ -1,6 +1,6 @@
 //! Parses the text of a setting into its value.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -100,14 +100,6 @@ pub(super) fn path(text: &str) -> Result<PathBuf, Complaint> {
 
 pub(super) fn path_or_none(text: &str) -> Result<Option<PathBuf>, Complaint> {
     Ok(Some(PathBuf::from(text)).filter(|_| !text.is_empty()))
-}
-
-pub(super) fn address(text: &str) -> Result<IpAddr, Complaint> {
-    if text == "localhost" {
-        return Ok(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    }
-    let hint = "write the IP address of an interface, such as 127.0.0.1, or 0.0.0.0 for all interfaces";
-    text.parse().map_err(|_| Complaint::new(format!("`{text}` is not an IP address"), hint))
 }
 
 pub(super) fn port(text: &str) -> Result<u16, Complaint> {

@@ -1,10 +1,11 @@
 //! Finds the value of a setting. A flag overrides the environment, the environment overrides the
 //! file, the file overrides the default.
 
+use std::cmp::Ordering;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use forebay_origin::{Fault, Span};
+use forebay_origin::{Fault, Span, TextFileError, read_text_file};
 
 use super::command_line::CommandLine;
 use super::file::ConfigFile;
@@ -36,6 +37,17 @@ enum Source {
     Default,
 }
 
+impl Source {
+    fn priority(&self) -> u8 {
+        match self {
+            Source::Flag => 3,
+            Source::Environment => 2,
+            Source::File(_) => 1,
+            Source::Default => 0,
+        }
+    }
+}
+
 impl Complaint {
     pub(super) fn new(problem: impl Into<String>, hint: impl Into<String>) -> Complaint {
         Complaint { problem: problem.into(), hint: hint.into() }
@@ -62,8 +74,7 @@ impl Reader<'_> {
 
     /// Every valid value of a setting that may be given several times.
     pub(super) fn all<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, Complaint>) -> Vec<T> {
-        let setting = Setting::named(name);
-        let (texts, sources) = self.given(setting);
+        let (setting, texts, sources) = self.given_or_read(Setting::named(name));
         let mut values = Vec::new();
         for (text, source) in texts.iter().zip(sources) {
             match parse(text) {
@@ -93,6 +104,27 @@ impl Reader<'_> {
         let (_, sources) = self.given(setting);
         let source = sources.into_iter().next_back().unwrap_or(Source::Default);
         self.fault(setting, &source, complaint);
+    }
+
+    /// As [`Self::given`], but reads a secret from its file if that is named at a source with a
+    /// higher priority. Also returns the setting that was given.
+    fn given_or_read(&mut self, setting: &'static Setting) -> (&'static Setting, Vec<String>, Vec<Source>) {
+        let (texts, sources) = self.given(setting);
+        let named = setting.file().and_then(|file| {
+            let (mut paths, mut sources) = self.given(file);
+            Some((file, paths.pop()?, sources.pop()?))
+        });
+        let Some((file, path, source)) = named else { return (setting, texts, sources) };
+        let lines = match sources.last().map(|direct| direct.priority().cmp(&source.priority())) {
+            Some(Ordering::Greater) => return (setting, texts, sources),
+            Some(Ordering::Equal) => {
+                Err(Complaint::new(format!("{} is given, too", setting.flag()), "give only one of them"))
+            }
+            Some(Ordering::Less) | None => lines_of_secret(&path, setting),
+        };
+        let lines = lines.map_err(|complaint| self.fault(file, &source, complaint)).unwrap_or_default();
+        let sources = vec![source; lines.len()];
+        (file, lines, sources)
     }
 
     /// The values of the setting, as text, from the source with the highest priority that has it.
@@ -129,6 +161,22 @@ impl Reader<'_> {
         if !self.faults.contains(&fault) {
             self.faults.push(fault);
         }
+    }
+}
+
+/// The values in the file of a secret. An empty file is refused, because a node would otherwise
+/// start without its password.
+fn lines_of_secret(path: &str, secret: &Setting) -> Result<Vec<String>, Complaint> {
+    let complaint = |problem: &str, hint| Complaint::new(format!("{path} {problem}"), hint);
+    let text = read_text_file(Path::new(path)).map_err(|error| match error {
+        TextFileError::Io(error) => complaint(&format!("cannot be read: {error}"), ""),
+        TextFileError::Encoding(_) => complaint("is not text", "save it in UTF-8"),
+    })?;
+    let lines: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    match lines.len() {
+        0 => Err(complaint("is empty", "write the value into it")),
+        2.. if !secret.repeats => Err(complaint("has several lines", "write only the value into it")),
+        _ => Ok(lines),
     }
 }
 

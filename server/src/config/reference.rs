@@ -34,6 +34,8 @@ A flag overrides the variable, the variable overrides the file, and the file ove
 - `forebay check` takes the same settings as a node, and reports all faults at once, without starting a node.
 - An unknown flag or key is an error. An unknown variable that begins with `FOREBAY_` is a warning.
 - An empty variable counts as unset.
+- Each secret has a second setting that names a file with its value, such as `FOREBAY_REQUIREPASS_FILE`. The file is read
+  at the start.
 - A relative path of `groups` in the configuration file is looked up in the working directory, and then beside that file.
 - A [frontend](cluster.md#frontends) has only some of the settings. `forebay frontend --help` lists them.
 - These pages explain the settings in use: [cluster](cluster.md), [groups](groups.md) and

@@ -11,6 +11,9 @@ pub(super) struct Setting {
     pub(super) default: &'static str,
     /// True if it may be given several times.
     pub(super) repeats: bool,
+    /// True if the value can contain a password. It is then masked in the process list, and the
+    /// setting `NAME-file`, if there is one, can name a file with the value.
+    pub(super) is_secret: bool,
     pub(super) topic: Topic,
     /// The reason why a frontend does not have the setting. (A frontend is a process that stores
     /// nothing and forwards requests to nodes.) `None` if it has the setting.
@@ -52,11 +55,26 @@ impl Setting {
         help: &'static str,
     ) -> Setting {
         let audience = Audience::Servers;
-        Setting { name, value, default, repeats: false, topic, not_for_frontends: None, audience, help }
+        Setting {
+            name,
+            value,
+            default,
+            repeats: false,
+            is_secret: false,
+            topic,
+            not_for_frontends: None,
+            audience,
+            help,
+        }
     }
 
     pub(super) const fn repeating(mut self) -> Setting {
         self.repeats = true;
+        self
+    }
+
+    pub(super) const fn secret(mut self) -> Setting {
+        self.is_secret = true;
         self
     }
 

@@ -20,9 +20,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         Topic::Listeners,
         "bind",
         "ADDRESS",
-        "127.0.0.1",
-        "The IP address of all listeners; 0.0.0.0 for all interfaces",
-    ),
+        "localhost",
+        "An IP address of all listeners; 0.0.0.0 for all interfaces, localhost for 127.0.0.1 and ::1",
+    ).repeating(),
     Setting::new(Topic::Listeners, "port", "PORT", "6379", "The open port, for any Redis client; 0 takes a free port"),
     Setting::new(
         Topic::Listeners,
@@ -254,7 +254,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "",
         "The database behind the cache: postgres://… or sqlite://FILE; without it, the node is a plain cache",
     )
-    .of_nodes(NO_LOADS),
+    .of_nodes(NO_LOADS).secret(),
+    Setting::new(Topic::Origin, "origin-file", "FILE", "", "A file with the value of --origin").of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
         "origin-replica",
@@ -263,7 +264,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "A read replica of the origin; keys are loaded from the fastest healthy one",
     )
     .repeating()
-    .of_nodes(NO_LOADS),
+    .of_nodes(NO_LOADS).secret(),
+    Setting::new(Topic::Origin, "origin-replica-file", "FILE", "", "A file with values of --origin-replica, one on each line").of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
         "origin-password-file",
@@ -348,7 +350,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "",
         "The origin's direct URL for change feeds, if --origin leads to a pooler; without it, feeds use --origin",
     )
-    .of_nodes(NO_LOADS),
+    .of_nodes(NO_LOADS).secret(),
+    Setting::new(Topic::Origin, "feed-origin-file", "FILE", "", "A file with the value of --feed-origin").of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
         "feed-name",
@@ -414,7 +417,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "",
         "The password of --feed-user; set it in the environment, because other users of the machine can see flags",
     )
-    .of_nodes(NO_LOADS),
+    .of_nodes(NO_LOADS).secret(),
+    Setting::new(Topic::Origin, "feed-password-file", "FILE", "", "A file with the value of --feed-password").of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
         "feed-sasl",
@@ -423,7 +427,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "The SASL mechanism: plain, scram-sha-256 or scram-sha-512 for a password; a token always uses oauthbearer",
     )
     .of_nodes(NO_LOADS),
-    Setting::new(Topic::Origin, "feed-token-command", "COMMAND", "", "A shell command that prints a token for the Kafka brokers, as for Amazon MSK; it runs for each connection").of_nodes(NO_LOADS),
+    Setting::new(Topic::Origin, "feed-token-command", "COMMAND", "", "A shell command that prints a token for the Kafka brokers, as for Amazon MSK; it runs for each connection").of_nodes(NO_LOADS).secret(),
     Setting::new(Topic::Origin, "feed-token-file", "FILE", "", "A file with a token for the Kafka brokers; it is read for each connection").of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
@@ -449,7 +453,13 @@ pub(super) static SETTINGS: &[Setting] = &[
         "",
         "The password for RESP and HTTP clients; set it in the environment, because other users of the machine can \
          see flags",
-    ),
+    ).secret().for_all(),
+    Setting::new(Topic::Access, "requirepass-file", "FILE", "", "A file with the value of --requirepass").for_all(),
+    Setting::new(Topic::Access, "cluster-secret", "SECRET", "", "The secret by which nodes, frontends and commands prove that they belong to the cluster; at least 16 characters").secret().for_all(),
+    Setting::new(Topic::Access, "cluster-secret-file", "FILE", "", "A file with the value of --cluster-secret").for_all(),
+    Setting::new(Topic::Access, "require-cluster-secret", "", "false", "Refuse processes without the secret; in a running cluster, set it after all nodes and frontends have the secret").for_all(),
+    Setting::new(Topic::Access, "other-cluster-secret", "SECRET", "", "A second valid secret, while the cluster's secret is being changed").secret().for_all(),
+    Setting::new(Topic::Access, "other-cluster-secret-file", "FILE", "", "A file with the value of --other-cluster-secret").for_all(),
     Setting::new(
         Topic::Access,
         "tls-cert",
@@ -472,6 +482,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "false",
         "Let other machines connect without a password or TLS, because the network is trusted",
     ),
+    Setting::new(Topic::Access, "disable-commands", "NAMES", "", "Commands that clients may not call, such as flushall,keys,config|set; `elasticache` stands for those that Amazon ElastiCache restricts").repeating(),
+    Setting::new(Topic::Access, "http-host", "NAME", "", "A host name under which the HTTP API and the console answer; other names are refused, except localhost").repeating(),
     Setting::new(
         Topic::Access,
         "enable-debug-command",
@@ -508,6 +520,11 @@ impl Setting {
             .iter()
             .find(|setting| setting.name == name)
             .unwrap_or_else(|| panic!("the table has no setting `{name}`"))
+    }
+
+    /// The setting that names a file with the value of this secret.
+    pub(super) fn file(&self) -> Option<&'static Setting> {
+        SETTINGS.iter().find(|file| self.is_secret && file.name.strip_suffix("-file") == Some(self.name))
     }
 }
 

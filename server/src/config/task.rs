@@ -6,8 +6,16 @@ use super::setting::{Audience, Setting};
 
 /// The settings of `forebay feed`, which connects to a database and to no node. `forebay groups
 /// suggest` also has `--tables`.
-const SETTINGS_OF_DATABASE: [&str; 6] =
-    ["origin", "origin-password-file", "feed-origin", "feed-name", "log-level", "log-format"];
+const SETTINGS_OF_DATABASE: [&str; 8] = [
+    "origin",
+    "origin-file",
+    "origin-password-file",
+    "feed-origin",
+    "feed-origin-file",
+    "feed-name",
+    "log-level",
+    "log-format",
+];
 
 /// The task of the process: the subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,24 +13,24 @@ fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Invocation, 
     Invocation::read(arguments, &look_up)
 }
 
-fn config(arguments: &[&str], environment: &[(&str, &str)]) -> Config {
+pub(super) fn config(arguments: &[&str], environment: &[(&str, &str)]) -> Config {
     read(arguments, environment).expect("a valid configuration").config
 }
 
-fn faults(arguments: &[&str], environment: &[(&str, &str)]) -> Vec<String> {
+pub(super) fn faults(arguments: &[&str], environment: &[(&str, &str)]) -> Vec<String> {
     match read(arguments, environment) {
         Err(ConfigError::Faults(faults)) => faults.iter().map(ToString::to_string).collect(),
         other => panic!("faults were expected, not {other:?}"),
     }
 }
 
-fn file(text: &str) -> tempfile::NamedTempFile {
+pub(super) fn file(text: &str) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(text.as_bytes()).expect("written");
     file
 }
 
-fn path(file: &tempfile::NamedTempFile) -> &str {
+pub(super) fn path(file: &tempfile::NamedTempFile) -> &str {
     file.path().to_str().expect("a path in UTF-8")
 }
 
@@ -141,18 +141,6 @@ fn a_listener_beyond_loopback_needs_a_password_or_tls_or_insecure() {
     config(&["--bind", "0.0.0.0"], &[("FOREBAY_INSECURE", "true")]);
     config(&["--bind", "0.0.0.0"], &[("FOREBAY_REQUIREPASS", "secret")]);
     config(&["--bind", "::1"], &[]);
-}
-
-#[test]
-fn a_password_does_not_protect_the_ports_for_nodes() {
-    let has_unprotected_ports = |arguments: &[&str]| {
-        config(&[&["--bind", "10.0.0.5", "--requirepass", "x"], arguments].concat(), &[]).has_unprotected_peer_ports()
-    };
-    assert!(has_unprotected_ports(&[]));
-    assert!(!has_unprotected_ports(&["--insecure"]), "--insecure means that the network is trusted");
-    assert!(!has_unprotected_ports(&["--peer-port", "off"]));
-    assert!(!has_unprotected_ports(&["--peer-tls-cert", "c.pem", "--peer-tls-key", "k.pem", "--peer-tls-ca", "a.pem"]));
-    assert!(!config(&[], &[]).has_unprotected_peer_ports());
 }
 
 #[test]

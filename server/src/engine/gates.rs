@@ -1,8 +1,9 @@
-//! Checks that can stop a request before it runs, in Redis' order: permission for DEBUG,
+//! Checks that can stop a request before it runs, in Redis' order: permission for the command,
 //! authentication, memory, pause.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use forebay_cluster::membership::has_member_without_proofs;
 use forebay_origin::Value;
 use forebay_resp::Args;
 use forebay_store::UnixMillis;
@@ -10,7 +11,7 @@ use forebay_store::UnixMillis;
 use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::pubsub::check_while_subscribed;
-use crate::command::spec::Flags;
+use crate::command::spec::{Categories, Flags};
 use crate::command::table::Command;
 use crate::node::Node;
 use crate::node::identity::DebugCommands;
@@ -43,6 +44,9 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     let flags = command.spec.flags;
     if flags.intersects(RESTRICTED) {
         check_restricted(node, session, command)?;
+    }
+    if node.identity.disabled_commands.get(command.id) == Some(&true) && !session.is_internal {
+        return Err(disabled(command));
     }
     if !session.authenticated || session.is_subscribed {
         check_session(node, session, command)?;
@@ -117,6 +121,9 @@ fn check_restricted(node: &Node, session: &Session, command: &Command) -> Result
 /// subscribed to a channel.
 #[cold]
 fn check_session(node: &Node, session: &Session, command: &Command) -> Result<(), CommandError> {
+    if session.entry_port == EntryPort::Peer && !session.authenticated {
+        return check_unproven_peer(node, command);
+    }
     if !session.authenticated && !command.spec.flags.contains(Flags::NO_AUTH) && node.settings.needs_password() {
         return Err(CommandError::NoAuth);
     }
@@ -124,6 +131,30 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
         true => check_while_subscribed(session.client.protocol.load(Relaxed) < 3, command.full_name),
         false => Ok(()),
     }
+}
+
+/// A node or frontend that has proved neither the cluster's secret nor this node's password may
+/// forward requests for keys. It may not flush, and not call commands that no node forwards, such
+/// as CONFIG.
+fn check_unproven_peer(node: &Node, command: &Command) -> Result<(), CommandError> {
+    let spec = command.spec;
+    let is_upgrading =
+        || node.member().is_some_and(|member| has_member_without_proofs(&member.membership.state().borrow()));
+    let is_flush = spec.flags.contains(Flags::WRITE)
+        && spec.acl_categories().contains(Categories::DANGEROUS)
+        && spec.keys.is_empty();
+    match spec.flags.contains(Flags::ADMIN) || is_flush && !is_upgrading() {
+        false => Ok(()),
+        true => Err(CommandError::text(
+            "NOPERM another node demands its password for this command: give all nodes and frontends the same FOREBAY_CLUSTER_SECRET",
+        )),
+    }
+}
+
+/// Begins as ElastiCache's reply does, because client libraries go on without CONFIG after it.
+#[cold]
+fn disabled(command: &Command) -> CommandError {
+    CommandError::from(format!("ERR unknown command '{}', it is disabled by --disable-commands", command.full_name))
 }
 
 fn may_debug(node: &Node, session: &Session) -> bool {

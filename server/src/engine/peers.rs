@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::peer::{Answer, Feed, Hello, PeerHandler};
+use forebay_cluster::peer::{Answer, Caller, Feed, PeerHandler};
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
@@ -92,9 +92,10 @@ impl PeerRequests {
         PeerRequests { engine, client, host, runtime }
     }
 
-    fn bundle(&self, caller: &Hello, epoch: u64, content: Bytes) -> Option<Bundle> {
+    fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
         let received = ReceivedBundle::read(content)?;
-        let mut session = Session::new(Arc::clone(&self.client), 0, true, EntryPort::Peer);
+        let mut session =
+            Session::new(Arc::clone(&self.client), 0, caller.credentials.may_administer(), EntryPort::Peer);
         session.db = received.db;
         session.no_touch = received.no_touch;
         session.asker = caller.number.filter(|_| received.can_cache).map(|node| Asker { node, served: 0 });
@@ -111,7 +112,7 @@ impl PeerRequests {
 }
 
 impl PeerHandler for PeerRequests {
-    fn serve(&self, caller: &Hello, epoch: u64, request: Bytes, answer: Answer) {
+    fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
         if let (Some(&REVOKE), Some(member)) = (request.first(), self.engine.node().member()) {
             return answer.send(&hot::answer_revocation(&member.hot.copies, &request));
         }
@@ -165,7 +166,7 @@ impl PeerHandler for PeerRequests {
         });
     }
 
-    fn feed(&self, caller: &Hello, feed: Feed) -> Result<(), String> {
+    fn feed(&self, caller: &Caller, feed: Feed) -> Result<(), String> {
         let (Some(from), Some(member)) = (caller.number, self.engine.node().member()) else {
             return Err("only members of the same cluster can send each other changes for their replicas".to_owned());
         };

@@ -20,7 +20,13 @@ pub struct Identity {
     /// Threads that run requests.
     pub worker_threads: usize,
     pub port: u16,
+    /// The addresses of the listeners, with spaces between them.
     pub bind: String,
+    /// True if only the password keeps clients on other machines out.
+    pub relies_on_password: bool,
+    pub http_hosts: HttpHosts,
+    /// For each command, by its id: true if clients may not call it. Empty if they may call all.
+    pub disabled_commands: Box<[bool]>,
     pub databases: u16,
     pub executable: PathBuf,
     pub config_file: Option<PathBuf>,
@@ -35,4 +41,13 @@ pub enum DebugCommands {
     No,
     Local,
     Yes,
+}
+
+/// The host names under which the HTTP API answers, besides `localhost` and IP addresses.
+#[derive(Debug, Clone)]
+pub enum HttpHosts {
+    Any,
+    /// These names, and names without a dot. Any name while a password is set.
+    Local(Vec<String>),
+    Only(Vec<String>),
 }

@@ -5,10 +5,11 @@
 //! `command/config.rs`.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
+use forebay_cluster::peer::Password;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
@@ -24,7 +25,7 @@ pub struct Settings {
     pub lowering: Lowering,
     pub maxclients: AtomicUsize,
     /// The password of the default user.
-    pub requirepass: ArcSwapOption<Vec<u8>>,
+    pub requirepass: Arc<Password>,
     /// Connections are closed after this many seconds without a request. 0 for never.
     pub timeout: AtomicU64,
     /// Seconds between TCP keep-alive probes; 0 for none.
@@ -135,13 +136,13 @@ impl Settings {
 
     /// True if new connections must authenticate.
     pub fn needs_password(&self) -> bool {
-        self.requirepass.load().is_some()
+        self.requirepass.get().is_some()
     }
 
     /// True if `password` is the default user's password, or if that user has none. The time that
     /// this takes does not depend on the position of the first difference.
     pub fn admits(&self, password: &[u8]) -> bool {
-        match &*self.requirepass.load() {
+        match &*self.requirepass.get() {
             None => true,
             Some(right) => equal_in_constant_time(right, password),
         }
@@ -189,7 +190,7 @@ impl Default for Settings {
             withheld: AtomicU64::new(0),
             lowering: Lowering::default(),
             maxclients: AtomicUsize::new(defaults::MAXCLIENTS),
-            requirepass: ArcSwapOption::empty(),
+            requirepass: Arc::default(),
             timeout: AtomicU64::new(0),
             tcp_keepalive: AtomicU64::new(defaults::TCP_KEEPALIVE_SECONDS),
             proto_max_bulk_len: AtomicUsize::new(defaults::BULK),

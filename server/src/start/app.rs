@@ -10,7 +10,7 @@ use forebay_cluster::discovery::DiscoveryError;
 use forebay_cluster::membership::MembershipError;
 use forebay_cluster::state::Incarnation;
 use forebay_cluster::topology::address;
-use forebay_cluster::{NodeId, NodeNumber, PeerTlsError, Standing, Topology};
+use forebay_cluster::{Access, Listener, NodeId, NodeNumber, PeerTlsError, Standing, Topology};
 use forebay_origin::{Fault, Origin};
 use forebay_store::{Store, StoreConfig};
 use futures_util::FutureExt;
@@ -32,15 +32,16 @@ use crate::engine::Engine;
 use crate::front::{http, peer, resp};
 use crate::node::Node;
 use crate::node::clock::Clock;
-use crate::node::identity::Identity;
+use crate::node::identity::{HttpHosts, Identity};
 use crate::node::roles::{Role, Roles};
 use crate::node::settings::Settings;
 use crate::start::data_dir::DataDirError;
 use crate::start::descriptors;
-use crate::start::listeners::{ClusterListeners, Listeners, port_of};
+use crate::start::listeners::Listeners;
 use crate::start::node_address::NodeAddress;
 use crate::start::tls::{self, TlsAcceptor};
 use crate::telemetry::Telemetry;
+use crate::telemetry::logins::Logins;
 use crate::upkeep::housekeeping;
 use crate::upkeep::reclaim::Reclaimer;
 
@@ -98,26 +99,23 @@ impl App {
         async move {
             config.warnings.iter().for_each(|warning| warn!("{}", warning.as_log_line()));
             let mut listeners = Listeners::bind(&config.listeners, config.role.member()).map_err(StartError::Faults)?;
-            if let Some(peer_listeners) = listeners.cluster.as_ref().filter(|_| config.has_unprotected_peer_ports()) {
-                warn_of_unprotected_ports(config.listeners.bind, peer_listeners);
-            }
+            let access = config.access()?;
             let address = NodeAddress::find(config).await?;
             let ports = Ports::of(&listeners);
             let tls = config.tls.as_ref().map(tls::acceptor).transpose().map_err(StartError::Faults)?;
             let origin = start_origin(config).await.map_err(StartError::Faults)?;
             let (joining, cluster) = match (&config.role, listeners.cluster.take()) {
                 (ClusterRole::Member(cluster), Some(peer_listeners)) => {
-                    let (joining, cluster) = join(config, cluster, &address, ports, peer_listeners).await?;
+                    let (joining, cluster) = join(config, cluster, &address, ports, peer_listeners, &access).await?;
                     (Some(joining), Some(cluster))
                 }
-                (ClusterRole::Frontend(frontend), _) => {
-                    (None, Some(as_frontend(frontend, config.threads, config.peer_tls.as_ref())?))
-                }
+                (ClusterRole::Frontend(frontend), _) => (None, Some(as_frontend(frontend, config.threads, &access)?)),
                 (ClusterRole::Alone | ClusterRole::Member(_), _) => (None, None),
             };
-            let node = Arc::new(build(config, address, ports, origin, cluster)?);
+            let node = Arc::new(build(config, address, ports, origin, cluster, &access)?);
             tracking::watch(&node);
-            let app = App::open(node, listeners, (config.listeners.bind, ports), tls, joining, background).await?;
+            let app =
+                App::open(node, listeners, (config.listeners.bind.main(), ports), tls, joining, background).await?;
             app.announce();
             Ok(app)
         }
@@ -175,7 +173,7 @@ impl App {
         self.engine.node()
     }
 
-    /// The address on which all listeners accept connections.
+    /// The main address on which all listeners accept connections.
     pub fn bind(&self) -> IpAddr {
         self.bind
     }
@@ -205,24 +203,13 @@ impl App {
 impl Ports {
     fn of(listeners: &Listeners) -> Ports {
         Ports {
-            open: port_of(&listeners.open),
-            direct: listeners.direct.as_ref().map(port_of),
-            http: listeners.http.as_ref().map(port_of),
-            metrics: listeners.metrics.as_ref().map(port_of),
-            peer: listeners.cluster.as_ref().map(|cluster| port_of(&cluster.peer)),
+            open: listeners.open.port(),
+            direct: listeners.direct.as_ref().map(Listener::port),
+            http: listeners.http.as_ref().map(Listener::port),
+            metrics: listeners.metrics.as_ref().map(Listener::port),
+            peer: listeners.cluster.as_ref().map(|cluster| cluster.peer.port()),
         }
     }
-}
-
-/// Warns that the ports for nodes have no protection: passwords and `--tls-…` are for clients only.
-fn warn_of_unprotected_ports(bind: IpAddr, peer_listeners: &ClusterListeners) {
-    let (peer, raft) = (port_of(&peer_listeners.peer), port_of(&peer_listeners.raft));
-    warn!(
-        "any machine that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
-         without a password, and remove nodes: set --peer-tls-cert, --peer-tls-key and --peer-tls-ca, or allow only \
-         nodes and `forebay frontend` processes to reach these ports (a firewall, a security group) and confirm this \
-         with --insecure"
-    );
 }
 
 async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Fault>> {
@@ -238,6 +225,7 @@ fn build(
     ports: Ports,
     origin: Option<Arc<Origin>>,
     cluster: Option<Cluster>,
+    access: &Access,
 ) -> io::Result<Node> {
     let clock = Clock::new();
     let store = Store::new(StoreConfig { databases: config.databases, seed: rand::random(), ..StoreConfig::default() });
@@ -249,6 +237,9 @@ fn build(
         worker_threads: config.threads,
         port: ports.open,
         bind: config.listeners.bind.to_string(),
+        relies_on_password: config.relies_on_password(),
+        http_hosts: http_hosts(config),
+        disabled_commands: Table::get().marked(&config.disabled_commands),
         databases: config.databases,
         executable: std::env::current_exe().unwrap_or_default(),
         config_file: config.file.clone(),
@@ -263,8 +254,12 @@ fn build(
         reclaimer: Reclaimer::start()?,
         // Each worker thread has its own statistics, and so has the HTTP thread
         // (`Node::http_worker`).
-        telemetry: Telemetry::new(config.threads + 1, Table::get().size()),
-        settings: settings(config),
+        telemetry: Telemetry::new(
+            config.threads + 1,
+            Table::get().size(),
+            Logins::new(Arc::clone(&access.failed_logins)),
+        ),
+        settings: settings(config, access),
         identity,
         clock,
         store,
@@ -304,8 +299,9 @@ fn alone(NodeAddress { id, host, zone }: NodeAddress, ports: Ports) -> forebay_c
     }
 }
 
-fn settings(config: &Config) -> Settings {
-    let settings = Settings::default();
+fn settings(config: &Config, access: &Access) -> Settings {
+    let mut settings = Settings::default();
+    settings.requirepass = Arc::clone(&access.password);
     settings.maxmemory.store(config.maxmemory, Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
@@ -315,8 +311,18 @@ fn settings(config: &Config) -> Settings {
         settings.announce_address.get_or_init(|| address.clone());
     }
     settings.maxclients.store(descriptors::raise_limit_for(config.maxclients), Relaxed);
-    settings.requirepass.store(config.requirepass.as_ref().map(|password| Arc::new(password.clone().into_bytes())));
     settings
+}
+
+/// Without `--http-host`, hosts are checked only on the loopback interface without TLS. Elsewhere
+/// the node does not know the names that clients use, and with TLS the browser checks the name.
+fn http_hosts(config: &Config) -> HttpHosts {
+    let names = config.http_hosts.iter().chain(&config.identity.advertise).cloned().collect();
+    match config.http_hosts.is_empty() {
+        false => HttpHosts::Only(names),
+        true if config.listeners.bind.is_loopback() && config.tls.is_none() => HttpHosts::Local(names),
+        true => HttpHosts::Any,
+    }
 }
 
 fn lines(faults: &[Fault]) -> String {

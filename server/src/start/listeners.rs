@@ -4,10 +4,13 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use forebay_cluster::Listener;
 use forebay_origin::Fault;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
+use tracing::warn;
 
-use crate::config::{ClusterConfig, ListenerConfig};
+use crate::config::{Bind, ClusterConfig, ListenerConfig};
 
 /// The most connections that the system keeps for each listener until the node accepts them. The
 /// system may allow fewer (`net.core.somaxconn`).
@@ -16,19 +19,19 @@ const BACKLOG: u32 = 4096;
 /// The listening sockets of a node.
 pub struct Listeners {
     /// RESP for any client. Requests for keys of other nodes are forwarded.
-    pub open: TcpListener,
+    pub open: Listener,
     /// RESP for cluster-aware clients. Requests for keys of other nodes get a `MOVED` error.
-    pub direct: Option<TcpListener>,
-    pub http: Option<TcpListener>,
-    pub metrics: Option<TcpListener>,
+    pub direct: Option<Listener>,
+    pub http: Option<Listener>,
+    pub metrics: Option<Listener>,
     /// For other nodes: requests, replication and Raft.
     pub cluster: Option<ClusterListeners>,
 }
 
 /// The listening sockets for other nodes.
 pub struct ClusterListeners {
-    pub peer: TcpListener,
-    pub raft: TcpListener,
+    pub peer: Listener,
+    pub raft: Listener,
 }
 
 impl Listeners {
@@ -38,10 +41,8 @@ impl Listeners {
     /// Returns one fault for each port that cannot be opened.
     pub fn bind(config: &ListenerConfig, cluster: Option<&ClusterConfig>) -> Result<Listeners, Vec<Fault>> {
         let mut faults = Vec::new();
-        let mut listener = |flag: &str, port: Option<u16>| {
-            let address = SocketAddr::new(config.bind, port?);
-            bind(address).map_err(|error| faults.push(fault(flag, address, &error))).ok()
-        };
+        let mut listener =
+            |flag: &str, port: Option<u16>| listen(flag, &config.bind, port?).map_err(|fault| faults.push(fault)).ok();
         let open = listener("--port", Some(config.port));
         let direct = listener("--direct-port", config.direct_port);
         let http = listener("--http-port", config.http_port);
@@ -56,16 +57,37 @@ impl Listeners {
     }
 }
 
-/// The port of a listener. 0 if the system does not report it.
-pub fn port_of(listener: &TcpListener) -> u16 {
-    listener.local_addr().map_or(0, |address| address.port())
+/// Opens a port on all addresses. With port 0, the system chooses it for the main address.
+fn listen(flag: &str, addresses: &Bind, port: u16) -> Result<Listener, Fault> {
+    // Alone, `::` also stands for all IPv4 addresses. Beside one of them, it must leave them free.
+    let is_v6_only = addresses.addresses().iter().any(|address| address.ip.is_ipv4());
+    let main = SocketAddr::new(addresses.main(), port);
+    let mut listener = Listener::from(bind(main, is_v6_only).map_err(|error| fault(flag, main, &error))?);
+    for other in &addresses.addresses()[1..] {
+        let address = SocketAddr::new(other.ip, listener.port());
+        match bind(address, is_v6_only) {
+            Ok(socket) => listener.add(socket),
+            Err(error) if !other.is_optional => return Err(fault(flag, address, &error)),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                warn!(
+                    "{flag}: another program has {address}, so clients of localhost may reach it instead of this node"
+                );
+            }
+            // The machine has no IPv6.
+            Err(_) => {}
+        }
+    }
+    Ok(listener)
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpListener> {
     let socket = match address.ip() {
         IpAddr::V4(_) => TcpSocket::new_v4()?,
         IpAddr::V6(_) => TcpSocket::new_v6()?,
     };
+    if is_v6_only && address.is_ipv6() {
+        SockRef::from(&socket).set_only_v6(true)?;
+    }
     // Without this option, a restarted node could not bind its port while the system still keeps
     // closed connections of the former process (`TIME_WAIT`).
     socket.set_reuseaddr(true)?;
@@ -94,8 +116,8 @@ mod tests {
     #[tokio::test]
     async fn every_port_in_use_is_reported_with_its_flag() {
         let in_use = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let port = port_of(&in_use);
-        let bind = "127.0.0.1".parse().expect("an address");
+        let port = in_use.local_addr().expect("it is bound").port();
+        let bind = IpAddr::from([127, 0, 0, 1]).into();
         let config = ListenerConfig { bind, port, direct_port: None, http_port: Some(port), metrics_port: Some(0) };
         let faults = Listeners::bind(&config, None).err().expect("faults");
         let places: Vec<_> = faults.iter().map(|fault| fault.place.as_str()).collect();

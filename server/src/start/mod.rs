@@ -8,6 +8,7 @@ pub mod ecs;
 pub mod listeners;
 pub mod logging;
 pub mod node_address;
+mod process_list;
 pub mod program;
 mod required_feeds;
 pub mod signals;

@@ -39,7 +39,7 @@ impl NodeAddress {
             (None, None) => new(),
         };
         let address = task.as_ref().and_then(|task| task.address);
-        let host = advertise.clone().unwrap_or_else(|| host(config.listeners.bind, address));
+        let host = advertise.clone().unwrap_or_else(|| host(config.listeners.bind.main(), address));
         let zone = zone.clone().or_else(|| task.and_then(|task| task.zone));
         Ok(NodeAddress { id, host, zone })
     }

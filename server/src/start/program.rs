@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::start::app::{App, StartError};
 use crate::start::signals::Signals;
 use crate::start::tables;
-use crate::start::{logging, required_feeds};
+use crate::start::{logging, process_list, required_feeds};
 use forebay_cluster::membership::admin::AdminError;
 use forebay_cluster::membership::groups::GroupsError;
 use forebay_origin::Fault;
@@ -43,6 +43,8 @@ pub fn main() -> ExitCode {
         Err(ConfigError::CommandLine(error)) => error.exit(),
         Err(ConfigError::Faults(faults)) => return print_faults(&faults, MISUSE),
     };
+    // SAFETY: The process has no other thread yet.
+    unsafe { process_list::hide_secrets() };
     match prepare(&invocation.config).and_then(|runtime| run(&invocation, &runtime).map(|code| (runtime, code))) {
         Ok((runtime, code)) => {
             runtime.shutdown_timeout(RUNTIME_END);
@@ -62,7 +64,7 @@ fn run(invocation: &Invocation, runtime: &Runtime) -> Result<ExitCode, Box<dyn E
         Task::Check => {
             let findings = runtime.block_on(check::check(config));
             print(&findings)?;
-            let warnings = misspelt_variables().into_iter().chain(findings.advice);
+            let warnings = misspelt_variables().into_iter().chain(config.risks()).chain(findings.advice);
             warnings.for_each(|warning| eprintln!("{}", warning.as_warning()));
             Ok(if findings.faults.is_empty() { ExitCode::SUCCESS } else { print_faults(&findings.faults, 1) })
         }
@@ -131,7 +133,7 @@ fn prepare(config: &Config) -> Result<Runtime, Box<dyn Error>> {
 /// cluster ([`expelled`]), the function returns a failure without draining.
 async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartError> {
     let mut signals = Signals::listen()?;
-    for Fault { place, problem, hint, .. } in misspelt_variables() {
+    for Fault { place, problem, hint, .. } in misspelt_variables().into_iter().chain(config.risks()) {
         warn!("{place}: {problem}: {hint}");
     }
     // With `--tables` or `--feed-required`, the node may wait for the database here. A signal must

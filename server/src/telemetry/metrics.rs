@@ -86,6 +86,9 @@ fn connections(node: &Node, families: &mut Families) {
     families.counter("forebay_connections_accepted_total", "RESP connections accepted.", accepted);
     let refused = node.clients.refused();
     families.counter("forebay_connections_refused_total", "RESP connections refused because of maxclients.", refused);
+    let logins = node.telemetry.logins.counts().map(|(name, count)| (labels_of(&[("listener", name)]), count));
+    let help = "Wrong passwords of clients, and connections to the peer port or the Raft port without a valid proof.";
+    families.counters("forebay_failed_logins_total", help, logins);
     let traffic = node.telemetry.workers.traffic();
     families.counter("forebay_received_bytes_total", "Bytes received from RESP clients.", traffic.bytes_in);
     families.counter("forebay_sent_bytes_total", "Bytes sent to RESP clients.", traffic.bytes_out);

@@ -3,6 +3,7 @@
 
 pub mod figures;
 pub mod latency;
+pub mod logins;
 pub mod metrics;
 pub mod overview;
 pub mod per_worker;
@@ -14,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use dashmap::DashMap;
 
 use latency::LatencyEvents;
+use logins::Logins;
 use per_worker::PerWorker;
 use rates::{Rates, Totals};
 use slowlog::SlowLog;
@@ -25,6 +27,7 @@ pub struct Telemetry {
     pub slowlog: SlowLog,
     pub latency: LatencyEvents,
     pub errors: ErrorCounts,
+    pub logins: Logins,
     pub loads: LoadCounts,
     pub rates: Rates,
     /// Allocated bytes at the start, before there was any data.
@@ -60,12 +63,13 @@ pub struct LoadCounts {
 
 impl Telemetry {
     /// Creates counters for `workers` threads that run requests, and for `commands` commands.
-    pub fn new(workers: usize, commands: usize) -> Telemetry {
+    pub fn new(workers: usize, commands: usize, logins: Logins) -> Telemetry {
         Telemetry {
             workers: PerWorker::new(workers, commands),
             slowlog: SlowLog::default(),
             latency: LatencyEvents::default(),
             errors: ErrorCounts::default(),
+            logins,
             loads: LoadCounts::default(),
             rates: Rates::default(),
             used_at_start: crate::node::memory::used(),
@@ -81,10 +85,11 @@ impl Telemetry {
         self.rates.sample(now, totals);
     }
 
-    /// Resets the counters of requests and of error replies, for `CONFIG RESETSTAT`.
+    /// Resets the counters of requests, error replies and failed logins, for `CONFIG RESETSTAT`.
     pub fn reset(&self) {
         self.workers.reset();
         self.errors.reset();
+        self.logins.reset();
     }
 }
 

@@ -57,6 +57,11 @@ impl Change {
         Change::CallIn { groups: Vec::new(), memories: vec![checkpoint(placement)] }
     }
 
+    /// True if this change sets the placement.
+    pub fn is_placement(&self) -> bool {
+        matches!(self, Change::CallIn { memories, .. } if memories.iter().any(|(name, _)| name == NAME))
+    }
+
     /// The first change of a new cluster: it may use the formats of `release`.
     pub fn begin(release: Release, placement: Placement) -> Change {
         let is_default = placement == Placement::default();

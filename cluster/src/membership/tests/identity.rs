@@ -61,7 +61,7 @@ async fn calls_for_another_node_another_version_or_another_cluster_are_refused()
     node.joined().await;
     let raft_port = node.state().members().next().expect("itself").description.raft_port;
     let ours = node.state().cluster();
-    let mut client = RaftClient::new(dial(&format!("127.0.0.1:{raft_port}"), None).expect("an address"));
+    let mut client = RaftClient::new(dial(&format!("127.0.0.1:{raft_port}"), &Access::default()).expect("an address"));
     let call = |cluster: [u8; 16], protocol, to| Call {
         cluster: cluster.to_vec().into(),
         protocol,
@@ -80,7 +80,7 @@ async fn calls_for_another_node_another_version_or_another_cluster_are_refused()
     let renewal = Renewal { cluster: vec![7; 16].into(), protocol: PEER_PROTOCOL, number: 1, incarnation: 1, epoch: 0 };
     assert_eq!(client.renew(renewal).await.expect_err("it is refused").code(), Code::FailedPrecondition);
     let question = service::request(Some(ClusterId([7; 16])), &());
-    let mut client = service::client(dial(&node.address, None).expect("an address"));
+    let mut client = service::client(dial(&node.address, &Access::default()).expect("an address"));
     assert_eq!(client.status(question).await.expect_err("it is refused").code(), Code::FailedPrecondition);
     node.crash().await;
 }
@@ -104,7 +104,7 @@ async fn a_refusal_by_another_cluster_at_a_former_address_is_not_final() {
     assert!(matches!(asked, Err(ProposeError::NoLeader(_))), "{asked:?}");
     let content = super::super::wire::encode(&proposal).into();
     let request = Request { content, cluster: cluster.0.to_vec().into(), ..empty_request() };
-    let mut client = service::client(dial(&second.address, None).expect("an address"));
+    let mut client = service::client(dial(&second.address, &Access::default()).expect("an address"));
     let forwarded = client.propose(request).await.expect("it answers").into_inner();
     let forwarded: AttemptResult = super::super::wire::decode(&forwarded.content).expect("an outcome");
     assert!(matches!(forwarded, AttemptResult::NotNow(_)), "{forwarded}");
@@ -137,7 +137,7 @@ async fn the_command_line_works_through_any_node() {
     use futures_util::StreamExt;
 
     let nodes = cluster(3).await;
-    let admin = Admin::new(&nodes[2].address, None).expect("an address");
+    let admin = Admin::new(&nodes[2].address, &Access::default()).expect("an address");
     let mut states = Box::pin(admin.watch().await.expect("it answers"));
     let status = admin.status().await.expect("it answers");
     assert_eq!((up(&status.state), status.voters.len()), (3, 3));

@@ -15,7 +15,7 @@ struct RunningWatcher {
 impl RunningWatcher {
     fn start(seeds: &[&str]) -> RunningWatcher {
         let seeds: Vec<String> = seeds.iter().map(|seed| (*seed).to_owned()).collect();
-        let watcher = Arc::new(Watcher::new(seeds.into(), None));
+        let watcher = Arc::new(Watcher::new(seeds.into(), Access::default()));
         let works = Arc::clone(&watcher);
         RunningWatcher { watcher, task: tokio::spawn(async move { match works.watch().await {} }) }
     }
@@ -107,7 +107,7 @@ async fn known_members_are_asked_before_the_source_of_seeds() {
     let source = "dns:forebay.test".parse().expect("a source");
     loop {
         let seeds = Seeds::new(Vec::new(), Some(&source), 8001, Some(server)).expect("it can be asked");
-        let watcher = Arc::new(Watcher::new(seeds, None));
+        let watcher = Arc::new(Watcher::new(seeds, Access::default()));
         watcher.state.send_replace(node.state());
         let (works, began) = (Arc::clone(&watcher), Instant::now());
         let working = RunningWatcher { watcher, task: tokio::spawn(async move { match works.watch().await {} }) };

@@ -21,7 +21,7 @@ use crate::start::tables;
 /// If the file cannot be read, if the groups are invalid, if no node or database answers, if the
 /// cluster refuses, if the group to show does not exist, or if the output cannot be written.
 pub async fn administer_groups(action: &GroupsAction, config: &Config) -> Result<(), AdministerError> {
-    let connect = || super::connect(&config.node, config.peer_tls.as_ref());
+    let connect = || super::connect(config);
     match action {
         GroupsAction::Apply { file, unchecked, allow_empty } => {
             apply(&connect()?, file, *unchecked, *allow_empty).await

@@ -410,13 +410,19 @@ fn directory(_: &Node) -> String {
 }
 
 fn password(node: &Node) -> String {
-    let password = node.settings.requirepass.load();
+    let password = node.settings.requirepass.get();
     password.as_ref().map(|password| String::from_utf8_lossy(password).into_owned()).unwrap_or_default()
 }
 
 fn set_password(node: &Node, value: &Value) {
     let password = value.to_string().into_bytes();
-    node.settings.requirepass.store((!password.is_empty()).then(|| Arc::new(password)));
+    if password.is_empty() && node.settings.needs_password() && node.identity.relies_on_password {
+        let bind = &node.identity.bind;
+        tracing::warn!(
+            "CONFIG SET has removed the password: any machine that can connect to {bind} can read and write every key"
+        );
+    }
+    node.settings.requirepass.set((!password.is_empty()).then_some(password));
 }
 
 fn percentiles(node: &Node) -> String {

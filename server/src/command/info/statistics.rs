@@ -43,12 +43,12 @@ pub(super) fn stats(report: &mut Report<'_>) {
         "instantaneous_eventloop_cycles_per_sec",
     ]);
     report.field("instantaneous_eventloop_duration_usec", 0);
-    report.zeros(&[
-        "acl_access_denied_auth",
-        "acl_access_denied_cmd",
-        "acl_access_denied_key",
-        "acl_access_denied_channel",
-    ]);
+    let logins = &report.node.telemetry.logins;
+    report.field("acl_access_denied_auth", logins.of_clients());
+    for (listener, count) in logins.counts() {
+        report.field(&format!("failed_logins_{listener}"), count);
+    }
+    report.zeros(&["acl_access_denied_cmd", "acl_access_denied_key", "acl_access_denied_channel"]);
 }
 
 fn channels_and_tracking(report: &mut Report<'_>) {

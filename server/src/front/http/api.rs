@@ -12,6 +12,7 @@
 //! |---|---|
 //! | 400 | the request has no key, or its body is incomplete |
 //! | 401 | the password is missing or wrong |
+//! | 403 | the `Host` is not allowed |
 //! | 408 | the body did not arrive in time |
 //! | 409 | the value is neither a string nor a hash |
 //! | 413 | the body is larger than `proto-max-bulk-len` |
@@ -39,7 +40,7 @@ use forebay_origin::Shape;
 use forebay_resp::{Args, Reply};
 
 use super::parsed_reply::{Fields, ParsedReply};
-use super::serve::Ends;
+use super::serve::Connection;
 use crate::client::clients::Client;
 use crate::client::session::{self, Session};
 use crate::engine::{Engine, unsure};
@@ -53,17 +54,21 @@ const BYTES: &str = "application/octet-stream";
 
 type EngineState = State<Arc<Engine>>;
 
-pub(super) async fn get(State(engine): EngineState, ends: Extension<Ends>, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn get(
+    State(engine): EngineState,
+    connection: Extension<Connection>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let Some(key) = key_of(query.as_deref()) else {
         return no_key();
     };
-    let mut answer = run(&engine, *ends, &[b"GET", &key]).await;
+    let mut answer = run(&engine, &connection, &[b"GET", &key]).await;
     if answer.is_wrong_type() {
-        answer = run(&engine, *ends, &[b"HGETALL", &key]).await;
+        answer = run(&engine, &connection, &[b"HGETALL", &key]).await;
     }
     match answer {
         ParsedReply::Value(value) => {
-            let kind = content_type(&engine, *ends, &key, &value).await;
+            let kind = content_type(&engine, &connection, &key, &value).await;
             body(kind, value)
         }
         ParsedReply::Array(items) if !items.is_empty() => match serde_json::to_vec(&Fields(&items)) {
@@ -80,7 +85,7 @@ pub(super) async fn get(State(engine): EngineState, ends: Extension<Ends>, RawQu
 
 pub(super) async fn put(
     State(engine): EngineState,
-    ends: Extension<Ends>,
+    connection: Extension<Connection>,
     RawQuery(query): RawQuery,
     content: Body,
 ) -> Response {
@@ -93,27 +98,32 @@ pub(super) async fn put(
         Ok(Err(error)) => return bad_body(&error, limit),
         Err(_) => return text(StatusCode::REQUEST_TIMEOUT, "the value did not arrive in time\n"),
     };
-    match run(&engine, *ends, &[b"SET", &key, &value]).await {
+    match run(&engine, &connection, &[b"SET", &key, &value]).await {
         ParsedReply::Status(_) => text(StatusCode::OK, "OK\n"),
         other => unexpected(other),
     }
 }
 
-pub(super) async fn delete(State(engine): EngineState, ends: Extension<Ends>, RawQuery(query): RawQuery) -> Response {
+pub(super) async fn delete(
+    State(engine): EngineState,
+    connection: Extension<Connection>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let Some(key) = key_of(query.as_deref()) else {
         return no_key();
     };
-    match run(&engine, *ends, &[b"DEL", &key]).await {
+    match run(&engine, &connection, &[b"DEL", &key]).await {
         ParsedReply::Integer(removed) => text(StatusCode::OK, format!("{removed}\n")),
         other => unexpected(other),
     }
 }
 
 /// Runs a command in a session of its own.
-async fn run(engine: &Engine, ends: Ends, arguments: &[&[u8]]) -> ParsedReply {
+async fn run(engine: &Engine, connection: &Connection, arguments: &[&[u8]]) -> ParsedReply {
+    let _busy = connection.admitted.busy();
     let node = engine.node();
     let now = node.clock.unix_millis();
-    let client = Arc::new(Client::unlisted(ends.peer, ends.local, now));
+    let client = Arc::new(Client::unlisted(connection.peer, connection.local, now));
     // The HTTP layer has checked the password.
     let mut session = Session::new(client, node.http_worker(), true, session::EntryPort::Open);
     session.now = now;
@@ -139,12 +149,12 @@ fn key_of(query: Option<&str>) -> Option<Vec<u8>> {
     (!key.is_empty()).then(|| key.into_owned())
 }
 
-async fn content_type(engine: &Engine, ends: Ends, key: &[u8], value: &[u8]) -> &'static str {
+async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], value: &[u8]) -> &'static str {
     let node = engine.node();
     let is_json = match node.is_frontend() {
         // A frontend, a process that only forwards requests, has no groups. So it asks a node for
         // the group, unless the value cannot be JSON.
-        true => may_be_json(value) && is_of_a_json_group(&run(engine, ends, &[b"FOREBAY.EXPLAIN", key]).await),
+        true => may_be_json(value) && is_of_a_json_group(&run(engine, connection, &[b"FOREBAY.EXPLAIN", key]).await),
         false => {
             let origin = node.origin.as_ref();
             let shape = origin.and_then(|origin| Some(origin.groups().rules_of(key)?.group.as_));

@@ -7,6 +7,7 @@
 mod api;
 mod console;
 mod health;
+mod hosts;
 mod parsed_reply;
 mod password;
 mod serve;
@@ -21,7 +22,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use tokio::net::TcpListener;
+use forebay_cluster::Listener;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
@@ -42,12 +43,10 @@ impl Thread {
     /// When the system cannot create the thread or its runtime.
     pub fn start(
         engine: &Arc<Engine>,
-        http: Option<TcpListener>,
-        metrics: Option<TcpListener>,
+        http: Option<Listener>,
+        metrics: Option<Listener>,
         tls: Option<TlsAcceptor>,
     ) -> io::Result<Thread> {
-        let http = http.map(TcpListener::into_std).transpose()?;
-        let metrics = metrics.map(TcpListener::into_std).transpose()?;
         let stop = CancellationToken::new();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let serving = serve_all(http, metrics, tls, Arc::clone(engine), stop.clone());
@@ -70,14 +69,14 @@ impl Thread {
 }
 
 async fn serve_all(
-    http: Option<std::net::TcpListener>,
-    metrics: Option<std::net::TcpListener>,
+    http: Option<Listener>,
+    metrics: Option<Listener>,
     tls: Option<TlsAcceptor>,
     engine: Arc<Engine>,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let http = http.map(TcpListener::from_std).transpose()?;
-    let metrics = metrics.map(TcpListener::from_std).transpose()?;
+    let http = http.map(Listener::moved_here).transpose()?;
+    let metrics = metrics.map(Listener::moved_here).transpose()?;
     tokio::join!(
         serve::serve(http, api_router(&engine), tls, stop.clone()),
         serve::serve(metrics, metrics_router(&engine), None, stop),
@@ -91,7 +90,8 @@ fn api_router(engine: &Arc<Engine>) -> Router {
     let guarded = Router::new()
         .route("/", get(console::page))
         .route("/api", get(api::get).put(api::put).delete(api::delete))
-        .route_layer(from_fn_with_state(Arc::clone(engine), password::require));
+        .route_layer(from_fn_with_state(Arc::clone(engine), password::require))
+        .route_layer(from_fn_with_state(Arc::clone(engine), hosts::require));
     health_router(engine).merge(guarded).with_state(Arc::clone(engine))
 }
 

@@ -10,14 +10,21 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use super::health;
+use super::serve::Connection;
+use super::{health, hosts};
 use crate::engine::Engine;
+use crate::node::Node;
 
 /// Refuses requests without the password, if one is set.
 pub(super) async fn require(State(engine): State<Arc<Engine>>, request: Request, next: Next) -> Response {
-    let settings = &engine.node().settings;
-    let given = request.headers().get(header::AUTHORIZATION).and_then(|value| password(value.as_bytes()));
-    let admitted = !settings.needs_password() || given.is_some_and(|password| settings.admits(&password));
+    let Node { settings, telemetry, .. } = &**engine.node();
+    let given = request.headers().get(header::AUTHORIZATION).map(|value| password(value.as_bytes()));
+    let is_right = |given: &Option<Vec<u8>>| given.as_ref().is_some_and(|password| settings.admits(password));
+    let admitted = !settings.needs_password() || given.as_ref().is_some_and(is_right);
+    // A request without credentials is no failed login, because a browser always begins with one.
+    if let Some(connection) = request.extensions().get::<Connection>().filter(|_| !admitted && given.is_some()) {
+        telemetry.logins.failed_by_http(connection.peer.ip());
+    }
     match admitted {
         true => next.run(request).await,
         false => {
@@ -27,10 +34,13 @@ pub(super) async fn require(State(engine): State<Arc<Engine>>, request: Request,
     }
 }
 
-/// Like [`require`], but only for `/ready?full`, which shows the database's address and errors.
+/// Checks host and password only for `/ready?full`, which shows the database's address and errors.
 pub(super) async fn require_for_full(state: State<Arc<Engine>>, request: Request, next: Next) -> Response {
     match health::is_full(request.uri().query()) {
-        true => require(state, request, next).await,
+        true => match hosts::refusal(state.node(), &request) {
+            None => require(state, request, next).await,
+            Some(response) => response,
+        },
         false => next.run(request).await,
     }
 }

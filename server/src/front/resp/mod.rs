@@ -17,8 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use forebay_cluster::Listener;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -38,7 +39,7 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Accepts connections until `closing` is cancelled. Then also accepts the connections that the
 /// system has already established, because the system would reset them when the listener closes.
 pub async fn accept(
-    listener: TcpListener,
+    mut listener: Listener,
     entry_port: EntryPort,
     engine: Arc<Engine>,
     workers: Arc<Workers>,
@@ -55,8 +56,8 @@ pub async fn accept(
     }
     // The standard library's listener asks the system itself. The runtime may not know yet that
     // connections are waiting.
-    let Ok(listener) = listener.into_std() else { return };
-    while let Ok((stream, peer)) = listener.accept() {
+    let sockets = listener.into_std().unwrap_or_default();
+    while let Some((stream, peer)) = sockets.iter().find_map(|socket| socket.accept().ok()) {
         if stream.set_nonblocking(true).is_ok()
             && let Ok(stream) = TcpStream::from_std(stream)
         {
@@ -74,6 +75,9 @@ async fn admit(engine: &Arc<Engine>, workers: &Workers, entry_port: EntryPort, s
     let Ok(local) = stream.local_addr() else {
         return;
     };
+    if node.clients.len() >= limit && node.settings.needs_password() {
+        node.clients.end_one_without_login(now);
+    }
     let descriptor = std::os::fd::AsRawFd::as_raw_fd(&stream);
     match node.clients.admit(limit, peer, local, descriptor, now) {
         None => {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::JoinHandle;
 
-use forebay_cluster::listener::PeerPort;
+use forebay_cluster::listener::{Checked, PeerPort};
 use forebay_cluster::peer::{WorkerStream, WorkerThread, enter, gather_on_this_thread, send_gathered};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -47,7 +47,7 @@ pub struct Threads(Vec<JoinHandle<()>>);
 /// An accepted connection.
 enum Arrival {
     Client { stream: std::net::TcpStream, registered: RegisteredClient },
-    Peer { stream: std::net::TcpStream, port: Arc<PeerPort> },
+    Peer { connection: Checked, port: Arc<PeerPort> },
 }
 
 /// Gives the connections with other nodes access to this worker's tasks and sockets.
@@ -105,10 +105,8 @@ impl Workers {
     }
 
     /// Hands another node's connection to the next worker in turn.
-    pub(crate) async fn serve_peer(&self, stream: TcpStream, port: &Arc<PeerPort>) {
-        if let Ok(stream) = stream.into_std() {
-            self.queue(Arrival::Peer { stream, port: Arc::clone(port) }).await;
-        }
+    pub(crate) async fn serve_peer(&self, connection: Checked, port: Arc<PeerPort>) {
+        self.queue(Arrival::Peer { connection, port }).await;
     }
 
     async fn queue(&self, arrival: Arrival) {
@@ -171,9 +169,9 @@ async fn serve_all(mut arrivals: mpsc::Receiver<Arrival>, worker: &Arc<Worker>, 
             }
             // Not tracked, because other nodes keep their connections open, and the shutdown must
             // not wait for them.
-            Arrival::Peer { stream, port } => {
+            Arrival::Peer { connection, port } => {
                 let access = Rc::clone(&access);
-                spawner.spawn_task(Box::pin(async move { port.serve(access, stream).await }));
+                spawner.spawn_task(Box::pin(async move { port.serve_on(access, connection).await }));
             }
         }
     }
@@ -218,6 +216,7 @@ impl Worker {
         registered: &RegisteredClient,
     ) {
         let authenticated = !self.engine.node().settings.needs_password();
+        registered.client.has_logged_in.store(authenticated, Relaxed);
         let session = Session::new(Arc::clone(&registered.client), self.number, authenticated, registered.entry_port);
         Connection::new(stream, session, Arc::clone(&self.engine), Arc::clone(&self.bulk)).serve().await;
     }

@@ -1,0 +1,143 @@
+//! How processes prove to each other that they belong to the cluster.
+//!
+//! | The node has | A caller without a proof |
+//! |---|---|
+//! | certificates ([`PeerTls`]), or a secret that it requires | is refused |
+//! | neither, but a password for clients | can use keys, but cannot administer the cluster |
+//! | none of these | can do everything |
+//!
+//! Each connection is checked once, when it opens ([`handshake`]). So requests cost nothing more.
+
+pub(crate) mod handshake;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use arc_swap::{ArcSwapOption, Guard};
+
+use crate::failed_logins::FailedLogins;
+use crate::tls::PeerTls;
+use handshake::PasswordProof;
+
+/// The proofs that a process shows to nodes, and demands from their callers.
+#[derive(Clone, Default)]
+pub struct Access {
+    pub tls: Option<PeerTls>,
+    pub secrets: Option<ClusterSecrets>,
+    /// The password of the process's clients.
+    pub password: Arc<Password>,
+    /// Counts and logs the refused callers.
+    pub failed_logins: Arc<FailedLogins>,
+}
+
+/// The secret that all processes of a cluster share.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ClusterSecrets {
+    pub secret: String,
+    /// A second valid secret, while the secret is being changed.
+    pub other: Option<String>,
+    /// True if the other end must prove a secret. While it is false, the other end may have none.
+    pub is_required: bool,
+}
+
+/// The password of clients. `CONFIG SET` can change it at any time.
+#[derive(Default)]
+pub struct Password {
+    value: ArcSwapOption<Vec<u8>>,
+    /// Rises with each change.
+    version: AtomicU64,
+}
+
+/// The proof that a caller gave when it connected. Each request of the connection carries it.
+#[derive(Clone, Default)]
+pub struct Credentials(Option<Arc<Unproven>>);
+
+/// A caller that proved neither a secret, nor a certificate, nor this node's password.
+struct Unproven {
+    password: Arc<Password>,
+    proof: Option<PasswordProof>,
+    /// The version of the password with which `proof` was last compared, or [`PROVEN`].
+    compared: AtomicU64,
+}
+
+const PROVEN: u64 = u64::MAX;
+
+impl Access {
+    /// True if callers must prove the secret.
+    pub(crate) fn requires_secret(&self) -> bool {
+        self.secrets.as_ref().is_some_and(|secrets| secrets.is_required)
+    }
+}
+
+impl Password {
+    /// Sets the password, or removes it.
+    pub fn set(&self, password: Option<Vec<u8>>) {
+        self.value.store(password.map(Arc::new));
+        self.version.fetch_add(1, Release);
+    }
+
+    /// The password, if one is set.
+    pub fn get(&self) -> Guard<Option<Arc<Vec<u8>>>> {
+        self.value.load()
+    }
+
+    /// A number that changes with the password.
+    pub fn version(&self) -> u64 {
+        self.version.load(Acquire)
+    }
+}
+
+impl Credentials {
+    /// The credentials of a caller that proved no secret and no certificate.
+    pub(crate) fn by_password(password: &Arc<Password>, proof: Option<PasswordProof>) -> Credentials {
+        let never = AtomicU64::new(PROVEN - 1);
+        let caller = Unproven { password: Arc::clone(password), proof, compared: never };
+        Credentials((!caller.knows_password()).then(|| Arc::new(caller)))
+    }
+
+    /// The credentials of the connection that a request came by.
+    ///
+    /// # Errors
+    /// When the request did not come through a [`PeerPort`](crate::listener::PeerPort).
+    pub fn of<T>(request: &tonic::Request<T>) -> Result<Credentials, tonic::Status> {
+        let credentials = request.extensions().get().cloned();
+        credentials.ok_or_else(|| tonic::Status::internal("the caller's connection was not checked"))
+    }
+
+    /// True if the caller may flush the cache, apply groups, and drain or remove nodes.
+    #[inline]
+    pub fn may_administer(&self) -> bool {
+        self.0.as_ref().is_none_or(|caller| caller.knows_password())
+    }
+}
+
+impl Unproven {
+    /// The proof is compared again after each change of the password, because an operator changes
+    /// it on one node after the other. A caller that was once accepted stays so, as a client does.
+    fn knows_password(&self) -> bool {
+        let (compared, version) = (self.compared.load(Relaxed), self.password.version());
+        if compared == PROVEN || compared == version {
+            return compared == PROVEN;
+        }
+        let is_right = |password: &Arc<Vec<u8>>| self.proof.as_ref().is_some_and(|proof| proof.is_of(password));
+        let knows = self.password.get().as_ref().is_none_or(is_right);
+        self.compared.store(if knows { PROVEN } else { version }, Relaxed);
+        knows
+    }
+}
+
+/// Does not show the secrets.
+impl fmt::Debug for ClusterSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterSecrets").field("is_required", &self.is_required).finish_non_exhaustive()
+    }
+}
+
+/// Does not show the secrets.
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("tls", &self.tls).field("secrets", &self.secrets).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,184 @@
+//! The exchange by which both ends of a new connection prove the cluster's secret. It precedes TLS
+//! and HTTP/2. A caller without a secret and without a password leaves it out.
+//!
+//! | Step | Sender | Content |
+//! |---|---|---|
+//! | 1 | caller | [`GREETING`], 32 random bytes |
+//! | 2 | node | [`GREETING`], 32 random bytes |
+//! | 3 | caller | proofs of its secret, its other secret and its password |
+//! | 4 | node | a proof of the secret that matched |
+//!
+//! A proof is an HMAC-SHA256 of its purpose and all random bytes, or zeros for none. So the secret
+//! never crosses the network, and a recorded proof is of no use on another connection. That matters
+//! because nodes go on dialling the address of a former member, which a stranger may have by now.
+//! The caller proves first, so that a stranger who connects gets nothing to test guesses against.
+//!
+//! A node before version 0.4.1 ends the connection after step 1, because that is not HTTP/2. The
+//! caller then connects again without the exchange, unless it requires the secret.
+
+use std::io;
+
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::{Access, ClusterSecrets, Credentials};
+
+/// Neither HTTP/2 (`P`) nor TLS (0x16) begins with its first byte.
+const GREETING: &[u8; 16] = b"forebay-proof-1\n";
+
+type Random = [u8; 32];
+type Proof = [u8; 32];
+
+const NO_PROOF: Proof = [0; 32];
+
+/// The random bytes of the caller and of the node.
+#[derive(Clone, Copy)]
+struct Challenge([Random; 2]);
+
+/// Makes proofs differ, so that none can be used in the place of another.
+#[derive(Clone, Copy)]
+enum Purpose {
+    SecretOfCaller = 1,
+    SecretOfNode = 2,
+    Password = 3,
+}
+
+/// A caller's proof of its clients' password.
+pub(crate) struct PasswordProof {
+    challenge: Challenge,
+    proof: Proof,
+}
+
+/// Why a caller is refused. The node logs the text, and sends it to the caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SecretRefusal {
+    #[error(
+        "the node requires the cluster's secret, and the caller has none: set FOREBAY_CLUSTER_SECRET at the caller"
+    )]
+    Missing,
+    #[error("the node and the caller have different secrets: check FOREBAY_CLUSTER_SECRET at both")]
+    Wrong,
+}
+
+/// The node that was dialled did not prove the secret, and this process requires it.
+#[derive(Debug, thiserror::Error)]
+#[error("the other end does not prove the cluster's secret: check FOREBAY_CLUSTER_SECRET at both ends")]
+pub(crate) struct UnprovenNode;
+
+/// Connects to `address`, a host and a port, and exchanges the proofs.
+///
+/// # Errors
+/// When the connection fails, or the node does not prove a secret that is required.
+pub(crate) async fn connect(address: &str, access: &Access) -> io::Result<TcpStream> {
+    let mut stream = open(address).await?;
+    // A certificate proves more than the password does.
+    let password = access.password.get().clone().filter(|_| access.tls.is_none());
+    if access.secrets.is_none() && password.is_none() {
+        return Ok(stream);
+    }
+    let Some(challenge) = ask_for_challenge(&mut stream).await? else {
+        return if access.requires_secret() { Err(io::Error::other(UnprovenNode)) } else { open(address).await };
+    };
+    let [secret, other] = both(access.secrets.as_ref());
+    let proofs = [
+        challenge.prove(Purpose::SecretOfCaller, secret),
+        challenge.prove(Purpose::SecretOfCaller, other),
+        challenge.prove(Purpose::Password, password.as_ref().map(|password| &password[..])),
+    ];
+    stream.write_all(proofs.as_flattened()).await?;
+    let answer = read(&mut stream).await?;
+    let is_proven = [secret, other].into_iter().flatten().any(|key| challenge.is(&answer, Purpose::SecretOfNode, key));
+    if access.requires_secret() && !is_proven { Err(io::Error::other(UnprovenNode)) } else { Ok(stream) }
+}
+
+async fn open(address: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// `None` if the other end does not know the exchange.
+async fn ask_for_challenge(stream: &mut TcpStream) -> io::Result<Option<Challenge>> {
+    let own: Random = rand::random();
+    stream.write_all(&[&GREETING[..], &own].concat()).await?;
+    match read(stream).await {
+        Ok(greeting) if greeting == *GREETING => Ok(Some(Challenge([own, read(stream).await?]))),
+        Ok(_) | Err(_) => Ok(None),
+    }
+}
+
+/// Checks a caller that has just connected. Reads nothing from a caller without the exchange.
+///
+/// # Errors
+/// When the connection ends, or begins like the exchange and goes on differently.
+pub(crate) async fn accept(stream: &mut TcpStream, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if first[0] != GREETING[0] {
+        return Ok(without_secret(access, None));
+    }
+    if read(stream).await? != *GREETING {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let challenge = Challenge([read(stream).await?, rand::random()]);
+    stream.write_all(&[&GREETING[..], &challenge.0[1]].concat()).await?;
+    let proofs: [Proof; 2] = [read(stream).await?, read(stream).await?];
+    let password = PasswordProof { challenge, proof: read(stream).await? };
+    let is_proven = |key: &&[u8]| proofs.iter().any(|proof| challenge.is(proof, Purpose::SecretOfCaller, key));
+    let shared = both(access.secrets.as_ref()).into_iter().flatten().find(is_proven);
+    stream.write_all(&challenge.prove(Purpose::SecretOfNode, shared)).await?;
+    Ok(match shared {
+        Some(_) => Ok(Credentials::default()),
+        None if access.secrets.is_some() && proofs[0] != NO_PROOF => Err(SecretRefusal::Wrong),
+        None => without_secret(access, Some(password).filter(|password| password.proof != NO_PROOF)),
+    })
+}
+
+fn without_secret(access: &Access, password: Option<PasswordProof>) -> Result<Credentials, SecretRefusal> {
+    match access.tls {
+        _ if access.requires_secret() => Err(SecretRefusal::Missing),
+        // The TLS handshake follows, and refuses callers without a certificate.
+        Some(_) => Ok(Credentials::default()),
+        None => Ok(Credentials::by_password(&access.password, password)),
+    }
+}
+
+fn both(secrets: Option<&ClusterSecrets>) -> [Option<&[u8]>; 2] {
+    let other = secrets.and_then(|secrets| secrets.other.as_ref());
+    [secrets.map(|secrets| secrets.secret.as_bytes()), other.map(String::as_bytes)]
+}
+
+async fn read<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    stream.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+impl Challenge {
+    fn prove(&self, purpose: Purpose, key: Option<&[u8]>) -> Proof {
+        key.map_or(NO_PROOF, |key| self.mac(purpose, key).finalize().into_bytes().into())
+    }
+
+    /// Compares in constant time.
+    fn is(&self, proof: &Proof, purpose: Purpose, key: &[u8]) -> bool {
+        self.mac(purpose, key).verify_slice(proof).is_ok()
+    }
+
+    fn mac(&self, purpose: Purpose, key: &[u8]) -> Hmac<Sha256> {
+        let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+        mac.chain_update(GREETING).chain_update([purpose as u8]).chain_update(self.0.as_flattened())
+    }
+}
+
+impl PasswordProof {
+    pub(crate) fn is_of(&self, password: &[u8]) -> bool {
+        self.challenge.is(&self.proof, Purpose::Password, password)
+    }
+}
+
+#[cfg(test)]
+mod tests;
