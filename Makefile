@@ -62,14 +62,14 @@ test-applications: setup
 	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,cluster_applications)
 
-# The commits of release 0.1, of the release before the present one, and of the last one whose feeds
-# had other checkpoints.
-FROM ?= cf5729d e5533a2d 26d7cc01
+# The commits of release 0.1, of the release before the present one, of the last one whose feeds had
+# other checkpoints, and of the last one without the cluster's secret.
+FROM ?= cf5729d e5533a2d 26d7cc01 0f1608a6
 test-upgrade: setup
 	cargo build --release -p forebay
 	for commit in $(FROM); do \
 		old=$$(redis-tests/scripts/old-release $$commit) && \
-		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) || exit; \
+		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade upgrade_secret) || exit; \
 	done
 
 check: setup
@@ -96,14 +96,14 @@ IN_FULL_SIZE = $(RELEASE) \
 
 # Figures need full size: a release build, one test at a time, and 10,000 clients. FOREBAY_HERD_RATIO:
 # the slowest reply may take at most three times as long as the query that all clients wait for.
-SHOW = readthrough herd outage hostile drain expiry_wave pressure bound
+SHOW = readthrough herd outage hostile drain expiry_wave pressure bound silent_connections
 show:
 	redis-tests/scripts/setup
 	cargo build --release -p forebay
 	FOREBAY_HERD=10000 FOREBAY_HERD_RATIO=3 FOREBAY_KEYS=1000000 FOREBAY_READERS=1000 FOREBAY_LARGE=64 FOREBAY_LIMIT=256 \
 		$(call IN_FULL_SIZE,$(SHOW))
 
-SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_tls cluster_ipv6
+SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6
 show-cluster:
 	redis-tests/scripts/setup
 	cargo build --release -p forebay
