@@ -3,6 +3,7 @@
 import difflib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -75,6 +76,16 @@ MISTAKES = [
     ({"ClusterSecrets": "a-secret-in-the-clear"}, "These are names"),
     ({"RespName": "cache.example.com:6379"}, "without a port"),
 ]
+# The files under deploy/ that set variables.
+TEMPLATES = [
+    "Dockerfile",
+    "compose.yaml",
+    "ecs/*.json",
+    "aws/cloudformation/*.yaml",
+    "aws/container/*.sh",
+    "aws/terraform/*.tf",
+    "aws/terraform/node/*.tf",
+]
 # The values of ClusterSecrets during two changes of the secret.
 SECRET_CHANGES = ["a", "b,a", "b", "a,b", "a"]
 
@@ -117,6 +128,7 @@ def main() -> int:
             linted = pool.submit(lint)
             for check in small_setups.CHECKS:
                 report.check(check.__name__.replace("_", " "), check)
+            report.check("all templates name only settings", variables_are_settings)
             stacks = check_cloudformation(report)
             if os.environ["TERRAFORM"]:
                 check_terraform(report, pool, Path(scratch), stacks)
@@ -229,6 +241,19 @@ def lint() -> None:
     ]
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
+
+
+def variables_are_settings() -> None:
+    """A misspelt variable causes only a warning, so a node would start without its guard."""
+    deploy, name = small_setups.DEPLOY, re.compile(r"\bFOREBAY_[A-Z_]*[A-Z]\b")
+    settings = set(name.findall((deploy.parent / "docs" / "settings.md").read_text()))
+    for pattern in TEMPLATES:
+        named = {
+            found
+            for file in deploy.glob(pattern)
+            for found in name.findall(file.read_text())
+        }
+        assert named and named <= settings, (pattern, named - settings)
 
 
 def template_is_current() -> None:
