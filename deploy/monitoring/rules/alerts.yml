@@ -101,6 +101,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses connections because of maxclients."
           runbook: docs/operations.md#forebayconnectionsrefused
+      - alert: ForebayLoginsFail
+        expr: |-
+          sum by (job, listener) (rate(forebay_failed_logins_total[5m])) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 6 logins a minute fail at the listener {{ $labels.listener }}."
+          runbook: docs/operations.md#forebayloginsfail
       - alert: ForebayMemoryAboveLimit
         expr: |-
           forebay_memory_bytes{kind="resident"} / ignoring (kind) (forebay_memory_bytes{kind="limit"} > 0) > 1.2

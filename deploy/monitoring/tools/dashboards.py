@@ -152,6 +152,8 @@ OVERVIEW = Dashboard("overview", "Cache Overview", "Traffic, hits, errors and fr
               {"received": rate("forebay_received_bytes_total"), "sent": rate("forebay_sent_bytes_total")}),
         graph("Freshness samples", "ops", "A stale sample is a cached value that the database had replaced.",
               {"{{verdict}}": rate("forebay_freshness_samples_total", by="verdict")}),
+        graph("Failed logins", "ops", "Wrong passwords at RESP and HTTP, and peers without the cluster's secret.",
+              {"{{listener}}": rate("forebay_failed_logins_total", by="listener")}),
     ],
 ])
 
