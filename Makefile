@@ -103,7 +103,7 @@ show:
 	FOREBAY_HERD=10000 FOREBAY_HERD_RATIO=3 FOREBAY_KEYS=1000000 FOREBAY_READERS=1000 FOREBAY_LARGE=64 FOREBAY_LIMIT=256 \
 		$(call IN_FULL_SIZE,$(SHOW))
 
-SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6
+SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_replica_lag cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6
 show-cluster:
 	redis-tests/scripts/setup
 	cargo build --release -p forebay

@@ -163,12 +163,7 @@ impl ServerProcess {
     /// # Panics
     /// When the process has ended.
     pub fn processor_time(&self) -> Duration {
-        let tasks = fs::read_dir(format!("/proc/{}/task", self.id())).expect("the process runs");
-        let nanos = tasks.filter_map(|task| {
-            let account = fs::read_to_string(task.ok()?.path().join("schedstat")).ok()?;
-            account.split(' ').next()?.parse::<u64>().ok()
-        });
-        Duration::from_nanos(nanos.sum())
+        processor_time(self.id())
     }
 
     fn status_bytes(&self, field: &str) -> u64 {
@@ -246,6 +241,19 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
+
+/// As [`ServerProcess::processor_time`], for the process `id`.
+///
+/// # Panics
+/// When the process has ended.
+pub fn processor_time(id: u32) -> Duration {
+    let tasks = fs::read_dir(format!("/proc/{id}/task")).expect("the process runs");
+    let nanos = tasks.filter_map(|task| {
+        let account = fs::read_to_string(task.ok()?.path().join("schedstat")).ok()?;
+        account.split(' ').next()?.parse::<u64>().ok()
+    });
+    Duration::from_nanos(nanos.sum())
+}
 
 /// Repeats `condition` until it is true or `limit` has passed. Returns its last result.
 pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {

@@ -24,6 +24,7 @@ mod cluster_large_values;
 mod cluster_libraries;
 mod cluster_moves;
 mod cluster_partitions;
+mod cluster_replica_lag;
 mod cluster_secret;
 mod cluster_tls;
 mod cluster_together;

@@ -3,9 +3,12 @@
 
 use bytes::Bytes;
 use forebay_proto::peer::Frame;
+use forebay_slots::NodeNumber;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
+
+use crate::{inline, worker};
 
 /// The most frames that each end of a feed buffers in each direction. Further frames wait at their
 /// sender.
@@ -38,7 +41,22 @@ pub(crate) fn outgoing(frames: mpsc::Receiver<Bytes>) -> Outgoing {
     ReceiverStream::new(frames).map(|content| Frame { content })
 }
 
-/// Passes incoming frames on until either side ends the feed.
+/// Starts to pass on the frames of a feed that `caller` has opened. The task runs on the thread of
+/// the connection, so that a frame reaches its receiver without waking another thread.
+pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>, caller: Option<NodeNumber>) {
+    let receiving = async move {
+        if let Err(status) = receive(stream, incoming).await {
+            tracing::debug!(?caller, reason = status.message(), "a replication feed has ended");
+        }
+    };
+    match worker::here() {
+        Some(worker) => worker.spawn(Box::pin(receiving)),
+        None => drop(tokio::spawn(receiving)),
+    }
+}
+
+/// Passes incoming frames on until either side ends the feed. A receiver that is an [`inline`] task
+/// may process them on this thread.
 pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>) -> Result<(), Status> {
     loop {
         let frame = tokio::select! {
@@ -49,8 +67,10 @@ pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender
         let Some(Frame { content }) = frame else {
             return Ok(());
         };
-        if incoming.send(content).await.is_err() {
+        let Ok(place) = incoming.reserve().await else {
             return Ok(());
-        }
+        };
+        inline::collect(|| place.send(content));
+        inline::run();
     }
 }

@@ -17,6 +17,7 @@ mod counts;
 mod failed_logins;
 mod feed;
 mod hello;
+pub mod inline;
 mod link;
 pub mod listener;
 mod peers;

@@ -451,7 +451,8 @@ impl Link {
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(4 * WINDOW)
             .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+            .executor(crate::inline::Executor);
         let channel = endpoint.connect_with_connector(connector).await?;
         self.calls.lock().channel = Some(channel.clone());
         Ok(channel)

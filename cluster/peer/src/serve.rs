@@ -135,11 +135,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
         self.handler.feed(&caller, Feed { outgoing, incoming }).map_err(Status::failed_precondition)?;
-        tokio::spawn(async move {
-            if let Err(status) = feed::receive(request.into_inner(), sender).await {
-                debug!(caller = ?caller.number, reason = status.message(), "a replication feed has ended");
-            }
-        });
+        feed::start_receiving(request.into_inner(), sender, caller.number);
         Ok(Response::new(Box::pin(feed::outgoing(frames).map(Ok))))
     }
 }

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use crate::client::output_limits::Unsent;
 use crate::client::tracking::mailbox::{self, Mailbox, Push};
 use crate::client::tracking::terms::Terms;
+use crate::replication::Reader;
 use id::ClientId;
 
 /// All connections of this node.
@@ -70,6 +71,8 @@ pub struct Client {
     pub no_evict: AtomicBool,
     pub no_touch: AtomicBool,
     pub labels: Mutex<Labels>,
+    /// Set between READONLY and READWRITE, on a node of a cluster.
+    pub reader: Mutex<Option<Reader>>,
     /// The options of client tracking, if the connection tracks.
     pub tracking: Mutex<Option<Box<Terms>>>,
     /// The channels that the connection has subscribed to.
@@ -235,6 +238,7 @@ impl Client {
             unblocked: AtomicU8::new(0),
             has_logged_in: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
+            reader: Mutex::default(),
             no_touch: AtomicBool::new(false),
             labels: Mutex::new(Labels { user: "default".to_owned(), ..Labels::default() }),
             tracking: Mutex::default(),

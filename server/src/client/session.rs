@@ -244,6 +244,12 @@ impl Session {
         self.entry_port == EntryPort::Peer && self.client.id != 0
     }
 
+    /// Ends the effect of READONLY.
+    pub(crate) fn end_readonly(&mut self) {
+        self.readonly = false;
+        *self.client.reader.lock() = None;
+    }
+
     /// Selects a database.
     pub(crate) fn select(&mut self, db: u16) {
         self.db = db;

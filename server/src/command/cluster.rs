@@ -280,12 +280,13 @@ fn asking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn readonly(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.session.readonly = true;
+    *call.session.client.reader.lock() = call.node.member().map(|member| member.replication.add_reader());
     call.reply.ok();
     Ok(Flow::Continue)
 }
 
 fn readwrite(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.session.readonly = false;
+    call.session.end_readonly();
     call.reply.ok();
     Ok(Flow::Continue)
 }

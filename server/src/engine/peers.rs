@@ -171,7 +171,8 @@ impl PeerHandler for PeerRequests {
             return Err("only members of the same cluster can send each other changes for their replicas".to_owned());
         };
         let (replication, host) = (Arc::clone(&member.replication), Arc::clone(&self.host));
-        self.runtime.spawn(async move { replication.follow(&*host, from, feed.into()).await });
+        let following = async move { replication.follow(&*host, from, feed.into()).await };
+        self.runtime.spawn(forebay_cluster::peer::inline::task(following));
         Ok(())
     }
 }

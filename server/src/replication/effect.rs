@@ -76,8 +76,10 @@ pub enum Effect<'r> {
 /// A reply of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaReply {
-    /// The replica has processed the first `records` records of the owner's stream.
-    Processed { records: u64 },
+    /// The replica has processed the first `records` records of the owner's stream. `has_readers`
+    /// is true if clients read from the replicas on its node. It is sent in the place of the slot,
+    /// where releases up to 0.4.0 write 0 and ignore the value.
+    Processed { records: u64, has_readers: bool },
     /// The replica's data of the slot differs from the owner's: it requests a full sync.
     Diverged { slot: u16 },
     /// The receiving node has refused the record of this number. The records of a stream are
@@ -423,7 +425,9 @@ impl ReplicaReply {
     /// Appends the reply with its length.
     pub fn write(self, out: &mut Vec<u8>) {
         match self {
-            ReplicaReply::Processed { records } => Writer::new(out, Kind::Processed, 0).number(records),
+            ReplicaReply::Processed { records, has_readers } => {
+                Writer::new(out, Kind::Processed, u16::from(has_readers)).number(records)
+            }
             ReplicaReply::Diverged { slot } => Writer::new(out, Kind::Diverged, slot),
             ReplicaReply::Refused { slot, record } => Writer::new(out, Kind::Refused, slot).number(record),
         }
@@ -436,7 +440,7 @@ impl ReplicaReply {
         let (kind, mut reader) = Reader::new(bytes)?;
         let slot = reader.slot()?;
         let reply = match kind {
-            Kind::Processed => ReplicaReply::Processed { records: reader.number()? },
+            Kind::Processed => ReplicaReply::Processed { records: reader.number()?, has_readers: slot != 0 },
             Kind::Diverged => ReplicaReply::Diverged { slot },
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
             _ => return Err(Malformed),

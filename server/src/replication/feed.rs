@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
+use forebay_cluster::peer::inline;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -128,7 +129,8 @@ impl Replication {
 
     fn handle_reply(&self, peer: &Arc<Peer>, base: u64, reply: ReplicaReply) {
         match reply {
-            ReplicaReply::Processed { records } => {
+            ReplicaReply::Processed { records, has_readers } => {
+                peer.outbox.set_has_readers(has_readers);
                 let slots = peer.set_processed(base.saturating_add(records));
                 if slots.into_iter().any(|slot| self.is_newly_complete(slot, peer.number)) {
                     self.completed.notify_one();
@@ -175,7 +177,7 @@ impl Feeds {
                 continue;
             }
             let feed = keep_feed(Arc::clone(replication), Arc::clone(host), Arc::clone(opener), Arc::clone(peer));
-            self.tasks.spawn(feed);
+            self.tasks.spawn(inline::task(feed));
             self.by_peer.insert(*number, Arc::clone(peer));
         }
     }

@@ -100,7 +100,15 @@ pub struct Replication {
     pub(crate) splits_records: AtomicBool,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,
+    /// Each [`Reader`] has a reference to it.
+    readers: Arc<()>,
     counts: Counts,
+}
+
+/// A client that may read from this node's replicas. While a node has one, owners send it their
+/// changes before they reply to the writers.
+pub struct Reader {
+    _counted: Arc<()>,
 }
 
 /// Counters of replication since the start.
@@ -161,8 +169,18 @@ impl Replication {
             sends_joint: AtomicBool::new(false),
             splits_records: AtomicBool::new(false),
             is_together: AtomicBool::new(false),
+            readers: Arc::default(),
             counts: Counts::default(),
         }
+    }
+
+    /// Counts a client as a reader of this node's replicas, until the result is dropped.
+    pub fn add_reader(&self) -> Reader {
+        Reader { _counted: Arc::clone(&self.readers) }
+    }
+
+    fn has_readers(&self) -> bool {
+        Arc::strong_count(&self.readers) > 1
     }
 
     pub fn counts(&self) -> &Counts {

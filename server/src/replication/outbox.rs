@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
+use forebay_cluster::peer::inline;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -15,6 +16,11 @@ pub(super) const LIMIT: usize = 64 * 1024 * 1024;
 /// While more bytes than this wait, values loaded from the database are not sent: see
 /// [`Outbox::is_pressed`].
 const PRESSED: usize = 8 * 1024 * 1024;
+
+/// If clients read from the peer's replicas, the writer's own thread sends up to this many records
+/// and bytes ([`inline`]). More come from a pipeline or a large value, and would delay its replies.
+pub(super) const FEW_RECORDS: u64 = 4;
+pub(super) const FEW_BYTES: usize = 16 * 1024;
 
 /// Small records are collected in a frame, the content of one message, until it has this many
 /// bytes. The sender takes a smaller frame if no other is ready.
@@ -58,6 +64,10 @@ struct State {
     large: VecDeque<LargeRecord>,
     is_cut: bool,
     sender_waits: bool,
+    /// The number of records that had ever been pushed when the sender last took a frame.
+    pushed_at_take: u64,
+    /// True if clients read from the peer's replicas.
+    has_readers: bool,
 }
 
 /// A large record in an outbox.
@@ -108,6 +118,8 @@ impl Outbox {
             large: VecDeque::new(),
             is_cut: false,
             sender_waits: false,
+            pushed_at_take: 0,
+            has_readers: false,
         };
         Outbox { state: Mutex::new(state), wake: Notify::new() }
     }
@@ -130,10 +142,25 @@ impl Outbox {
             return None;
         }
         state.add(record);
-        if std::mem::take(&mut state.sender_waits) {
-            self.wake.notify_one();
-        }
+        self.wake_after_push(&mut state);
         Some(state.pushed)
+    }
+
+    /// Wakes the sender if it waits. A few records for a peer with readers are sent by this thread,
+    /// before it replies to the writer.
+    fn wake_after_push(&self, state: &mut State) {
+        let are_few = state.pushed - state.pushed_at_take <= FEW_RECORDS && state.queued <= FEW_BYTES;
+        match std::mem::take(&mut state.sender_waits) {
+            true if state.has_readers && are_few => inline::collect(|| self.wake.notify_one()),
+            true => self.wake.notify_one(),
+            false if state.has_readers && !are_few => inline::release(),
+            false => {}
+        }
+    }
+
+    /// Notes whether clients read from the peer's replicas.
+    pub(super) fn set_has_readers(&self, has_readers: bool) {
+        self.state.lock().has_readers = has_readers;
     }
 
     /// The current generation.
@@ -182,6 +209,7 @@ impl Outbox {
         let mut state = self.state.lock();
         let frame = if state.is_cut { None } else { state.take() };
         state.sender_waits = frame.is_none();
+        state.pushed_at_take = state.pushed;
         frame
     }
 
@@ -317,6 +345,29 @@ mod tests {
         }
         let taken = (0..).take_while(|_| push(&outbox, 0, &large).is_some()).count();
         assert_eq!(taken, LIMIT / large.len() + 1, "one more is queued already");
+    }
+
+    #[test]
+    fn the_writer_sends_only_a_few_records_and_only_for_readers() {
+        let many = FEW_RECORDS as usize + 1;
+        for (has_readers, records, size, is_sent) in
+            [(true, 1, 10, true), (false, 1, 10, false), (true, many, 10, false), (true, 1, FEW_BYTES + 1, false)]
+        {
+            let outbox = std::sync::Arc::new(Outbox::new());
+            let own = std::sync::Arc::clone(&outbox);
+            let mut sender = Box::pin(inline::task(async move {
+                loop {
+                    drain(&own);
+                    own.woken().await;
+                }
+            }));
+            assert!(futures_util::FutureExt::now_or_never(&mut sender).is_none());
+            outbox.set_has_readers(has_readers);
+            inline::begin_round(true);
+            (0..records).for_each(|_| assert!(push(&outbox, 0, &vec![7; size]).is_some()));
+            inline::run();
+            assert_eq!(outbox.queued() == 0, is_sent, "{records} records of {size} bytes, readers: {has_readers}");
+        }
     }
 
     #[test]

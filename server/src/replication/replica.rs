@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
+use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
 use forebay_store::{DigestLimits, Key, Keyspace};
@@ -14,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::effect::{Effect, Malformed, Record, ReplicaReply};
 use super::frames::Assembler;
+use super::outbox::{FEW_BYTES, FEW_RECORDS};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
 use super::{Feed, Host, Replication};
 
@@ -62,8 +64,15 @@ impl Replication {
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
         while let Some(mut frame) = incoming.recv().await {
             let (mut replies, before) = (Vec::new(), records);
+            let has_readers = self.has_readers();
+            if !has_readers || frame.len() > FEW_BYTES {
+                inline::go_home().await;
+            }
             while let Some(bytes) = assembler.next(&mut frame)? {
                 let record = Record::read(&bytes)?;
+                if records - before >= FEW_RECORDS || bytes.len() > FEW_BYTES || !is_quick(&record) {
+                    inline::go_home().await;
+                }
                 self.catch_up_with(&record).await?;
                 records += 1;
                 let is_latest = || latest.load(Acquire) == feed;
@@ -74,7 +83,7 @@ impl Replication {
             if records > before {
                 // This reply comes last, so that the owner learns of failed records before it
                 // counts them as processed.
-                ReplicaReply::Processed { records }.write(&mut replies);
+                ReplicaReply::Processed { records, has_readers }.write(&mut replies);
                 outgoing.send(Bytes::from(replies)).await.map_err(|_| FeedError::Disconnected)?;
             }
         }
@@ -201,6 +210,15 @@ const REFUSED: ApplyError = ApplyError::Fault(Fault::Refused);
 impl From<forebay_store::Malformed> for ApplyError {
     fn from(_: forebay_store::Malformed) -> Self {
         ApplyError::Malformed
+    }
+}
+
+/// True if a worker thread may apply the record between its clients' requests, because it takes no
+/// longer than a request.
+fn is_quick(record: &Record<'_>) -> bool {
+    match record {
+        Record::Effect { effect, .. } => !matches!(effect, Effect::Flush { .. }),
+        record => matches!(record, Record::Joint { .. }),
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::atomic::{
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
+use forebay_cluster::peer::inline;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
@@ -49,6 +50,11 @@ const BLOCK_SIZE: usize = 256;
 /// The most passes over the list of woken tasks in one round. The next round first asks the system
 /// for new events.
 const POLLS_PER_ROUND: usize = 8;
+
+/// With up to this many events in a round, the thread has time to send and to apply changes of
+/// replicas itself ([`inline`]). One client's SET and GET cause up to three: a request, a change
+/// from another node, and a wake-up.
+const QUIET_EVENTS: usize = 3;
 
 /// A scheduler before it runs.
 pub(super) struct Scheduler {
@@ -143,7 +149,27 @@ impl Scheduler {
         let waker = TaskWaker::waker(MAIN, &self.woken);
         waker.wake_by_ref();
         let mut events = Events::with_capacity(EVENTS);
-        let mut woken = Vec::new();
+        let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(QUIET_EVENTS));
+        // Returns true when the main future is done.
+        let mut poll_woken = |woken: &mut Vec<Arc<TaskWaker>>| {
+            for _ in 0..POLLS_PER_ROUND {
+                for task in woken.drain(..) {
+                    task.is_listed.swap(false, AcqRel);
+                    if task.key != MAIN {
+                        tasks.poll_woken(task.key);
+                    } else if main.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+                        return true;
+                    }
+                }
+                inline::run();
+                end_round();
+                if !self.woken.has_any.load(Relaxed) {
+                    break;
+                }
+                self.woken.take(woken);
+            }
+            false
+        };
         loop {
             let timeout = if self.woken.sleep_unless_any() { None } else { Some(Duration::ZERO) };
             match self.poll.poll(&mut events, timeout) {
@@ -151,21 +177,23 @@ impl Scheduler {
                 outcome => outcome?,
             }
             self.woken.take(&mut woken);
-            tasks.handle(&events);
-            for _ in 0..POLLS_PER_ROUND {
-                for task in woken.drain(..) {
-                    task.is_listed.swap(false, AcqRel);
-                    if task.key != MAIN {
-                        tasks.poll_woken(task.key);
-                    } else if main.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
-                        return Ok(());
-                    }
+            let count = events.iter().take(QUIET_EVENTS + 1).count();
+            inline::begin_round(count <= QUIET_EVENTS);
+            if (2..=QUIET_EVENTS).contains(&count) {
+                // Other nodes come first, so that a read sees a change that has arrived with it.
+                tasks.handle(&events, |key, task| {
+                    tasks.put(key, Entry::Task(task));
+                    clients.push(key);
+                });
+                if self.woken.has_any.load(Relaxed) && poll_woken(&mut woken) {
+                    return Ok(());
                 }
-                end_round();
-                if !self.woken.has_any.load(Relaxed) {
-                    break;
-                }
-                self.woken.take(&mut woken);
+                clients.drain(..).for_each(|key| tasks.poll_woken(key));
+            } else {
+                tasks.handle(&events, |key, task| tasks.poll(key, task));
+            }
+            if poll_woken(&mut woken) {
+                return Ok(());
             }
             // The tasks that were woken during the last pass are polled in the next round.
             self.woken.return_unpolled(&mut woken);
@@ -269,14 +297,15 @@ impl Table {
 }
 
 impl Tasks {
-    /// Polls the tasks of the events, and updates the shared sockets.
-    fn handle(&self, events: &Events) {
+    /// Updates the sockets of the events. `ready` gets the task of each socket that is not shared,
+    /// and must poll it or put it back.
+    fn handle(&self, events: &Events, mut ready: impl FnMut(usize, Task)) {
         for event in events.iter().filter(|event| event.token() != Token(MAIN)) {
             let key = event.token().0;
             match self.take(key) {
                 Some(Entry::Task(task)) => {
                     task.readiness.iter().for_each(|readiness| readiness.note(event));
-                    self.poll(key, task);
+                    ready(key, task);
                 }
                 Some(Entry::SharedSocket(readiness)) => {
                     readiness.update(event);

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, BytesMut};
+use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -57,6 +58,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     /// Writes all replies. Small ones are written at once. Connections with large ones take turns:
     /// each waits for `bulk`.
     pub(super) async fn send(&mut self, reply: &mut Reply, bulk: &Semaphore) -> Result<(), End> {
+        // Changes leave before their replies, because the client may read a replica next.
+        inline::run();
         let are_held = match self.session.take_unacknowledged() {
             Some(recorded) => Box::pin(self.engine.acknowledged(&recorded)).await,
             None => true,

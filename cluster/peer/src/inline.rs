@@ -1,0 +1,316 @@
+//! Tasks that a worker thread with little to do runs itself, without waking their own thread.
+//!
+//! A change passes several tasks on its way to a replica. If they wait for other threads, the
+//! client's next read is often at the replica before the change. So a worker can [`collect`] the
+//! tasks that it wakes, and [`run`] them before it replies to the client. A busy worker collects no
+//! task. The tasks then run on their own threads, where the changes of many requests share a
+//! message.
+//!
+//! **Invariant.** *No wake-up is lost.* Each task has a *home*: the future that [`task`] returns,
+//! on an ordinary runtime. A wake-up either wakes the home, or puts the task into the list of the
+//! waking thread. That thread polls each listed task, or wakes its home, before it sleeps.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::future::BoxFuture;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+
+/// The most polls in one round of a worker. Sending a change takes about four for each replica, and
+/// a slot has six replicas at most.
+const POLLS_PER_ROUND: usize = 32;
+
+thread_local! {
+    /// The polls that this thread may still make in its round. Always 0 unless it is a worker.
+    static POLLS_LEFT: Cell<usize> = const { Cell::new(0) };
+    static PHASE: Cell<Phase> = const { Cell::new(Phase::Outside) };
+    /// True if [`COLLECTED`] may have tasks. It is read for each reply, and is cheaper than the list.
+    static HAS_COLLECTED: Cell<bool> = const { Cell::new(false) };
+    static COLLECTED: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// What a thread is doing. A task that it wakes is collected, except in [`Phase::Outside`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Outside,
+    Collecting,
+    Polling,
+    /// The task that is being polled has called [`go_home`].
+    GoingHome,
+}
+
+struct Task {
+    /// `None` after the task has ended.
+    future: Mutex<Option<BoxFuture<'static, ()>>>,
+    home: AtomicWaker,
+}
+
+/// The future that stands for a task on its own runtime. Dropping it ends the task.
+struct Home {
+    task: Arc<Task>,
+    waker: Waker,
+}
+
+/// Starts the tasks of a gRPC connection as inline tasks.
+#[derive(Clone)]
+pub(crate) struct Executor;
+
+/// Makes `future` a task that worker threads may poll. The result must be spawned.
+pub fn task(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Output = ()> + Send {
+    let task = Arc::new(Task { future: Mutex::new(Some(Box::pin(future))), home: AtomicWaker::new() });
+    Home { waker: Waker::from(Arc::clone(&task)), task }
+}
+
+/// Begins a round of this worker thread. It collects tasks only if it `has_time`. The thread must
+/// call [`run`] before it sleeps.
+#[inline]
+pub fn begin_round(has_time: bool) {
+    POLLS_LEFT.set(if has_time { POLLS_PER_ROUND } else { 0 });
+}
+
+/// Calls `wake`, and keeps the tasks that it wakes for [`run`], if this thread has time for them.
+/// The caller may hold locks, because no task is polled.
+pub fn collect(wake: impl FnOnce()) {
+    if POLLS_LEFT.get() == 0 || PHASE.get() != Phase::Outside {
+        return wake();
+    }
+    PHASE.set(Phase::Collecting);
+    wake();
+    PHASE.set(Phase::Outside);
+}
+
+/// Polls the collected tasks, and the tasks that these wake. The caller must not hold a lock.
+#[inline]
+pub fn run() {
+    if HAS_COLLECTED.get() {
+        run_collected();
+    }
+}
+
+/// Leaves the collected tasks to their own threads.
+#[inline]
+pub fn release() {
+    while let Some(task) = next_collected() {
+        task.home.wake();
+    }
+}
+
+/// Continues on the task's own runtime. A task calls this before work that would delay the clients
+/// of a worker thread.
+pub async fn go_home() {
+    poll_fn(|_| match PHASE.get() {
+        Phase::Outside | Phase::Collecting => Poll::Ready(()),
+        Phase::Polling | Phase::GoingHome => {
+            PHASE.set(Phase::GoingHome);
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
+fn run_collected() {
+    while POLLS_LEFT.get() > 0 {
+        let Some(task) = next_collected() else { return };
+        POLLS_LEFT.set(POLLS_LEFT.get() - 1);
+        PHASE.set(Phase::Polling);
+        let waits = task.poll_here();
+        if PHASE.replace(Phase::Outside) == Phase::GoingHome || !waits {
+            task.home.wake();
+        }
+    }
+    release();
+}
+
+#[inline]
+fn next_collected() -> Option<Arc<Task>> {
+    if !HAS_COLLECTED.get() {
+        return None;
+    }
+    let task = COLLECTED.with_borrow_mut(VecDeque::pop_front);
+    HAS_COLLECTED.set(task.is_some());
+    task
+}
+
+impl Task {
+    /// Polls the task on a worker thread. Returns true if it waits for its next wake-up. Returns
+    /// false if its home must look at it: it has ended, or another thread is polling it.
+    fn poll_here(self: &Arc<Self>) -> bool {
+        let Some(mut place) = self.future.try_lock() else { return false };
+        let Some(future) = place.as_mut() else { return false };
+        let waker = Waker::from(Arc::clone(self));
+        // A panic ends only this task, as on its own runtime.
+        let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker))));
+        let waits = matches!(polled, Ok(Poll::Pending));
+        if !waits {
+            *place = None;
+        }
+        waits
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        if PHASE.get() == Phase::Outside {
+            return self.home.wake();
+        }
+        HAS_COLLECTED.set(true);
+        COLLECTED.with_borrow_mut(|collected| collected.push_back(self));
+    }
+}
+
+impl Future for Home {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.task.home.register(context.waker());
+        let mut place = self.task.future.lock();
+        let Some(future) = place.as_mut() else { return Poll::Ready(()) };
+        let polled = future.as_mut().poll(&mut Context::from_waker(&self.waker));
+        if polled.is_ready() {
+            *place = None;
+        }
+        polled
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        // Wakers keep the task alive, but not its future.
+        let future = self.task.future.lock().take();
+        drop(future);
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, future: F) {
+        tokio::spawn(task(future));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+
+    /// A task's home, which the test polls.
+    struct Spawned {
+        home: BoxFuture<'static, ()>,
+        wakes: Arc<Wakes>,
+    }
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
+    impl Spawned {
+        fn new(future: impl Future<Output = ()> + Send + 'static) -> Spawned {
+            let mut spawned = Spawned { home: Box::pin(task(future)), wakes: Arc::default() };
+            assert!(spawned.poll().is_pending());
+            spawned
+        }
+
+        /// A task that passes numbers on. For 0, it goes home first.
+        fn relay(to: mpsc::UnboundedSender<u8>) -> (mpsc::UnboundedSender<u8>, Spawned) {
+            let (sender, mut receiver) = mpsc::unbounded_channel();
+            let spawned = Spawned::new(async move {
+                while let Some(number) = receiver.recv().await {
+                    if number == 0 {
+                        go_home().await;
+                    }
+                    to.send(number).expect("the next task runs");
+                }
+            });
+            (sender, spawned)
+        }
+
+        fn poll(&mut self) -> Poll<()> {
+            self.home.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&self.wakes))))
+        }
+
+        fn was_woken(&self) -> bool {
+            self.wakes.0.swap(0, Relaxed) > 0
+        }
+    }
+
+    #[test]
+    fn a_worker_with_time_runs_a_chain_of_tasks_itself() {
+        let (last, mut end) = mpsc::unbounded_channel();
+        let (middle, second) = Spawned::relay(last);
+        let (start, first) = Spawned::relay(middle);
+        begin_round(true);
+        collect(|| start.send(7).expect("the task runs"));
+        assert!(end.is_empty());
+        run();
+        assert_eq!(end.try_recv(), Ok(7));
+        assert!(!first.was_woken() && !second.was_woken());
+    }
+
+    #[test]
+    fn a_task_that_the_worker_does_not_finish_continues_at_home() {
+        // The worker is busy, the worker releases the task, and the task goes home.
+        for (has_time, releases, number) in [(false, false, 1), (true, true, 1), (true, false, 0)] {
+            let (last, mut end) = mpsc::unbounded_channel();
+            let (start, mut relay) = Spawned::relay(last);
+            begin_round(has_time);
+            collect(|| start.send(number).expect("the task runs"));
+            if releases {
+                release();
+            }
+            run();
+            assert!(end.is_empty() && relay.was_woken());
+            assert!(relay.poll().is_pending());
+            assert_eq!(end.try_recv(), Ok(number));
+        }
+    }
+
+    #[test]
+    fn a_task_that_keeps_waking_itself_goes_home() {
+        let (start, started) = tokio::sync::oneshot::channel();
+        let spinning = Spawned::new(async move {
+            started.await.expect("the test starts the task");
+            poll_fn(|context| {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            })
+            .await
+        });
+        begin_round(true);
+        collect(|| start.send(()).expect("the task runs"));
+        run();
+        assert!(spinning.was_woken());
+    }
+
+    #[test]
+    fn a_task_and_its_home_end_together() {
+        let (last, end) = mpsc::unbounded_channel();
+        let (start, mut relay) = Spawned::relay(last.clone());
+        begin_round(true);
+        collect(|| drop(start));
+        run();
+        assert!(relay.was_woken() && relay.poll().is_ready());
+
+        let (start, relay) = Spawned::relay(last.clone());
+        drop(relay);
+        assert!(start.is_closed());
+
+        let (start, mut panicking) = Spawned::relay(last);
+        drop(end);
+        collect(|| start.send(1).expect("the task runs"));
+        run();
+        assert!(panicking.was_woken() && panicking.poll().is_ready());
+    }
+}
