@@ -8,6 +8,7 @@
 //! inside a value or a command.
 
 pub mod discovery;
+pub mod files;
 pub mod membership;
 
 use forebay_peer::refusal;

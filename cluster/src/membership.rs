@@ -25,7 +25,9 @@ mod node;
 mod proposing;
 mod raft;
 mod raft_server;
+mod recovery;
 mod service;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -51,11 +53,12 @@ use tonic::service::Routes;
 
 use self::book::AddressBook;
 use self::channels::Channels;
-use self::disk::Disk;
 use self::forming::Candidates;
 use self::groups::GroupsHandler;
 use self::node::{Node, RaftNode};
 use self::proposing::Proposal;
+use self::recovery::Opened;
+use self::summary::{Summary, SummaryWriter};
 use self::writer::Writer;
 use crate::discovery::Seeds;
 use crate::listener::PeerPort;
@@ -63,10 +66,12 @@ use crate::slots::NodeNumber;
 use crate::state::{Applied, Change, ClusterId, ClusterState, Description, Incarnation, Placement};
 use crate::{Access, Listener};
 
-pub use self::disk::DiskError;
+pub use self::disk::{DiskError, FILE as LOG_FILE};
 pub use self::lease::Lease;
 pub use self::proposing::ProposeError;
+pub use self::recovery::SAVED_GROUPS;
 pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
+pub use self::summary::id_of_log;
 pub use self::timing::Timing;
 pub use self::watching::Watcher;
 
@@ -161,16 +166,22 @@ impl Membership {
     ) -> BoxFuture<'static, Result<Membership, MembershipError>> {
         async move {
             config.timing.check().map_err(MembershipError::Timing)?;
-            let directory = config.data_dir.clone();
-            let opened = tokio::task::spawn_blocking(move || Disk::open(directory.as_deref())).await;
-            let (disk, contents) = opened.map_err(std::io::Error::other)??;
+            let (directory, id) = (config.data_dir.clone(), config.me.id.clone());
+            let opened = tokio::task::spawn_blocking(move || recovery::open(directory.as_deref(), &id)).await;
+            let Opened { disk, contents, summary } = opened.map_err(std::io::Error::other)??;
             if let Some(identity) = contents.identity.as_ref().filter(|identity| identity.id != config.me.id) {
                 let (theirs, ours) = (identity.id.to_string(), config.me.id.to_string());
                 return Err(MembershipError::NotOurDirectory { path: disk.path().to_owned(), theirs, ours });
             }
-            let node = Arc::new(node(config, Writer::start(disk)?));
+            let lost_log = summary.clone().filter(|summary| summary.is_log_lost);
+            let summary =
+                config.data_dir.clone().map(|directory| SummaryWriter::new(directory, config.me.id.clone(), summary));
+            let node = Arc::new(node(config, Writer::start(disk)?, lost_log));
+            if let Some(lost) = node.lost_log_of_several() {
+                node.candidates.lock().join_only(lost.cluster, lost.others.clone());
+            }
             let port = serve(&node, raft_listener);
-            let life = tokio::spawn(Arc::clone(&node).run(contents));
+            let life = tokio::spawn(Arc::clone(&node).run(contents, summary));
             Ok(Membership { node, tasks: vec![port, life] })
         }
         .boxed()
@@ -385,7 +396,7 @@ async fn end_raft(node: &Node) {
     }
 }
 
-fn node(config: MembershipConfig, writer: Writer) -> Node {
+fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> Node {
     let empty = ClusterState::new(ClusterId([0; 16]), config.copies);
     Node {
         candidates: Mutex::new(Candidates::new(config.me.clone(), config.bootstrap_expect, !config.seeds.is_none())),
@@ -398,6 +409,7 @@ fn node(config: MembershipConfig, writer: Writer) -> Node {
         book: Arc::new(AddressBook::default()),
         lease: Arc::new(Lease::none()),
         writer,
+        lost_log,
         incarnation: Mutex::new(config.incarnation),
         raft_node: OnceLock::new(),
         state: watch::Sender::new(Arc::new(empty)),

@@ -3,24 +3,31 @@
 //!
 //! Every value has a checksum, and redb checks its own pages when the file is opened. So an altered
 //! file is refused instead of being misread.
+//!
+//! If the last commit is damaged, redb takes it for one that a crash has interrupted, and silently
+//! returns to the commit before. Raft must not forget a vote or an entry in this way. So the file
+//! counts its commits, and is refused if it has fewer than its [`Watermark`] says.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Instant;
 
 use openraft::entry::RaftEntry;
-use redb::backends::InMemoryBackend;
+use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
+use crate::files::{self, Level, SlowWrites, Watermark};
 use crate::slots::NodeNumber;
 use crate::state::ClusterId;
 use crate::topology::NodeId;
 
 /// The file's name in the data directory.
-pub(super) const FILE: &str = "raft.redb";
+pub const FILE: &str = "raft.redb";
 
 /// Log entries by index.
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
@@ -40,13 +47,29 @@ pub enum DiskError {
     #[error("{path} is in use by another Forebay process\n  hint: every node needs a --data-dir of its own")]
     InUse { path: String },
     #[error(
-        "{path} is damaged, or is not a Raft log of this version of Forebay ({problem})\n  hint: nothing was removed. If other \
-         nodes of the cluster run, move the file away: this node then joins with an empty log and receives everything from them. Do not \
-         restore a backup of the file: it lacks later votes and entries that this node has confirmed"
+        "{path} is damaged ({problem}), and no readable {FILE}.summary names this node's cluster\n  hint: nothing was \
+         removed. If the cluster has other nodes, move the file away and start with --join: this node then receives \
+         everything from them. If this is the only node, move the file away, and repeat your last `forebay groups apply`. \
+         Do not restore a backup of the file: it lacks later votes and entries that this node has confirmed"
     )]
     Damaged { path: String, problem: String },
+    #[error(
+        "{path} is not a Raft log of this release of Forebay ({problem})\n  hint: nothing was removed. Install the \
+         release that has written the file, or set --data-dir to an empty directory to join as a new node"
+    )]
+    OtherRelease { path: String, problem: String },
     #[error("{path}: {problem}\n  hint: the data directory must be writable, and its disk must have room")]
     Io { path: String, problem: String },
+}
+
+/// Why the content of a file cannot be used.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unreadable {
+    #[error("{0}")]
+    Damaged(String),
+    /// The checksum is right, so another release has written the content.
+    #[error("{0}")]
+    OtherRelease(String),
 }
 
 /// This node's identity in its cluster.
@@ -88,6 +111,9 @@ pub(super) enum Item {
     Committed,
     Purged,
     Snapshot,
+    /// The file's random id, and the number of its commits. Earlier releases neither read nor
+    /// change it.
+    Commits,
 }
 
 impl Item {
@@ -100,6 +126,7 @@ impl Item {
             Item::Committed => "committed",
             Item::Purged => "purged",
             Item::Snapshot => "snapshot",
+            Item::Commits => "commits",
         }
     }
 }
@@ -131,25 +158,46 @@ pub(super) struct Disk {
     database: Option<Database>,
     /// The file's path, for messages.
     path: String,
+    commits: Level,
+    /// `None` for a database in memory.
+    watermark: Option<Watermark>,
+    slow_writes: SlowWrites,
 }
 
 impl Disk {
     /// Opens or creates the file in `directory`. Without a directory, the data is in memory.
     /// Blocks.
     pub(super) fn open(directory: Option<&Path>) -> Result<(Disk, Contents), DiskError> {
-        let path = directory.map(|directory| directory.join(FILE));
-        let name = path.as_ref().map_or("the Raft log in memory".to_owned(), |path| path.display().to_string());
-        let builder = builder();
-        let database = match &path {
-            Some(path) => builder.create(path),
-            None => builder.create_with_backend(InMemoryBackend::new()),
+        let Some(path) = directory.map(|directory| directory.join(FILE)) else {
+            let name = "the Raft log in memory".to_owned();
+            let database = builder().create_with_backend(InMemoryBackend::new());
+            return Disk::of(database.map_err(|error| why_not_opened(&name, error))?, name);
         };
+        // redb follows some numbers of the file before it has compared their checksum.
+        std::panic::catch_unwind(|| Disk::open_file(&path)).unwrap_or_else(|_| {
+            Err(DiskError::Damaged { path: path.display().to_string(), problem: "redb cannot read it".to_owned() })
+        })
+    }
+
+    fn open_file(path: &Path) -> Result<(Disk, Contents), DiskError> {
+        let name = path.display().to_string();
+        let file = files::open(path).map_err(|error| DiskError::Io { path: name.clone(), problem: text(error) })?;
+        let database = FileBackend::new(file).and_then(|file| builder().create_with_backend(file));
         let database = database.map_err(|error| why_not_opened(&name, error))?;
-        Disk::of(database, name)
+        let (mut disk, contents) = Disk::of(database, name)?;
+        let (watermark, level) = Watermark::open(path);
+        if level.file == disk.commits.file && level.reached > disk.commits.reached {
+            let (found, written) = (disk.commits.reached, level.reached);
+            return Err(disk.damage(format!("it has only {found} of the {written} commits that were written")));
+        }
+        disk.watermark = Some(watermark);
+        Ok((disk, contents))
     }
 
     fn of(database: Database, path: String) -> Result<(Disk, Contents), DiskError> {
-        let mut disk = Disk { database: Some(database), path };
+        let commits = Level { file: rand::random(), reached: 0 };
+        let slow_writes = SlowWrites::default();
+        let mut disk = Disk { database: Some(database), path, commits, watermark: None, slow_writes };
         let contents = disk.load()?;
         Ok((disk, contents))
     }
@@ -161,12 +209,14 @@ impl Disk {
     /// Applies all changes in one transaction, and returns when they are on the disk. Blocks.
     pub(super) fn write(&mut self, edits: impl IntoIterator<Item = Edit>) -> Result<(), DiskError> {
         let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
+        let (commits, began) = (Level { reached: self.commits.reached + 1, ..self.commits }, Instant::now());
+        let count = Edit::put(Item::Commits, &(commits.file, commits.reached));
         let written = (|| -> Result<(), redb::Error> {
             let transaction = database.begin_write()?;
             {
                 let mut log = transaction.open_table(LOG)?;
                 let mut items = transaction.open_table(ITEMS)?;
-                for edit in edits {
+                for edit in edits.into_iter().chain([count]) {
                     match edit {
                         Edit::Put(item, value) => drop(items.insert(item.name(), value.as_slice())?),
                         Edit::Append(index, value) => drop(log.insert(index, value.as_slice())?),
@@ -178,7 +228,13 @@ impl Disk {
             transaction.commit()?;
             Ok(())
         })();
-        written.map_err(|error| self.failure(error))
+        written.map_err(|error| self.failure(error))?;
+        self.slow_writes.note(&self.path, began);
+        self.commits = commits;
+        if let Some(watermark) = &mut self.watermark {
+            watermark.raise(commits);
+        }
+        Ok(())
     }
 
     /// Closes the file, so that it can be opened again.
@@ -198,36 +254,17 @@ impl Disk {
             self.write([Edit::put(Item::Layout, &LAYOUT)])?;
         }
         let database = self.database.as_ref().ok_or_else(|| self.failure("the file is closed"))?;
-        self.read(database).map_err(|problem| self.damage(problem))
-    }
-
-    fn read(&self, database: &Database) -> Result<Contents, String> {
-        let transaction = database.begin_read().map_err(text)?;
-        let items = transaction.open_table(ITEMS).map_err(text)?;
-        let layout: Option<u32> = item(&items, Item::Layout)?;
-        if layout != Some(LAYOUT) {
-            let found = layout.map_or("none".to_owned(), |layout| layout.to_string());
-            return Err(format!("its layout version is {found}, not {LAYOUT}"));
+        let (contents, commits) = read(database).map_err(|unreadable| match unreadable {
+            Unreadable::Damaged(problem) => self.damage(problem),
+            Unreadable::OtherRelease(problem) => DiskError::OtherRelease { path: self.path.clone(), problem },
+        })?;
+        match commits {
+            Some((file, reached)) => self.commits = Level { file, reached },
+            // An earlier release has created the file. Its id must be in it before the first vote
+            // or entry, or the loss of that commit would look like the file of that release.
+            None => self.write([])?,
         }
-        let log = transaction.open_table(LOG).map_err(text)?;
-        let mut entries: BTreeMap<u64, Entry> = BTreeMap::new();
-        for pair in log.iter().map_err(text)? {
-            let (index, value) = pair.map_err(text)?;
-            let index = index.value();
-            let entry: Entry = unseal(value.value()).map_err(|problem| format!("entry {index}: {problem}"))?;
-            if entry.index() != index || entries.last_key_value().is_some_and(|(last, _)| last + 1 != index) {
-                return Err(format!("entry {index} is out of place"));
-            }
-            entries.insert(index, entry);
-        }
-        Ok(Contents {
-            identity: item(&items, Item::Identity)?,
-            vote: item(&items, Item::Vote)?,
-            committed: item(&items, Item::Committed)?,
-            purged: item(&items, Item::Purged)?,
-            snapshot: item(&items, Item::Snapshot)?,
-            entries,
-        })
+        Ok(contents)
     }
 
     fn damage(&self, problem: impl ToString) -> DiskError {
@@ -237,6 +274,37 @@ impl Disk {
     fn failure(&self, problem: impl ToString) -> DiskError {
         DiskError::Io { path: self.path.clone(), problem: problem.to_string() }
     }
+}
+
+/// The content of the file, and its [`Item::Commits`].
+fn read(database: &Database) -> Result<(Contents, Option<(u64, u64)>), Unreadable> {
+    let transaction = database.begin_read().map_err(damaged)?;
+    let items = transaction.open_table(ITEMS).map_err(damaged)?;
+    match item::<u32>(&items, Item::Layout)? {
+        Some(LAYOUT) => {}
+        Some(other) => return Err(Unreadable::OtherRelease(format!("its layout version is {other}, not {LAYOUT}"))),
+        None => return Err(damaged("it has no layout version")),
+    }
+    let log = transaction.open_table(LOG).map_err(damaged)?;
+    let mut entries: BTreeMap<u64, Entry> = BTreeMap::new();
+    for pair in log.iter().map_err(damaged)? {
+        let (index, value) = pair.map_err(damaged)?;
+        let index = index.value();
+        let entry: Entry = unseal(value.value())?;
+        if entry.index() != index || entries.last_key_value().is_some_and(|(last, _)| last + 1 != index) {
+            return Err(damaged(format!("entry {index} is out of place")));
+        }
+        entries.insert(index, entry);
+    }
+    let contents = Contents {
+        identity: item(&items, Item::Identity)?,
+        vote: item(&items, Item::Vote)?,
+        committed: item(&items, Item::Committed)?,
+        purged: item(&items, Item::Purged)?,
+        snapshot: item(&items, Item::Snapshot)?,
+        entries,
+    };
+    Ok((contents, item(&items, Item::Commits)?))
 }
 
 fn builder() -> Builder {
@@ -249,8 +317,11 @@ fn why_not_opened(path: &str, error: DatabaseError) -> DiskError {
     let path = path.to_owned();
     match error {
         DatabaseError::DatabaseAlreadyOpen => DiskError::InUse { path },
-        // redb reports a file without its magic number as invalid data.
-        DatabaseError::Storage(StorageError::Io(error)) if error.kind() != std::io::ErrorKind::InvalidData => {
+        // redb reports a file without its magic number as invalid data, and a page beyond the end of
+        // the file as an unexpected end.
+        DatabaseError::Storage(StorageError::Io(error))
+            if !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
+        {
             DiskError::Io { path, problem: error.to_string() }
         }
         error => DiskError::Damaged { path, problem: error.to_string() },
@@ -260,12 +331,12 @@ fn why_not_opened(path: &str, error: DatabaseError) -> DiskError {
 fn item<T: DeserializeOwned>(
     items: &impl ReadableTable<&'static str, &'static [u8]>,
     item: Item,
-) -> Result<Option<T>, String> {
-    let value = items.get(item.name()).map_err(text)?;
-    value.map(|value| unseal(value.value()).map_err(|problem| format!("{item:?}: {problem}"))).transpose()
+) -> Result<Option<T>, Unreadable> {
+    let value = items.get(item.name()).map_err(damaged)?;
+    value.map(|value| unseal(value.value())).transpose()
 }
 
-fn seal(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn seal(value: &impl Serialize) -> Vec<u8> {
     let encoded = super::wire::encode(value);
     let mut sealed = Vec::with_capacity(SEAL + encoded.len());
     sealed.extend_from_slice(&xxh3_64(&encoded).to_le_bytes());
@@ -273,12 +344,16 @@ fn seal(value: &impl Serialize) -> Vec<u8> {
     sealed
 }
 
-fn unseal<T: DeserializeOwned>(sealed: &[u8]) -> Result<T, String> {
-    let (checksum, encoded) = sealed.split_first_chunk::<SEAL>().ok_or("it is too short")?;
+pub(super) fn unseal<T: DeserializeOwned>(sealed: &[u8]) -> Result<T, Unreadable> {
+    let (checksum, encoded) = sealed.split_first_chunk::<SEAL>().ok_or_else(|| damaged("a value is too short"))?;
     if u64::from_le_bytes(*checksum) != xxh3_64(encoded) {
-        return Err("its checksum is wrong".to_owned());
+        return Err(damaged("a checksum is wrong"));
     }
-    postcard::from_bytes(encoded).map_err(text)
+    postcard::from_bytes(encoded).map_err(|error| Unreadable::OtherRelease(text(error)))
+}
+
+fn damaged(problem: impl ToString) -> Unreadable {
+    Unreadable::Damaged(problem.to_string())
 }
 
 fn text(error: impl ToString) -> String {
@@ -391,6 +466,75 @@ pub(super) mod tests {
         fs::write(&path, altered).expect("a file");
         let refused = Disk::open(Some(directory.path())).err().expect("damaged");
         assert!(matches!(refused, DiskError::Damaged { .. }), "{refused}");
+    }
+
+    /// The content of the file and of its watermark after a crash, with the vote of term 9 as the
+    /// last commit.
+    fn crashed(directory: &Path) -> [Vec<u8>; 2] {
+        let (mut disk, _) = Disk::open(Some(directory)).expect("a new file");
+        disk.write([Edit::put(Item::Identity, &identity())]).expect("room");
+        for term in 1..=9 {
+            disk.write([Edit::put(Item::Vote, &Vote::new(term, 2))]).expect("room");
+        }
+        let path = directory.join(FILE);
+        [path.clone(), Watermark::path_of(&path)].map(|path| fs::read(path).expect("a file"))
+    }
+
+    /// Opens a damaged copy of the file. Returns true if it is refused.
+    fn is_refused_or_complete(content: &[u8], watermark: &[u8], damage: &str) -> bool {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join(FILE);
+        fs::write(&path, content).and_then(|()| fs::write(Watermark::path_of(&path), watermark)).expect("room");
+        match Disk::open(Some(directory.path())) {
+            Ok((_, contents)) => assert_eq!(contents.vote, Some(Vote::new(9, 2)), "{damage}"),
+            Err(DiskError::Damaged { .. }) => return true,
+            Err(error) => panic!("{damage}: {error}"),
+        }
+        false
+    }
+
+    #[test]
+    fn a_damaged_last_commit_is_not_rolled_back_silently() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [mut content, watermark] = crashed(directory.path());
+        let vote = seal(&Vote::new(9, 2));
+        let at = content.windows(vote.len()).position(|window| window == vote).expect("the vote is in the file");
+        content[at] ^= 1;
+        assert!(is_refused_or_complete(&content, &watermark, "the last vote"));
+    }
+
+    #[test]
+    #[ignore = "takes minutes: run it by make show-disks"]
+    fn no_flipped_bit_and_no_cut_changes_the_content() {
+        const PAGE: usize = 4096;
+        /// redb's header, and the two slots that name its last commits.
+        const HEADER: usize = 320;
+        let directory = tempfile::tempdir().expect("a directory");
+        let [whole, watermark] = crashed(directory.path());
+        let pages = (PAGE..whole.len()).step_by(PAGE).filter(|at| whole[*at] != 0);
+        let header = (0..32 * 8).chain((32 * 8..HEADER * 8).step_by(9));
+        let (mut tried, mut refused) = (0, 0);
+        for bit in header.chain(pages.clone().flat_map(|at| (at * 8..(at + 64) * 8).step_by(7))) {
+            let mut content = whole.clone();
+            content[bit / 8] ^= 1 << (bit % 8);
+            refused += usize::from(is_refused_or_complete(&content, &watermark, &format!("bit {bit}")));
+            tried += 1;
+        }
+        for length in pages.chain([1, 100, HEADER, whole.len() - PAGE, whole.len() - 1]) {
+            refused += usize::from(is_refused_or_complete(&whole[..length], &watermark, &format!("{length} bytes")));
+            tried += 1;
+        }
+        println!("{refused} of {tried} damaged logs are refused, and the others are complete");
+    }
+
+    #[test]
+    fn a_log_of_a_later_layout_does_not_count_as_damaged() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (mut disk, _) = Disk::open(Some(directory.path())).expect("a new file");
+        disk.write([Edit::put(Item::Layout, &(LAYOUT + 1))]).expect("room");
+        drop(disk);
+        let refused = Disk::open(Some(directory.path())).err().expect("another layout");
+        assert!(matches!(refused, DiskError::OtherRelease { .. }), "{refused}");
     }
 
     #[test]

@@ -85,6 +85,8 @@ pub(super) struct Candidates {
     /// This node has sent a greeting with `may_form` false to a node that may form a cluster. That
     /// node does not wait for this one, so this node must not form a cluster later.
     has_left_forming_to_others: bool,
+    /// The only cluster that this node may join, and the addresses of its members.
+    former: Option<(ClusterId, Vec<String>)>,
 }
 
 struct Candidate {
@@ -105,7 +107,14 @@ impl Candidates {
             forms: None,
             needs_others: has_seeds,
             has_left_forming_to_others: false,
+            former: None,
         }
+    }
+
+    /// Lets this node neither form a cluster nor join another one than `cluster`, whose members
+    /// were last seen at `addresses`.
+    pub(super) fn join_only(&mut self, cluster: ClusterId, addresses: Vec<String>) {
+        self.former = Some((cluster, addresses));
     }
 
     /// Handles the greeting of a node that called this one.
@@ -127,7 +136,9 @@ impl Candidates {
         self.has_left_forming_to_others |= greeting.may_form && !self.may_form();
         self.reported.remove(id);
         if let Some((cluster, _)) = greeting.identity {
-            self.cluster.get_or_insert_with(|| (cluster, address.clone()));
+            if self.former.as_ref().is_none_or(|(former, _)| *former == cluster) {
+                self.cluster.get_or_insert_with(|| (cluster, address.clone()));
+            }
             // The sender stays in the set of known nodes, so that other nodes learn of it and form
             // no second cluster. The set that it has reported is stored as empty. So it never
             // equals this node's set, and this node forms no second cluster either.
@@ -153,7 +164,7 @@ impl Candidates {
 
     /// True if this node may form a cluster. Otherwise it only joins one.
     pub(super) fn may_form(&self) -> bool {
-        !(self.needs_others && self.expect == 1)
+        self.former.is_none() && !(self.needs_others && self.expect == 1)
     }
 
     /// Forgets the known cluster, because it could not be joined.
@@ -186,7 +197,8 @@ impl Candidates {
     /// The addresses of all nodes to greet.
     pub(super) fn addresses(&self) -> BTreeSet<String> {
         let heard = self.heard.values().map(|candidate| &candidate.address);
-        heard.chain(self.reported.values()).cloned().collect()
+        let former = self.former.iter().flat_map(|(_, addresses)| addresses);
+        heard.chain(self.reported.values()).chain(former).cloned().collect()
     }
 
     /// The next step. A decision to form a cluster is part of every greeting from now on, and is

@@ -25,6 +25,7 @@ use super::network::Network;
 use super::node::{Node, RaftNode};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::raft::{self, Command, Raft, raft_id};
+use super::summary::{Summary, SummaryWriter};
 use crate::release::Release;
 use crate::slots::NodeNumber;
 use crate::state::{Applied, Change, ClusterId, Incarnation};
@@ -34,11 +35,11 @@ type Ended = String;
 
 impl Node {
     /// Runs until the node ends or can no longer be a member.
-    pub(super) async fn run(self: Arc<Node>, contents: Contents) {
+    pub(super) async fn run(self: Arc<Node>, contents: Contents, summary: Option<SummaryWriter>) {
         let closing = self.closing.clone();
         tokio::select! {
             () = closing.cancelled() => {}
-            ended = self.run_as_member(contents) => {
+            ended = self.run_as_member(contents, summary) => {
                 let Err(why) = ended;
                 self.fail(why);
             }
@@ -46,7 +47,11 @@ impl Node {
         self.lease.end();
     }
 
-    async fn run_as_member(self: &Arc<Node>, mut contents: Contents) -> Result<std::convert::Infallible, Ended> {
+    async fn run_as_member(
+        self: &Arc<Node>,
+        mut contents: Contents,
+        summary: Option<SummaryWriter>,
+    ) -> Result<std::convert::Infallible, Ended> {
         let known = contents.identity.take();
         let identity = match known {
             Some(identity) => {
@@ -55,7 +60,7 @@ impl Node {
             }
             None => self.find_identity().await?,
         };
-        let raft_node = self.start_raft(identity, contents).await?;
+        let raft_node = self.start_raft(identity, contents, summary).await?;
         tokio::spawn(Arc::clone(self).perform_leader_duties());
         tokio::spawn(Arc::clone(self).search_leader());
         tokio::spawn(Arc::clone(self).update_address_book());
@@ -106,7 +111,20 @@ impl Node {
         }
     }
 
+    /// The summary of the log that this node has lost, if its cluster has other members.
+    pub(super) fn lost_log_of_several(&self) -> Option<&Summary> {
+        self.lost_log.as_ref().filter(|lost| !lost.others.is_empty())
+    }
+
     fn waiting(&self, missing: usize, known: &[String]) -> String {
+        if let Some(Summary { cluster, others, .. }) = self.lost_log_of_several() {
+            return format!(
+                "waiting for a member of cluster {cluster}, last seen at {}, because this node's Raft log was damaged \
+                 (if that cluster is gone for good, remove {}.summary from the data directory, and restart)",
+                others.join(", "),
+                super::disk::FILE
+            );
+        }
         let what = match missing {
             0 if self.candidates.lock().may_form() => "another node to form the cluster".to_owned(),
             0 => "a cluster to join (to form a new one, set --bootstrap-expect to the number of its nodes)".to_owned(),
@@ -128,11 +146,16 @@ impl Node {
     }
 
     /// Starts Raft.
-    async fn start_raft(self: &Arc<Node>, identity: Identity, mut contents: Contents) -> Result<&RaftNode, Ended> {
+    async fn start_raft(
+        self: &Arc<Node>,
+        identity: Identity,
+        mut contents: Contents,
+        summary: Option<SummaryWriter>,
+    ) -> Result<&RaftNode, Ended> {
         let config = raft::config(&self.timing)?;
         let network =
             Network { cluster: identity.cluster, channels: Arc::clone(&self.channels), book: Arc::clone(&self.book) };
-        let machine = Machine::new(contents.snapshot.take(), self.writer.clone(), self.state.clone());
+        let machine = Machine::new(contents.snapshot.take(), self.writer.clone(), summary, self.state.clone());
         let log = Log::new(&mut contents, self.writer.clone());
         let raft = Raft::new(raft_id(identity.number), config, network, log, machine).await;
         let raft = raft.map_err(|error| format!("the Raft log cannot be used: {error}"))?;
@@ -158,7 +181,19 @@ impl Node {
             }
         }
         self.raise_first_level(raft_node, copies).await;
+        self.restore_groups(raft_node).await;
         Ok(())
+    }
+
+    /// Applies the groups of a lost log again. This comes before the node joins and gets slots,
+    /// because pending writes without a group would become dead letters.
+    async fn restore_groups(&self, raft_node: &RaftNode) {
+        let Some(groups) = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref()) else { return };
+        let change = Change::SetGroups { text: groups.text.clone(), over: Some(0) };
+        let command = Command::Change { id: rand::random(), change };
+        while !matches!(self.write(raft_node, command.clone(), self.timing.proposal).await, AttemptResult::Applied(_)) {
+            tokio::time::sleep(self.timing.heartbeat).await;
+        }
     }
 
     /// Raises the feature level of a new cluster to this node's release. Without this, the cluster

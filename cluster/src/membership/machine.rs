@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::disk::{Edit, Item, StoredSnapshot};
 use super::raft::{Command, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use super::summary::SummaryWriter;
 use super::wire;
 use super::writer::Writer;
 use crate::state::{Applied, ClusterState};
@@ -41,6 +42,8 @@ pub(super) struct Machine {
     /// The last snapshot, shared with the builders of snapshots.
     snapshot: Arc<Mutex<Option<StoredSnapshot>>>,
     writer: Writer,
+    /// `None` if the log is in memory.
+    summary: Option<SummaryWriter>,
     published: watch::Sender<Arc<ClusterState>>,
 }
 
@@ -50,6 +53,7 @@ impl Machine {
     pub(super) fn new(
         snapshot: Option<StoredSnapshot>,
         writer: Writer,
+        summary: Option<SummaryWriter>,
         published: watch::Sender<Arc<ClusterState>>,
     ) -> Machine {
         let state = ClusterState::clone(&published.borrow());
@@ -59,6 +63,7 @@ impl Machine {
             membership: StoredMembership::default(),
             snapshot: Arc::new(Mutex::new(snapshot)),
             writer,
+            summary,
             published,
         }
     }
@@ -75,7 +80,11 @@ impl Machine {
         }
     }
 
-    fn publish(&self) {
+    /// Publishes the state, after its summary is on disk.
+    async fn publish(&mut self) {
+        if let Some(summary) = &mut self.summary {
+            summary.follow(&self.content.state).await;
+        }
         self.published.send_if_modified(|published| {
             let state = &self.content.state;
             let differs = published.epoch() != state.epoch() || published.cluster() != state.cluster();
@@ -129,7 +138,7 @@ impl RaftStateMachine<Types> for Machine {
             let answer = self.apply_one(entry);
             // Publishes first, so that a proposer that receives the answer finds its change in the
             // state.
-            self.publish();
+            self.publish().await;
             if let Some(responder) = responder {
                 responder.send(answer);
             }
@@ -158,7 +167,7 @@ impl RaftStateMachine<Types> for Machine {
         self.content = content;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.publish();
+        self.publish().await;
         Ok(())
     }
 

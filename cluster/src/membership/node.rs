@@ -17,6 +17,7 @@ use super::forming::{Candidates, Greeting};
 use super::grants::{Grants, Leadership};
 use super::lease::Lease;
 use super::raft::{Metrics, Raft, number_of};
+use super::summary::Summary;
 use super::timing::Timing;
 use super::writer::Writer;
 use crate::discovery::Seeds;
@@ -34,6 +35,8 @@ pub(super) struct Node {
     pub(super) book: Arc<AddressBook>,
     pub(super) lease: Arc<Lease>,
     pub(super) writer: Writer,
+    /// The summary of the former log, if that log was damaged: see [`recovery`](super::recovery).
+    pub(super) lost_log: Option<Summary>,
     pub(super) candidates: Mutex<Candidates>,
     pub(super) incarnation: Mutex<Incarnation>,
     /// Set once the node has a number and its Raft runs.

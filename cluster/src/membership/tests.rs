@@ -6,6 +6,7 @@ mod formation;
 mod identity;
 mod joining;
 mod recorded;
+mod recovery;
 mod watching;
 
 use std::collections::BTreeSet;

@@ -113,7 +113,7 @@ async fn a_refusal_by_another_cluster_at_a_former_address_is_not_final() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_does_not_start_with_a_damaged_log_or_that_of_another_node() {
+async fn a_node_does_not_start_with_the_log_of_another_node_or_a_damaged_one_without_summary() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = NodeSetup::new(1).await.on_disk(&directory).start(&[], 1).await;
     node.joined().await;
@@ -127,6 +127,7 @@ async fn a_node_does_not_start_with_a_damaged_log_or_that_of_another_node() {
     let middle = content.len() / 2;
     content[..middle].fill(0xff);
     std::fs::write(&file, &content).expect("a file");
+    std::fs::remove_file(super::super::summary::Summary::path(directory.path())).expect("the summary");
     let damaged = NodeSetup::new(1).await.on_disk(&directory).try_start(&[], 1).await.err().expect("damaged");
     assert!(damaged.to_string().contains(file.to_str().expect("a plain path")), "{damaged}");
     assert_eq!(std::fs::read(&file).expect("the log"), content, "the file is unchanged");

@@ -1,0 +1,192 @@
+//! Creates, replaces and keeps aside the files of the data directory. They contain keys, values and
+//! SQL, so only their owner may use them, whatever the umask is.
+
+mod watermark;
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+pub use self::watermark::{Level, Watermark};
+
+pub const FILE_MODE: u32 = 0o600;
+pub const DIRECTORY_MODE: u32 = 0o700;
+
+/// Damaged content of the file `NAME` is kept as `NAME.damaged-TIME`, with the Unix time in
+/// milliseconds.
+pub const DAMAGED: &str = "damaged";
+
+/// A write that takes longer than this is logged. A healthy disk needs some milliseconds, and a
+/// Raft election starts after 150 to 300 ms.
+const SLOW: Duration = Duration::from_millis(250);
+
+/// The least time between two warnings about slow writes of one file.
+const BETWEEN_WARNINGS: Duration = Duration::from_secs(60);
+
+/// Creates the directory and its missing parents. Directories that exist stay as they are.
+///
+/// # Errors
+/// When a directory cannot be created.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    let missing = path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.is_dir());
+    for directory in missing.collect::<Vec<_>>().into_iter().rev() {
+        match DirBuilder::new().mode(DIRECTORY_MODE).create(directory) {
+            // The umask may have removed rights of the owner. Some file systems have no modes.
+            Ok(()) => drop(fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE))),
+            // Another process has created it meanwhile.
+            Err(_) if directory.is_dir() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Opens a file for reading and writing, and creates it if it is missing.
+///
+/// # Errors
+/// When the file cannot be opened or created.
+pub fn open(path: &Path) -> io::Result<File> {
+    match options().open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => options().create(true).open(path).map(private),
+        opened => opened,
+    }
+}
+
+/// Replaces the file, and returns when the new one is on disk. A crash leaves either the former
+/// file or the complete new one.
+///
+/// # Errors
+/// When the file cannot be written.
+pub fn store(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace(path, content)?;
+    sync_directory_of(path)
+}
+
+/// As [`store`], and returns the open file. The caller must call [`sync_directory_of`].
+///
+/// # Errors
+/// When the file cannot be written. The former file is then unchanged.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<File> {
+    let temporary = with_suffix(path, "new");
+    // A crash may have left this file. In a shared directory, it could also be another user's link.
+    let _missing = fs::remove_file(&temporary);
+    let mut file = create_new(&temporary)?;
+    let replaced = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
+    replaced.map(|()| file).inspect_err(|_| drop(fs::remove_file(&temporary)))
+}
+
+/// Saves `parts` in a new file `NAME.LABEL-TIME` next to `path`, and returns its path.
+///
+/// # Errors
+/// When the file cannot be written. No part of it is left then.
+pub fn save_beside(path: &Path, label: &str, parts: &[impl AsRef<[u8]>]) -> io::Result<PathBuf> {
+    let (aside, mut file) = create_beside(path, label)?;
+    let written = parts.iter().try_for_each(|part| file.write_all(part.as_ref()));
+    let saved = written.and_then(|()| file.sync_all()).and_then(|()| sync_directory_of(path));
+    saved.inspect_err(|_| drop(fs::remove_file(&aside)))?;
+    Ok(aside)
+}
+
+/// Renames a damaged file to `NAME.damaged-TIME`, and returns this path.
+///
+/// # Errors
+/// When the directory cannot be changed.
+pub fn move_aside(path: &Path) -> io::Result<PathBuf> {
+    let (aside, _empty) = create_beside(path, DAMAGED)?;
+    fs::rename(path, &aside).inspect_err(|_| drop(fs::remove_file(&aside)))?;
+    sync_directory_of(path)?;
+    Ok(aside)
+}
+
+/// Waits until the name of a new file is on disk.
+///
+/// # Errors
+/// When the directory cannot be opened or synced.
+pub fn sync_directory_of(file: &Path) -> io::Result<()> {
+    let directory = file.parent().filter(|directory| !directory.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// The path `NAME.SUFFIX`.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{suffix}"));
+    name.into()
+}
+
+/// Creates a file under a name that no earlier file has, even if the clock was set back.
+fn create_beside(path: &Path, label: &str) -> io::Result<(PathBuf, File)> {
+    let mut time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    loop {
+        let aside = with_suffix(path, &format!("{label}-{time}"));
+        match create_new(&aside) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => time += 1,
+            created => return created.map(|file| (aside, file)),
+        }
+    }
+}
+
+fn create_new(path: &Path) -> io::Result<File> {
+    options().create_new(true).open(path).map(private)
+}
+
+fn options() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).mode(FILE_MODE);
+    options
+}
+
+/// Restores the owner's rights to a new file, which the umask may have removed.
+fn private(file: File) -> File {
+    let _has_no_modes = file.set_permissions(Permissions::from_mode(FILE_MODE));
+    file
+}
+
+/// Warns of slow writes of one file, at a limited rate.
+#[derive(Default)]
+pub struct SlowWrites {
+    warned: Option<Instant>,
+}
+
+impl SlowWrites {
+    /// Notes a write that has just ended.
+    pub fn note(&mut self, path: impl std::fmt::Display, began: Instant) {
+        let took = began.elapsed();
+        if took > SLOW && self.warned.is_none_or(|warned| warned.elapsed() > BETWEEN_WARNINGS) {
+            self.warned = Some(Instant::now());
+            tracing::warn!("the disk is slow: a write to {path} took {} ms", took.as_millis());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_kept_aside_never_replaces_an_earlier_one() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("file");
+        let keep = |number: u8| {
+            store(&path, &[number]).expect("room");
+            let aside = if number < 10 { move_aside(&path) } else { save_beside(&path, DAMAGED, &[[number]]) };
+            aside.expect("room")
+        };
+        let kept: Vec<PathBuf> = (0..20).map(keep).collect();
+        for (number, aside) in (0..).zip(kept) {
+            assert_eq!(fs::read(aside).expect("it is kept"), [number]);
+        }
+    }
+
+    #[test]
+    fn a_link_in_place_of_the_temporary_file_is_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (path, other) = (directory.path().join("file"), directory.path().join("other"));
+        fs::write(&other, "other").expect("room");
+        std::os::unix::fs::symlink(&other, with_suffix(&path, "new")).expect("a link");
+        store(&path, b"ours").expect("room");
+        assert_eq!([&path, &other].map(|path| fs::read_to_string(path).expect("a file")), ["ours", "other"]);
+    }
+}

@@ -1,0 +1,130 @@
+//! Opens the Raft log at the start, and replaces it if it is damaged.
+//!
+//! # Why an empty log is safe
+//!
+//! 1. Raft needs each number to remember its votes and entries. The number is stored in the log, so
+//!    it is lost with it. The leader removes the former member, and gives the node a new number.
+//!    A log that has lost its latest commits counts as damaged too ([`disk`]).
+//! 2. A node with an empty log could form a second cluster. So if the [`Summary`] lists other
+//!    members, the node only joins their cluster. It forms a cluster only if it was the only
+//!    member, and then applies the summary's groups again.
+//! 3. The summary notes the loss before the log is moved. So both rules hold after a crash, too.
+//! 4. Without a summary, the node cannot know which rule applies. It then refuses to start.
+//!
+//! A missing log is not damage: an operator removes the log to start the node as a new one.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use tracing::{error, warn};
+
+use super::disk::{self, Contents, Disk, DiskError};
+use super::summary::Summary;
+use crate::files::{self, Watermark};
+use crate::topology::NodeId;
+
+/// The groups of a lost log are saved as `raft.redb.groups-TIME`.
+pub const SAVED_GROUPS: &str = "groups";
+
+/// The open log, and its summary.
+pub(super) struct Opened {
+    pub(super) disk: Disk,
+    pub(super) contents: Contents,
+    pub(super) summary: Option<Summary>,
+}
+
+/// Opens or creates the log of the node `id`. Without a directory, the log is in memory. Blocks.
+pub(super) fn open(directory: Option<&Path>, id: &NodeId) -> Result<Opened, DiskError> {
+    let Some(directory) = directory else {
+        return Disk::open(None).map(|(disk, contents)| Opened { disk, contents, summary: None });
+    };
+    let path = directory.join(disk::FILE);
+    let mut summary = read_summary(directory)?;
+    if !path.try_exists().map_err(failure(&path))? {
+        if let Some(summary) = summary.take_if(|summary| !summary.is_log_lost) {
+            forget(directory, &summary)?;
+        }
+        remove_watermark(&path)?;
+    }
+    let (disk, contents) = match (open_log(directory, summary.as_ref()), &mut summary) {
+        (Err(DiskError::Damaged { problem, .. }), Some(summary)) if summary.id == *id => {
+            keep_aside(directory, summary, &problem)?;
+            Disk::open(Some(directory))?
+        }
+        (opened, _) => opened?,
+    };
+    Ok(Opened { disk, contents, summary })
+}
+
+/// Opens the log. redb takes a file without content for a new one, but the summary knows better.
+fn open_log(directory: &Path, summary: Option<&Summary>) -> Result<(Disk, Contents), DiskError> {
+    let (disk, contents) = Disk::open(Some(directory))?;
+    match contents.identity.is_none() && summary.is_some_and(|summary| !summary.is_log_lost) {
+        true => Err(DiskError::Damaged { path: disk.path().to_owned(), problem: "it is empty".to_owned() }),
+        false => Ok((disk, contents)),
+    }
+}
+
+fn read_summary(directory: &Path) -> Result<Option<Summary>, DiskError> {
+    let path = Summary::path(directory);
+    match Summary::read(directory) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            let aside = files::move_aside(&path).map_err(failure(&path))?;
+            warn!("{} is damaged, and is written again; it is kept as {}", path.display(), aside.display());
+            Ok(None)
+        }
+        read => read.map_err(failure(&path)),
+    }
+}
+
+/// Moves the damaged log away, and reports what happens next.
+fn keep_aside(directory: &Path, summary: &mut Summary, problem: &str) -> Result<(), DiskError> {
+    let path = directory.join(disk::FILE);
+    let groups = save_groups(&path, summary)?;
+    summary.is_log_lost = true;
+    summary.store(directory).map_err(failure(&Summary::path(directory)))?;
+    let aside = files::move_aside(&path).map_err(failure(&path))?;
+    remove_watermark(&path)?;
+    let next = match summary.others.is_empty() {
+        true => "This node was the only member of its cluster, so it forms the cluster again, with the same groups",
+        false => "This node joins its cluster under a new number, and receives the log from the other members",
+    };
+    error!(
+        "{} is damaged ({problem}), and is kept as {}. {next}{groups}. Check the disk",
+        path.display(),
+        aside.display()
+    );
+    Ok(())
+}
+
+/// Removes the summary of a log that is missing, and reports the loss.
+fn forget(directory: &Path, summary: &Summary) -> Result<(), DiskError> {
+    let (path, summary_path) = (directory.join(disk::FILE), Summary::path(directory));
+    let groups = save_groups(&path, summary)?;
+    warn!(
+        "{} is missing, so this node starts as a new one, without the members and groups of cluster {}{groups}",
+        path.display(),
+        summary.cluster
+    );
+    fs::remove_file(&summary_path).and_then(|()| files::sync_directory_of(&path)).map_err(failure(&summary_path))
+}
+
+/// Saves the groups as a file for `forebay groups apply`, and returns a sentence that says so.
+fn save_groups(log: &Path, summary: &Summary) -> Result<String, DiskError> {
+    let Some(groups) = &summary.groups else { return Ok(String::new()) };
+    let saved = files::save_beside(log, SAVED_GROUPS, &[&groups.text]).map_err(failure(log))?;
+    Ok(format!(". The groups of the last `forebay groups apply` are saved in {}", saved.display()))
+}
+
+fn remove_watermark(log: &Path) -> Result<(), DiskError> {
+    let path = Watermark::path_of(log);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| files::sync_directory_of(&path)).map_err(failure(&path)),
+    }
+}
+
+fn failure(path: &Path) -> impl FnOnce(io::Error) -> DiskError {
+    move |error| DiskError::Io { path: path.display().to_string(), problem: error.to_string() }
+}

@@ -1,0 +1,121 @@
+//! The file `raft.redb.summary`: the facts of the Raft log that a node needs if the log is damaged
+//! ([`recovery`](super::recovery)). They change rarely, so the file is written as a whole.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::disk::{self, seal, unseal};
+use crate::files;
+use crate::state::{ClusterId, ClusterState, GroupsText};
+use crate::topology::NodeId;
+
+/// The content of the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) id: NodeId,
+    pub(super) cluster: ClusterId,
+    /// The epoch of the state that this summary describes.
+    epoch: u64,
+    /// The peer addresses of the other members.
+    pub(super) others: Vec<String>,
+    pub(super) groups: Option<GroupsText>,
+    /// True from the moment at which the log was found damaged until the node is a member again.
+    pub(super) is_log_lost: bool,
+}
+
+impl Summary {
+    pub(super) fn path(directory: &Path) -> PathBuf {
+        files::with_suffix(&directory.join(disk::FILE), "summary")
+    }
+
+    /// Reads the file. `None` if it is missing. Blocks.
+    ///
+    /// # Errors
+    /// When the file cannot be read. If it is damaged, the kind is [`ErrorKind::InvalidData`].
+    pub(super) fn read(directory: &Path) -> io::Result<Option<Summary>> {
+        match fs::read(Summary::path(directory)) {
+            Ok(content) => unseal(&content).map(Some).map_err(|fault| io::Error::new(ErrorKind::InvalidData, fault)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns when the file is on disk. Blocks.
+    pub(super) fn store(&self, directory: &Path) -> io::Result<()> {
+        files::store(&Summary::path(directory), &seal(self))
+    }
+
+    /// True if the summary must be written again for this state.
+    fn is_outdated_by(&self, state: &ClusterState) -> bool {
+        if self.cluster != state.cluster() {
+            return true;
+        }
+        let version = |groups: Option<&GroupsText>| groups.map(|groups| groups.version);
+        // After a restart, the node applies earlier states again.
+        state.epoch() > self.epoch
+            && (self.is_log_lost
+                || version(self.groups.as_ref()) != version(state.groups())
+                || self.others != others(state, &self.id))
+    }
+}
+
+/// Keeps the file up to date.
+pub(super) struct SummaryWriter {
+    directory: PathBuf,
+    id: NodeId,
+    written: Option<Summary>,
+}
+
+impl SummaryWriter {
+    pub(super) fn new(directory: PathBuf, id: NodeId, written: Option<Summary>) -> SummaryWriter {
+        SummaryWriter { directory, id, written }
+    }
+
+    /// Writes the file if the state has changed its content, and waits for the disk.
+    pub(super) async fn follow(&mut self, state: &ClusterState) {
+        let is_member = state.member_by_id(&self.id).is_some();
+        if !is_member || self.written.as_ref().is_some_and(|written| !written.is_outdated_by(state)) {
+            return;
+        }
+        let summary = Summary {
+            id: self.id.clone(),
+            cluster: state.cluster(),
+            epoch: state.epoch(),
+            others: others(state, &self.id),
+            groups: state.groups().cloned(),
+            is_log_lost: false,
+        };
+        self.written = Some(summary.clone());
+        let directory = self.directory.clone();
+        let _shutting_down = tokio::task::spawn_blocking(move || store_or_remove(&summary, &directory)).await;
+    }
+}
+
+/// An outdated summary could say that the node has no other members. So no summary is better.
+fn store_or_remove(summary: &Summary, directory: &Path) {
+    if let Err(error) = summary.store(directory) {
+        let path = Summary::path(directory);
+        let _missing = fs::remove_file(&path);
+        warn!(
+            "{} cannot be written, so this node will not start by itself if its Raft log is damaged; the next start \
+             writes the file: {error}",
+            path.display()
+        );
+    }
+}
+
+fn others(state: &ClusterState, me: &NodeId) -> Vec<String> {
+    let others = state.members().filter(|member| member.description.id != *me);
+    others.map(|member| member.description.peer_address()).collect()
+}
+
+/// The id of the node that has written the Raft log in this directory. `None` without a log, or
+/// without a readable summary.
+pub fn id_of_log(directory: &Path) -> Option<NodeId> {
+    let summary = Summary::read(directory).ok()??;
+    (summary.is_log_lost || directory.join(disk::FILE).exists()).then_some(summary.id)
+}
