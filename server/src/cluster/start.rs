@@ -161,7 +161,10 @@ async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
     loop {
         let level = states.borrow_and_update().level();
         if level > stored {
-            match data_dir::require_release(&directory, level) {
+            let directory = directory.clone();
+            let storing = tokio::task::spawn_blocking(move || data_dir::require_release(&directory, level));
+            let Ok(result) = storing.await else { return };
+            match result {
                 Ok(()) => stored = level,
                 Err(error) => {
                     warn!("the feature level {level} was not stored, and is stored later: {error}");

@@ -33,6 +33,8 @@ pub struct Identity {
     pub zone: Option<String>,
     /// The value of `--enable-debug-command`.
     pub debug_commands: DebugCommands,
+    /// The files with damaged content that the data directory had after the start.
+    pub damaged_files: usize,
 }
 
 /// The clients that may call `DEBUG`.

@@ -36,10 +36,10 @@ use crate::node::identity::{HttpHosts, Identity};
 use crate::node::roles::{Role, Roles};
 use crate::node::settings::Settings;
 use crate::start::data_dir::DataDirError;
-use crate::start::descriptors;
 use crate::start::listeners::Listeners;
 use crate::start::node_address::NodeAddress;
 use crate::start::tls::{self, TlsAcceptor};
+use crate::start::{data_files, descriptors};
 use crate::telemetry::Telemetry;
 use crate::telemetry::logins::Logins;
 use crate::upkeep::housekeeping;
@@ -77,6 +77,8 @@ pub enum StartError {
     Faults(Vec<Fault>),
     #[error("error: {0}")]
     DataDir(#[from] DataDirError),
+    #[error("error: {0}")]
+    Journal(#[from] behind::JournalError),
     #[error("error: {0}")]
     Membership(#[from] MembershipError),
     #[error("error: {0}")]
@@ -226,7 +228,9 @@ fn build(
     origin: Option<Arc<Origin>>,
     cluster: Option<Cluster>,
     access: &Access,
-) -> io::Result<Node> {
+) -> Result<Node, StartError> {
+    let directory = config.identity.data_dir.as_deref();
+    let behind = Behind::open(directory, config.write_behind_max)?;
     let clock = Clock::new();
     let store = Store::new(StoreConfig { databases: config.databases, seed: rand::random(), ..StoreConfig::default() });
     store.settings().set_policy(config.maxmemory_policy);
@@ -245,6 +249,8 @@ fn build(
         config_file: config.file.clone(),
         zone: address.zone.clone(),
         debug_commands: config.debug_commands,
+        // A full disk may have had no room for the journal's damaged bytes.
+        damaged_files: directory.map_or(0, data_files::count_damaged).max(usize::from(behind.was_damaged())),
     };
     let (topology, roles) = match &cluster {
         Some(cluster) => (Topology::of(&cluster.state().borrow(), None), Roles::all(Role::Away)),
@@ -266,7 +272,7 @@ fn build(
         origin,
         groups: Default::default(),
         freshness: Default::default(),
-        writes: Writes::new(Behind::open(config.identity.data_dir.as_deref(), config.write_behind_max)?),
+        writes: Writes::new(behind),
         topology: ArcSwap::from_pointee(topology),
         roles,
         cluster,

@@ -2,25 +2,31 @@
 //! needed to read the data.
 
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use forebay_cluster::{NodeId, Release};
+use forebay_cluster::membership::{LOG_FILE, id_of_log};
+use forebay_cluster::{NodeId, Release, files};
+use tracing::warn;
 
-/// The file with the node id: 40 hexadecimal digits and a line end.
-const NODE_ID_FILE: &str = "node-id";
+use super::data_files::{self, NODE_ID_FILE, RELEASE_FILE};
 
-/// The file with the cluster's feature level, such as 0.2. Earlier releases cannot read all data of
-/// the directory. Without the file, every release can read it.
-const RELEASE_FILE: &str = "release";
+/// A node id that differs from that of the Raft log in at most so many digits is damaged. The ids
+/// of two nodes differ in about 37 of their 40 digits.
+const MAX_DAMAGED_DIGITS: usize = 8;
 
 /// The reason why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    #[error("{path}: {source}\n  hint: set --data-dir to a directory that this user can write to")]
+    #[error(
+        "{path}: {source}\n  hint: this user must be able to read and write the data directory (--data-dir) and its files, and the disk must have room"
+    )]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path} has no valid node id ({problem})\n  hint: restore the file, or remove it to start as a new node")]
+    #[error(
+        "{path} has no valid node id ({problem})\n  hint: nothing was changed. Start with --node-id and the id that \
+         `forebay cluster status` or this node's earlier log shows. Or move this file and {LOG_FILE} away, to start as \
+         a new node"
+    )]
     Corrupt { path: PathBuf, problem: String },
     #[error(
         "{path} belongs to the node {kept}, but --node-id is {given}\n  hint: leave out --node-id to start as the \
@@ -29,7 +35,8 @@ pub enum DataDirError {
     Another { path: PathBuf, kept: NodeId, given: NodeId },
     #[error(
         "{path} has data of release {theirs}, and this is release {ours}\n  hint: nothing was changed. Install release \
-         {theirs} or a later one, or set --data-dir to an empty directory to join as a new node"
+         {theirs} or a later one, or set --data-dir to an empty directory to join as a new node. If no such \
+         release has run here, the file `{RELEASE_FILE}` is damaged: remove it"
     )]
     Newer { path: PathBuf, theirs: Release, ours: Release },
 }
@@ -38,40 +45,61 @@ pub enum DataDirError {
 /// id: the `given` one, or else the result of `new`.
 ///
 /// # Errors
-/// If the directory cannot be used or has data of a later release, or if the file is invalid or has
-/// another id than the given one.
+/// If the directory cannot be used or has data of a later release, if the file has another id than
+/// the given one, or if it is damaged and the id of the Raft log is unknown.
 pub fn node_id(directory: &Path, given: Option<&NodeId>, new: impl FnOnce() -> NodeId) -> Result<NodeId, DataDirError> {
     check_release(directory)?;
-    create(directory)?;
-    let path = directory.join(NODE_ID_FILE);
-    match fs::read(&path) {
-        Ok(bytes) => check(path, &bytes, given),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let id = given.cloned().unwrap_or_else(new);
-            store(directory, NODE_ID_FILE, &id)?;
-            Ok(id)
+    files::create_directory(directory).map_err(failure(directory))?;
+    data_files::make_private(directory);
+    let (path, of_log) = (directory.join(NODE_ID_FILE), id_of_log(directory));
+    let id = match (read(&path)?.map(|bytes| parse(&bytes, of_log.as_ref())), of_log) {
+        (Some(Ok(kept)), _) => return check(path, kept, given),
+        (None, None) => return store_new(directory, given.cloned().unwrap_or_else(new)),
+        (None, Some(of_log)) => {
+            let id = check(path.clone(), of_log, given)?;
+            warn!("{} is missing, and is written again with the id of the Raft log", path.display());
+            id
         }
-        Err(source) => Err(DataDirError::Io { path, source }),
+        (Some(Err(problem)), of_log) => {
+            let id = match (of_log, given) {
+                (Some(of_log), _) => check(path.clone(), of_log, given)?,
+                (None, Some(given)) => given.clone(),
+                // No other file belongs to the lost id.
+                (None, None) if !directory.join(LOG_FILE).exists() => new(),
+                (None, None) => return Err(DataDirError::Corrupt { path, problem }),
+            };
+            keep_aside(&path, &problem, &format!("the id {id}"))?;
+            id
+        }
+    };
+    if let Err(error) = store(directory, NODE_ID_FILE, &id) {
+        warn!("the node id is stored at the next start: {error}");
+    }
+    Ok(id)
+}
+
+fn store_new(directory: &Path, id: NodeId) -> Result<NodeId, DataDirError> {
+    store(directory, NODE_ID_FILE, &id).map(|()| id)
+}
+
+/// The stored id must equal the given one, if there is one.
+fn check(path: PathBuf, kept: NodeId, given: Option<&NodeId>) -> Result<NodeId, DataDirError> {
+    match given.filter(|given| **given != kept) {
+        Some(given) => Err(DataDirError::Another { path, kept, given: given.clone() }),
+        None => Ok(kept),
     }
 }
 
-/// Creates the directory if it does not exist.
-fn create(directory: &Path) -> Result<(), DataDirError> {
-    fs::create_dir_all(directory).map_err(|source| DataDirError::Io { path: directory.to_owned(), source })
-}
-
-/// Checks the content of the file. The node id in it must equal the given one, if there is one.
-fn check(path: PathBuf, bytes: &[u8], given: Option<&NodeId>) -> Result<NodeId, DataDirError> {
-    match (parse(bytes), given) {
-        (Err(problem), _) => Err(DataDirError::Corrupt { path, problem }),
-        (Ok(kept), Some(given)) if kept != *given => Err(DataDirError::Another { path, kept, given: given.clone() }),
-        (Ok(kept), _) => Ok(kept),
-    }
-}
-
-fn parse(bytes: &[u8]) -> Result<NodeId, String> {
+/// The file has no checksum, and a flipped bit can turn a digit into another one. So the id is
+/// compared with that of the Raft log.
+fn parse(bytes: &[u8], of_log: Option<&NodeId>) -> Result<NodeId, String> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is not text".to_owned())?;
-    NodeId::parse(text.trim_end()).map_err(|error| error.to_string())
+    let id = NodeId::parse(text.trim_end()).map_err(|_| "it does not have 40 hexadecimal digits".to_owned())?;
+    let different = |other: &NodeId| id.as_str().bytes().zip(other.as_str().bytes()).filter(|(a, b)| a != b).count();
+    match of_log.map_or(0, different) {
+        1..=MAX_DAMAGED_DIGITS => Err("it differs from the id of the Raft log".to_owned()),
+        _ => Ok(id),
+    }
 }
 
 /// Refuses the data of a later release. Must be called before anything else reads the directory.
@@ -83,14 +111,16 @@ fn check_release(directory: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// The release that is needed to read the directory's data.
+/// The release that is needed to read the directory's data. A damaged file is moved away.
 fn release(directory: &Path) -> Result<Release, DataDirError> {
     let path = directory.join(RELEASE_FILE);
-    match fs::read_to_string(&path) {
-        Ok(text) => Ok(Release::of(&text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Release::OLDEST),
-        Err(source) => Err(DataDirError::Io { path, source }),
+    let Some(bytes) = read(&path)? else { return Ok(Release::OLDEST) };
+    let text = String::from_utf8_lossy(&bytes);
+    let release = Release::of(&text);
+    if release == Release::OLDEST && text.trim() != release.to_string() {
+        keep_aside(&path, "it names no release", "the feature level of the cluster")?;
     }
+    Ok(release)
 }
 
 /// Stores the release that is needed to read the directory's data, unless it is stored already.
@@ -104,18 +134,31 @@ pub fn require_release(directory: &Path, needed: Release) -> Result<(), DataDirE
     }
 }
 
-/// Writes a value to a temporary file and renames it, so that a crash leaves either the former file
-/// or a complete one.
+/// `None` if the file is missing.
+fn read(path: &Path) -> Result<Option<Vec<u8>>, DataDirError> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(failure(path)),
+    }
+}
+
 fn store(directory: &Path, name: &str, value: impl Display) -> Result<(), DataDirError> {
-    let (path, temporary) = (directory.join(name), directory.join(format!("{name}.new")));
-    let write = || -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).open(&temporary)?;
-        writeln!(file, "{value}")?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(directory)?.sync_all()
-    };
-    write().map_err(|source| DataDirError::Io { path, source })
+    let path = directory.join(name);
+    files::store(&path, format!("{value}\n").as_bytes()).map_err(failure(&path))
+}
+
+fn keep_aside(path: &Path, problem: &str, content: &str) -> Result<(), DataDirError> {
+    let aside = files::move_aside(path).map_err(failure(path))?;
+    warn!(
+        "{} is damaged ({problem}), and is written again with {content}; it is kept as {}",
+        path.display(),
+        aside.display()
+    );
+    Ok(())
+}
+
+fn failure(path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+    move |source| DataDirError::Io { path: path.to_owned(), source }
 }
 
 #[cfg(test)]
@@ -147,8 +190,19 @@ mod tests {
     }
 
     #[test]
-    fn a_corrupt_file_is_reported_and_not_changed() {
+    fn a_corrupt_file_of_a_node_without_raft_log_is_kept_aside() {
         let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join(NODE_ID_FILE), "not an id").expect("written");
+        let id = NodeId::from_bytes([1; 20]);
+        assert_eq!(node_id(directory.path(), None, || id.clone()).expect("a new id"), id);
+        assert_eq!(node_id(directory.path(), None, || unreachable!("it is stored")).expect("read"), id);
+        assert_eq!(data_files::count_damaged(directory.path()), 1);
+    }
+
+    #[test]
+    fn a_corrupt_file_is_refused_and_not_changed_if_the_id_of_the_raft_log_is_unknown() {
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join(LOG_FILE), "").expect("written");
         for content in [&b"not an id"[..], b"", b"\xff\xfe", &[b'a'; 39]] {
             fs::write(directory.path().join(NODE_ID_FILE), content).expect("written");
             let error =

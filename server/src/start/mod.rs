@@ -2,6 +2,7 @@
 
 pub mod app;
 pub mod data_dir;
+pub mod data_files;
 pub mod descriptors;
 pub mod drain;
 pub mod ecs;

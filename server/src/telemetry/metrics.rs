@@ -290,6 +290,11 @@ fn writes(node: &Node, families: &mut Families) {
         "Age of the oldest write that has not reached the origin.",
         oldest.as_secs_f64(),
     );
+    families.gauge(
+        "forebay_damaged_files",
+        "Files with damaged content that the data directory had after the start.",
+        node.identity.damaged_files as f64,
+    );
 }
 
 fn hot(hot: &Hot, families: &mut Families) {

@@ -20,18 +20,23 @@
 //! 3. Until the slot is claimed, the owner writes none of its records to the database
 //!    ([`Behind::may_flush`]). So if all nodes end at any moment, either the cutoff is raised, or
 //!    the owner's journal still has its later writes. These have higher versions, and replace the
-//!    older ones.
+//!    older ones. The only member of a cluster does not wait while its journal cannot be written,
+//!    because no other journal counts.
 //!
 //! A member that has been down for long ([`Standing::Lost`]) could delay the writes to the database
 //! for days, and a member of release 0.2 or earlier offers its records without a report. The owner
 //! does not wait for these members. It then writes the slot's records without a claim, and relies
 //! on the records that it remembers as done ([`REMEMBERED`](super::REMEMBERED)).
+//!
+//! A node that has lost its Raft log still has its journal. It is removed from the cluster, and
+//! joins under a new number a moment later. No slot may be claimed in between, so a removed member
+//! still counts for some seconds ([`Members`]).
 
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::membership::Membership;
@@ -39,6 +44,7 @@ use forebay_cluster::state::{Applied, Change, ClusterState, Member, SlotSet, Sta
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
 use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use super::cutoffs::{Cutoffs, JournalReport};
@@ -53,6 +59,12 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// Pause before the owners are asked again whether the database has the offered records.
 const WAITING: Duration = Duration::from_secs(5);
+
+/// The time for which a removed member still counts, unless its node has joined again.
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Slots whose records are written to the journal at the same time, so that they share its syncs.
+const TOGETHER: usize = 1024;
 
 /// Entries of a slot that are read under one lock.
 const STEP: usize = 256;
@@ -87,24 +99,40 @@ impl Unclaimed {
     }
 }
 
+/// The members whose journals count: those of the cluster's state, and those that have just been
+/// removed, each with the time of its removal.
+#[derive(Default)]
+struct Members(Vec<(Member, Option<Instant>)>);
+
+impl Members {
+    fn follow(&mut self, state: &ClusterState, now: Instant) {
+        self.0.retain_mut(|(member, removed)| {
+            let is_removed = state.member_by_id(&member.description.id).is_none();
+            is_removed && now - *removed.get_or_insert(now) < RETURNS_WITHIN
+        });
+        self.0.extend(state.members().map(|member| (member.clone(), None)));
+    }
+}
+
 /// Offers the journal's records to the owners of their keys, and claims this node's slots. Never
 /// returns.
 pub async fn claim(engine: Arc<Engine>) -> Infallible {
     let node = engine.node();
     let Some(member) = node.member() else { return std::future::pending().await };
     let mut states = member.membership.state();
-    let mut offers = Offers::new(node);
+    let (mut offers, mut members) = (Offers::new(node), Members::default());
     loop {
         let state = Arc::clone(&states.borrow_and_update());
+        members.follow(&state, Instant::now());
         let number = *member.membership.number().borrow();
         let is_done = match number {
-            Some(number) => round(&engine, &member.membership, &mut offers, &state, number).await,
+            Some(number) => round(&engine, &member.membership, &mut offers, (&state, &members), number).await,
             None => false,
         };
         let pause = if is_done { WAITING } else { AGAIN };
         tokio::select! {
             _ = states.changed() => {}
-            () = node.writes.behind.taken_over.notified() => {}
+            () = node.writes.behind.claim_again.notified() => {}
             () = tokio::time::sleep(pause), if !is_done || offers.is_waiting => {}
         }
     }
@@ -116,7 +144,7 @@ async fn round(
     engine: &Engine,
     membership: &Membership,
     offers: &mut Offers,
-    state: &ClusterState,
+    (state, members): (&ClusterState, &Members),
     here: NodeNumber,
 ) -> bool {
     let node = engine.node();
@@ -130,12 +158,10 @@ async fn round(
     if is_offered && asked_since > report.offered {
         report.offered = state.epoch();
     }
-    let claimable = if is_used { claimable(node, state, &cutoffs) } else { Vec::new() };
-    for (slot, since) in claimable {
-        if renew_versions(node, slot, since).await {
-            report.claimed.insert(slot, since);
-        }
-    }
+    let claimable = if is_used { claimable(node, state, members, &cutoffs) } else { Vec::new() };
+    let renewing = stream::iter(claimable)
+        .map(|(slot, since)| async move { renew_versions(node, slot, since).await.then_some((slot, since)) });
+    report.claimed.extend(renewing.buffer_unordered(TOGETHER).collect::<Vec<_>>().await.into_iter().flatten());
     let is_reported = report == cutoffs.report_of(here) || propose(membership, here, &report).await;
     is_offered && is_reported && (!is_used || behind.unclaimed.lock().0.is_empty())
 }
@@ -154,9 +180,9 @@ fn unclaimed_since(state: &ClusterState, cutoffs: &Cutoffs) -> u64 {
 /// The slots whose pending records are all in this node's journal, each with the epoch of the
 /// takeover. For the others, this function decides whether their records may be written to the
 /// database nevertheless.
-fn claimable(node: &Node, state: &ClusterState, cutoffs: &Cutoffs) -> Vec<(u16, u64)> {
+fn claimable(node: &Node, state: &ClusterState, members: &Members, cutoffs: &Cutoffs) -> Vec<(u16, u64)> {
     let behind = &node.writes.behind;
-    let members: Vec<&Member> = state.members().collect();
+    let members: Vec<&Member> = members.0.iter().map(|(member, _)| member).collect();
     let has_offered = |member: &Member, since| cutoffs.offered_by(member.number) >= since;
     let is_waited_for = |member: &Member| member.standing != Standing::Lost && member.release() >= REPORTS_SINCE;
     let mut claimable = Vec::new();
@@ -175,8 +201,10 @@ fn claimable(node: &Node, state: &ClusterState, cutoffs: &Cutoffs) -> Vec<(u16, 
         // If a slot can be claimed, its records wait until its cutoff is raised. If they were
         // written earlier, and all nodes restarted before the cutoff is raised, a write could be
         // repeated that a later write had replaced.
-        takeover.may_flush =
-            !has_all && members.iter().all(|member| has_offered(member, takeover.since) || !is_waited_for(member));
+        takeover.may_flush = match has_all {
+            true => !takeover.is_in_journal && members.len() == 1,
+            false => members.iter().all(|member| has_offered(member, takeover.since) || !is_waited_for(member)),
+        };
     }
     claimable
 }
@@ -205,22 +233,26 @@ async fn add_to_journal(node: &Node) {
         let new = unclaimed.0.iter().filter(|(_, takeover)| !takeover.is_in_journal);
         new.map(|(slot, takeover)| (*slot, takeover.since)).collect()
     };
-    for (slot, since) in new {
-        let mut found = Vec::new();
-        visit_pending(node, slot, |_, key, record| found.push((key, record)));
-        let mut is_in_journal = true;
-        for (key, record) in found {
-            let encoded = record.encode();
-            let bytes = (key.len() + encoded.len()) as u64;
-            is_in_journal &= append(behind, key.clone(), record.version(), encoded).await;
-            behind.schedule.lock().add(key, bytes, at);
-        }
-        // The node may have lost the slot meanwhile, and taken it over again.
-        if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot).filter(|takeover| takeover.since == since) {
-            takeover.is_in_journal = is_in_journal;
-        }
-    }
+    stream::iter(new).for_each_concurrent(TOGETHER, |(slot, since)| add_slot_to_journal(node, slot, since, at)).await;
     behind.due.notify_one();
+}
+
+async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
+    let behind = &node.writes.behind;
+    let mut found = Vec::new();
+    visit_pending(node, slot, |_, key, record| found.push((key, record)));
+    let added = found.into_iter().map(|(key, record)| async move {
+        let encoded = record.encode();
+        let bytes = (key.len() + encoded.len()) as u64;
+        let is_written = append(behind, key.clone(), record.version(), encoded).await;
+        behind.schedule.lock().add(key, bytes, at);
+        is_written
+    });
+    let is_in_journal = join_all(added).await.into_iter().all(|is_written| is_written);
+    // The node may have lost the slot meanwhile, and taken it over again.
+    if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot).filter(|takeover| takeover.since == since) {
+        takeover.is_in_journal = is_in_journal;
+    }
 }
 
 async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
@@ -354,9 +386,15 @@ impl Offers {
 }
 
 impl Behind {
-    /// Takes the cutoffs from a new state of the cluster.
+    /// Takes the cutoffs from a new state of the cluster. Call it when the node uses the state's
+    /// groups.
     pub fn follow(&self, state: &ClusterState) {
         self.cutoffs.store(Arc::new(Cutoffs::of(state)));
+        // [`claim`] may have seen this state before its groups were in use, and found nothing to do.
+        let version = state.groups().map_or(0, |groups| groups.version);
+        if self.groups_version.swap(version, Relaxed) != version {
+            self.claim_again.notify_one();
+        }
     }
 
     /// True if the slot's records may be written to the database. False while other nodes' journals

@@ -1,21 +1,41 @@
 //! The file of dead letters: write-behind changes that can never reach the database. The database
 //! has refused them for good, or no group has a statement for them any more. Each one is a line of
-//! JSON, for an operator to read.
+//! JSON, for an operator to read. Its last field is a checksum, so that a start can report damage.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
+use crc::{CRC_32_ISCSI, Crc};
+use forebay_cluster::files::{self, Level, Watermark};
 use forebay_origin::NewValue;
 use forebay_store::UnixMillis;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
+use tracing::warn;
 
 use super::record::Changes;
-use super::sync_directory_of;
 
 /// The file's name within the data directory.
 pub const FILE: &str = "dead-letters.jsonl";
+
+/// A start checks only this many bytes at the end of the file, because the file has no size limit.
+const CHECKED: u64 = 16 << 20;
+
+/// The most damaged lines that a start names.
+const MAX_NAMED: usize = 10;
+
+/// A line ends with this text, the checksum of all bytes before the text, and `"}`.
+const CHECKSUM: &str = r#","crc32c":""#;
+const ENDING: usize = CHECKSUM.len() + 2 * size_of::<u32>() + 2;
+
+static CRC: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
+
+/// Held while letters are added, because a failed attempt truncates the file.
+static ADDING: Mutex<()> = Mutex::new(());
 
 /// The changes of one key that can never reach the database.
 pub struct Letter<'l> {
@@ -31,27 +51,94 @@ pub struct Letter<'l> {
 /// # Errors
 /// When the file cannot be written.
 pub fn add(directory: &Path, letters: &[Letter<'_>]) -> io::Result<()> {
-    let path = directory.join(FILE);
-    let mut file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
-    // An earlier attempt may have failed within a line, for example because the disk was full.
-    let mut lines = if ends_within_a_line(&mut file)? { vec![b'\n'] } else { Vec::new() };
+    let (path, _adding) = (directory.join(FILE), ADDING.lock());
+    let file = files::open(&path)?;
+    let length = file.metadata()?.len();
+    // A crash may have ended an earlier attempt within a line.
+    let mut lines = if ends_within_a_line(&file, length)? { vec![b'\n'] } else { Vec::new() };
     for letter in letters {
-        serde_json::to_writer(&mut lines, &line(letter))?;
-        lines.push(b'\n');
+        let mut text = serde_json::to_vec(&line(letter))?;
+        text.pop();
+        lines.extend([&text[..], ending(&text).as_bytes(), b"\n"].concat());
     }
-    file.write_all(&lines)?;
-    file.sync_data()?;
-    sync_directory_of(&path)
+    let written = file.write_all_at(&lines, length).and_then(|()| file.sync_data());
+    written.and_then(|()| files::sync_directory_of(&path)).inspect_err(|_| drop(file.set_len(length)))?;
+    Watermark::open(&path).0.raise(Level { file: 0, reached: length + lines.len() as u64 });
+    Ok(())
 }
 
-fn ends_within_a_line(file: &mut File) -> io::Result<bool> {
-    if file.metadata()?.len() == 0 {
-        return Ok(false);
+fn ends_within_a_line(file: &File, length: u64) -> io::Result<bool> {
+    let mut last = *b"\n";
+    if let Some(at) = length.checked_sub(1) {
+        file.read_exact_at(&mut last, at)?;
     }
-    let mut last = [0];
-    file.seek(SeekFrom::End(-1))?;
-    file.read_exact(&mut last)?;
     Ok(last != *b"\n")
+}
+
+/// The end of a line that begins with these bytes.
+fn ending(start: &[u8]) -> String {
+    format!("{CHECKSUM}{:08x}\"}}", CRC.checksum(start))
+}
+
+/// Reports damaged lines and a lost end of the file in the directory. The file stays as it is.
+pub fn check(directory: &Path) {
+    let path = directory.join(FILE);
+    if Watermark::path_of(&path).exists() {
+        check_length(&path);
+    }
+    match damaged_lines(&path) {
+        Ok(offsets) if offsets.is_empty() => {}
+        Ok(offsets) => warn!(
+            "{} has damaged or incomplete lines ({}), at the offsets {:?}. The file stays as it is: correct or remove \
+             these lines, and check the disk",
+            path.display(),
+            offsets.len(),
+            &offsets[..offsets.len().min(MAX_NAMED)]
+        ),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => warn!("{} cannot be read: {error}", path.display()),
+    }
+}
+
+/// Operators remove the letters that they have handled. So a lost end is reported only once.
+fn check_length(path: &Path) {
+    let (mut watermark, level) = Watermark::open(path);
+    let length = path.metadata().map_or(0, |metadata| metadata.len());
+    if length < level.reached {
+        warn!(
+            "{} has only {length} of the {} bytes that this node has written. Unless you have removed letters, check \
+             the disk: this node's earlier log names their keys",
+            path.display(),
+            level.reached
+        );
+        watermark.raise(Level { reached: length, ..level });
+    }
+}
+
+/// The offsets of the damaged lines.
+fn damaged_lines(path: &Path) -> io::Result<Vec<u64>> {
+    let mut file = File::open(path)?;
+    let start = file.metadata()?.len().saturating_sub(CHECKED);
+    file.seek(SeekFrom::Start(start))?;
+    let (mut at, mut offsets) = (start, Vec::new());
+    for line in BufReader::new(file.take(CHECKED)).split(b'\n') {
+        let line = line?;
+        let is_partly_read = start > 0 && at == start;
+        if !is_partly_read && !line.is_empty() && !is_intact(&line) {
+            offsets.push(at);
+        }
+        at += line.len() as u64 + 1;
+    }
+    Ok(offsets)
+}
+
+/// Lines of earlier releases have no checksum. They count as intact if they are JSON.
+fn is_intact(line: &[u8]) -> bool {
+    let (start, end) = line.split_at(line.len().saturating_sub(ENDING));
+    match end.starts_with(CHECKSUM.as_bytes()) {
+        true => end == ending(start).as_bytes(),
+        false => serde_json::from_slice::<IgnoredAny>(line).is_ok(),
+    }
 }
 
 fn line(letter: &Letter<'_>) -> Value {
@@ -110,6 +197,24 @@ mod tests {
         let changes = Changes { removes: false, saves: Some(NewValue::Fields(fields)) };
         let letter = Letter { at: 7, group: "k", key: &"k:1".into(), changes: &changes, error: "no" };
         assert_eq!(line(&letter)["value"], json!([[{ "base64": "/g==" }, "1"], [{ "base64": "/w==" }, null]]));
+    }
+
+    #[test]
+    fn a_flipped_bit_in_a_letter_is_found_and_letters_without_checksum_are_intact() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, earlier) = (directory.path().join(FILE), "{\"key\":\"k:0\"}\n");
+        std::fs::write(&path, earlier).unwrap();
+        let changes = Changes { removes: false, saves: Some(NewValue::Whole("1234".into())) };
+        add(directory.path(), &[Letter { at: 7, group: "k", key: &"k:1".into(), changes: &changes, error: "no" }])
+            .unwrap();
+        assert!(damaged_lines(&path).unwrap().is_empty());
+        let whole = std::fs::read(&path).unwrap();
+        for place in earlier.len()..whole.len() - ENDING {
+            let mut damaged = whole.clone();
+            damaged[place] ^= 1;
+            std::fs::write(&path, damaged).unwrap();
+            assert_eq!(damaged_lines(&path).unwrap(), [earlier.len() as u64], "byte {place}");
+        }
     }
 
     #[test]

@@ -245,7 +245,7 @@ async fn give_up(node: &Node, item: &Item, error: &str) -> bool {
             true
         }
         Ok(Err(error)) => {
-            error!("a dead letter cannot be saved, and is tried again: {error}");
+            error!("a dead letter cannot be added to {}, so its write stays pending: {error}", dead_letters::FILE);
             false
         }
         Err(_) => false,

@@ -33,6 +33,8 @@
 //! 4. *There are limits.* Beyond [`MAX_KEYS`] pending keys or the configured number of bytes,
 //!    writes of further keys are refused. Keys that are pending already can be changed until twice
 //!    this number of bytes is pending. While the journal cannot be written, all writes are refused.
+//! 5. *No loss is silent.* A start reports damage of the journal and of the dead letters, and keeps
+//!    the damaged bytes.
 //!
 //! Once the database has a value, a string may stay in the cache like a loaded one. Other values
 //! are removed, because other clients of the database may have changed other fields or members.
@@ -64,7 +66,7 @@ use crate::node::Node;
 use crate::replication::Duty;
 use claims::Unclaimed;
 use cutoffs::Cutoffs;
-use journal::{Journal, Live};
+use journal::Journal;
 use record::Record;
 use schedule::Schedule;
 
@@ -102,8 +104,10 @@ pub struct Behind {
     /// Decides which records of journals are obsolete.
     cutoffs: ArcSwap<Cutoffs>,
     unclaimed: Mutex<Unclaimed>,
-    /// Notified when this node has taken over slots.
-    taken_over: Notify,
+    /// Notified when this node has taken over slots, or uses other groups.
+    claim_again: Notify,
+    /// The version of the agreed groups that this node has taken last.
+    groups_version: AtomicU64,
     max_bytes: u64,
     pub counts: Counts,
 }
@@ -123,13 +127,24 @@ pub struct Counts {
     pub dead_letters: AtomicU64,
 }
 
+/// Why a node with a journal cannot start.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{path}: {source}\n  hint: nothing was changed. The file may have acknowledged writes that the database lacks, so do \
+     not remove it. Let this user read and write it, or copy the data directory to a disk that works"
+)]
+pub struct JournalError {
+    path: PathBuf,
+    source: io::Error,
+}
+
 impl Behind {
     /// Reads the journal in this directory, if there is one. Without a directory, write-behind is
     /// not possible.
     ///
     /// # Errors
-    /// When the journal cannot be read or written.
-    pub fn open(directory: Option<&Path>, max_bytes: u64) -> io::Result<Behind> {
+    /// When the journal cannot be read, or opened for writing.
+    pub fn open(directory: Option<&Path>, max_bytes: u64) -> Result<Behind, JournalError> {
         let mut behind = Behind {
             directory: directory.map(Path::to_owned),
             journal: Mutex::default(),
@@ -139,38 +154,44 @@ impl Behind {
             is_used: AtomicBool::new(false),
             cutoffs: ArcSwap::default(),
             unclaimed: Mutex::default(),
-            taken_over: Notify::new(),
+            claim_again: Notify::new(),
+            groups_version: AtomicU64::new(0),
             max_bytes,
             counts: Counts::default(),
         };
-        if directory.is_some_and(|directory| directory.join(journal::FILE).exists()) {
-            behind.left_over = Mutex::new(LeftOver::of(behind.begin()?.1));
+        let Some(directory) = directory else { return Ok(behind) };
+        dead_letters::check(directory);
+        if Journal::is_in(directory) {
+            let opened = Journal::open(directory);
+            let (journal, live) =
+                opened.map_err(|source| JournalError { path: directory.join(journal::FILE), source })?;
+            behind.journal = Mutex::new(Some(Arc::new(journal)));
+            behind.left_over = Mutex::new(LeftOver::of(live));
         }
         Ok(behind)
     }
 
-    fn begin(&self) -> io::Result<(Arc<Journal>, Live)> {
+    /// The journal. The first write creates it.
+    fn journal(&self) -> io::Result<Arc<Journal>> {
         let mut journal = self.journal.lock();
         if let Some(journal) = &*journal {
-            return Ok((Arc::clone(journal), Live::new()));
+            return Ok(Arc::clone(journal));
         }
         let Some(directory) = &self.directory else {
             return Err(io::Error::other("writes cannot be saved without --data-dir"));
         };
-        let (opened, live) = Journal::open(directory)?;
-        let opened = Arc::new(opened);
-        *journal = Some(Arc::clone(&opened));
-        Ok((opened, live))
+        Ok(Arc::clone(journal.insert(Arc::new(Journal::create(directory)?))))
     }
 
-    /// The journal. The first write creates it.
-    fn journal(&self) -> io::Result<Arc<Journal>> {
-        self.begin().map(|(journal, _)| journal)
+    /// True if the start has found damage in the journal.
+    pub fn was_damaged(&self) -> bool {
+        self.journal.lock().as_ref().is_some_and(|journal| journal.was_damaged)
     }
 
     /// Closes the journal after everything is written to it.
     pub fn close(&self) {
-        if let Some(journal) = self.journal.lock().take() {
+        let journal = self.journal.lock().clone();
+        if let Some(journal) = journal {
             journal.close();
         }
     }
@@ -224,14 +245,6 @@ fn owner_since(node: &Node, slot: u16) -> u64 {
     match node.member().map(|member| member.replication.standing(slot).0) {
         Some(Duty::Owner { since, .. }) => since,
         _ => node.topology.load().epoch(),
-    }
-}
-
-/// Waits until the name of a new file is on disk.
-fn sync_directory_of(file: &Path) -> io::Result<()> {
-    match file.parent() {
-        Some(directory) => std::fs::File::open(directory)?.sync_all(),
-        None => Ok(()),
     }
 }
 

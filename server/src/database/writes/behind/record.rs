@@ -126,6 +126,30 @@ impl Record {
         let entry = take(&mut bytes)?;
         bytes.is_empty().then_some(Record::Pending { version, changes: Changes { removes, saves }, entry })
     }
+
+    /// True if the lengths within a pending record agree with this total length. `bytes` may be
+    /// only the start of the record, and its values may be damaged.
+    pub fn may_have_length(bytes: &[u8], length: usize) -> bool {
+        /// The position of the byte that says which kind of value is saved.
+        const SAVES: usize = 2 * size_of::<u8>() + 2 * size_of::<u64>();
+        const NUMBER: usize = size_of::<u32>();
+        let number = |at: usize| bytes.get(at..).and_then(|mut rest| rest.try_get_u32_le().ok());
+        // The last part is the entry.
+        let (mut at, parts) = match (bytes.first(), bytes.get(SAVES), number(SAVES + 1)) {
+            (Some(&PENDING), Some(&NOTHING), _) => (SAVES + 1, 1),
+            (Some(&PENDING), Some(&WHOLE), _) => (SAVES + 1, 2),
+            (Some(&PENDING), Some(&FIELDS), Some(count)) => (SAVES + 1 + NUMBER, 2 * u64::from(count) + 1),
+            _ => return false,
+        };
+        for _ in 0..parts {
+            match number(at) {
+                None => return at + NUMBER <= length,
+                Some(u32::MAX) => at += NUMBER,
+                Some(part) => at += NUMBER + part as usize,
+            }
+        }
+        at == length
+    }
 }
 
 /// `None` is written as a length that no value has.
@@ -199,6 +223,8 @@ mod tests {
             };
             let bytes = record.encode();
             prop_assert_eq!(Record::decode(bytes.clone()), Some(record));
+            prop_assert_eq!(Record::may_have_length(&bytes, bytes.len()), !done);
+            prop_assert!(!Record::may_have_length(&bytes, bytes.len() + 1));
             for length in 0..bytes.len() {
                 prop_assert_eq!(Record::decode(bytes.slice(..length)), None);
             }

@@ -73,7 +73,7 @@ pub fn inherit(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16) {
     // the former owner's last statement.
     behind.schedule.lock().hold_back(slot, flush::former_owner_has_ended_by(node));
     behind.is_used.store(true, Relaxed);
-    behind.taken_over.notify_one();
+    behind.claim_again.notify_one();
 }
 
 /// Puts the journal's records into the store of a node without a cluster, before the first request.

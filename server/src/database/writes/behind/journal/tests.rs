@@ -1,5 +1,12 @@
+use std::fs::{self, OpenOptions};
+
+use forebay_origin::NewValue;
 use proptest::prelude::*;
 
+use super::super::record::{Changes, Record};
+use super::line::{APPENDED, HEAD, Line};
+use super::pages::REWRITE_FROM;
+use super::reading::Loss;
 use super::*;
 
 fn version(sequence: u64) -> Version {
@@ -11,7 +18,35 @@ fn bytes(text: &str) -> Bytes {
 }
 
 async fn append(journal: &Journal, key: &str, sequence: u64) {
-    journal.append(bytes(key), version(sequence), bytes(&format!("{key} {sequence}"))).await.unwrap();
+    journal.append(bytes(key), version(sequence), record(sequence, b"value")).await.unwrap();
+}
+
+fn record(sequence: u64, value: &[u8]) -> Bytes {
+    let value = Bytes::copy_from_slice(value);
+    let changes = Changes { removes: false, saves: Some(NewValue::Whole(value.clone())) };
+    Record::Pending { version: version(sequence), changes, entry: Some(value) }.encode()
+}
+
+/// The line of a write of this key.
+fn line_of(key: &str, value: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    line::put(&mut out, APPENDED, key.as_bytes(), version(1), &record(1, value));
+    out
+}
+
+/// The keys of the intact lines, and the damaged parts.
+fn parse(content: Vec<u8>) -> (Vec<Bytes>, Vec<reading::DamagedPart>) {
+    let mut keys = Vec::new();
+    let parts = reading::read(&content.into(), |(Line::Append(key, ..) | Line::Confirm(key, _))| keys.push(key));
+    (keys, parts)
+}
+
+/// The content of the files that were kept aside, the oldest first.
+fn kept_aside(directory: &Path) -> Vec<Vec<u8>> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> = paths.filter(|path| path.to_string_lossy().contains(".damaged-")).collect();
+    paths.sort();
+    paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
 fn read(directory: &Path) -> Vec<(String, u64)> {
@@ -51,10 +86,13 @@ async fn a_torn_end_is_cut_off_wherever_it_was_torn() {
     append(&journal, "c", 3).await;
     journal.close();
     let whole = fs::read(&path).unwrap();
+    let mark = fs::read(Watermark::path_of(&path)).unwrap();
     for length in good..whole.len() {
         fs::write(&path, &whole[..length]).unwrap();
+        fs::write(Watermark::path_of(&path), &mark).unwrap();
         assert_eq!(read(directory.path()), [("a".to_owned(), 1), ("b".to_owned(), 2)], "{length} bytes");
         assert_eq!(fs::metadata(&path).unwrap().len() as usize, good);
+        assert_eq!(kept_aside(directory.path())[length - good..], [&whole[good..length]]);
     }
     // Records that are appended after such a cut are read as well.
     let (journal, _) = Journal::open(directory.path()).unwrap();
@@ -78,9 +116,77 @@ async fn a_damaged_record_does_not_affect_others() {
     for place in from..to {
         let mut damaged = whole.clone();
         damaged[place] ^= 0x55;
-        fs::write(&path, damaged).unwrap();
-        assert_eq!(read(directory.path()), [("a".to_owned(), 1), ("c".to_owned(), 3)], "byte {place}");
+        fs::write(&path, &damaged).unwrap();
+        let keys: String = read(directory.path()).into_iter().map(|(key, _)| key).collect();
+        let is_in_length = place < from + size_of::<u32>();
+        assert_eq!(keys, if is_in_length { "abc" } else { "ac" }, "byte {place}");
+        // The second start finds no damage.
+        assert_eq!(read(directory.path()).len(), keys.len());
+        assert_eq!(kept_aside(directory.path())[place - from..], [&damaged[from..to]], "byte {place}");
     }
+}
+
+#[tokio::test]
+async fn a_removed_journal_counts_as_damage_only_if_it_had_needed_records() {
+    for is_confirmed in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::create(directory.path()).unwrap();
+        append(&journal, "a", 1).await;
+        journal.confirm(bytes("a"), version(u64::from(is_confirmed))).await;
+        journal.close();
+        fs::remove_file(directory.path().join(FILE)).unwrap();
+        assert!(Journal::is_in(directory.path()));
+        assert_eq!(Journal::open(directory.path()).unwrap().0.was_damaged, !is_confirmed);
+    }
+}
+
+/// Earlier releases do not update the watermark.
+#[tokio::test]
+async fn a_journal_that_an_earlier_release_has_rewritten_is_not_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let journal = Journal::create(directory.path()).unwrap();
+    append(&journal, "a", 1).await;
+    append(&journal, "b", 2).await;
+    journal.close();
+    fs::write(directory.path().join(FILE), line_of("c", b"value")).unwrap();
+    assert!(!Journal::open(directory.path()).unwrap().0.was_damaged);
+}
+
+#[test]
+fn lines_within_a_damaged_or_torn_value_are_not_read() {
+    let outer = line_of("outer", &[b"x", &line_of("inner", b"forged")[..]].concat());
+    let mut flipped = outer.clone();
+    flipped[outer.iter().rposition(|byte| *byte == b'x').unwrap()] ^= 1;
+    for damaged in [flipped, outer[..outer.len() - 1].to_vec()] {
+        let (keys, parts) = parse([line_of("a", b"1"), damaged].concat());
+        assert_eq!(keys, ["a"]);
+        assert_eq!(parts.iter().map(|part| &part.loss).collect::<Vec<_>>(), [&Loss::Key("outer".into())]);
+    }
+}
+
+/// At each 32nd byte of the value, a line of half a MiB seems to begin. Their checksums, computed
+/// from their bytes, would cover 32 GiB.
+#[test]
+fn a_value_full_of_seeming_lines_is_searched_in_one_pass() {
+    let mut seeming = [0; 32];
+    seeming[..4].copy_from_slice(&(1_u32 << 19).to_le_bytes());
+    seeming[HEAD] = APPENDED;
+    let mut damaged = line_of("large", &seeming.repeat(1 << 15));
+    damaged[..32].fill(0xff);
+    let (keys, parts) = parse([damaged, line_of("a", b"1")].concat());
+    assert_eq!((keys, parts.len()), (vec![bytes("a")], 1));
+}
+
+#[test]
+fn a_confirmation_that_could_not_be_written_is_written_later() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join(FILE), [line_of("a", b"1"), line_of("b", b"2")].concat()).unwrap();
+    let mut pages = Pages::open(directory.path().join(FILE)).unwrap();
+    let good = std::mem::replace(&mut pages.file, OpenOptions::new().write(true).open("/dev/full").unwrap());
+    pages.write(vec![Message::Confirm { key: bytes("a"), version: version(1) }]);
+    (pages.file, pages.is_bad) = (good, false);
+    pages.close();
+    assert_eq!(read(directory.path()), [("b".to_owned(), 1)]);
 }
 
 /// /dev/full accepts no writes, like a full disk.
@@ -149,6 +255,24 @@ proptest! {
             prop_assert_eq!(&live, &model);
             let bytes: usize = pages.live.iter().map(|(key, (_, record))| key.len() + record.len()).sum();
             prop_assert_eq!(pages.live_bytes, bytes as u64);
+        }
+    }
+
+    /// Every byte belongs to an intact line or to a damaged part.
+    #[test]
+    fn all_intact_lines_are_read_whatever_bits_are_flipped(flips in prop::collection::vec((0_usize..20, any::<prop::sample::Index>(), 0_u8..8), 1..12)) {
+        let whole: Vec<Vec<u8>> = (0..20).map(|key| line_of(&key.to_string(), &vec![1; key * 20])).collect();
+        let mut lines = whole.clone();
+        for (line, place, bit) in flips {
+            *place.get_mut(&mut lines[line]) ^= 1_u8 << bit;
+        }
+        let (keys, parts) = parse(lines.concat());
+        let mut at = 0;
+        for (key, (line, whole)) in lines.iter().zip(&whole).enumerate() {
+            let is_reported = parts.iter().any(|part| part.bytes.contains(&at));
+            prop_assert_eq!(is_reported, line != whole);
+            prop_assert!(is_reported || keys.contains(&bytes(&key.to_string())));
+            at += line.len();
         }
     }
 
