@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup test test-cluster test-deploy test-databases test-applications test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-freshness fuzz bench
+.PHONY: help setup test test-cluster test-deploy test-databases test-applications test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
@@ -16,6 +16,7 @@ help:
 	@echo "make show            test read-through under load, outages, hostile clients and memory pressure in full size, with figures"
 	@echo "make show-cluster    test clusters under kills, partitions, joins, drains and restarts in full size, with figures"
 	@echo "make show-freshness  look for stale values for ten minutes. Then switch off each guard against them in turn, to check that stale values are found"
+	@echo "make show-disks      damage each file of a node in each way, and print the table of docs/damaged-disks.md (needs root)"
 	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
 	@echo "make show-aws        run the containers of the AWS stack with a local stand-in for Cloud Map, and replace one"
 	@echo "make show-dashboards run the query of each panel against a real cluster and a real Prometheus"
@@ -116,6 +117,11 @@ show-freshness:
 	cargo build --release -p forebay
 	FOREBAY_CHECK_SECONDS=600 FOREBAY_CHECK_READERS=48 FOREBAY_CHECK_COMMITS=240 FOREBAY_FAULTS=all FOREBAY_OUTAGE_SECONDS=60 FOREBAY_RESTARTS=100 FOREBAY_CLAIMS=1 \
 		$(call IN_FULL_SIZE,$(SHOW_FRESHNESS))
+
+show-disks: setup
+	cargo build --release -p forebay
+	$(call IN_FULL_SIZE,damaged_disks)
+	cargo nextest run -p forebay-cluster --run-ignored all --no-capture membership::disk::
 
 show-dashboards: setup
 	cargo build --release -p forebay

@@ -6,6 +6,7 @@
 //! - [`cluster`] starts nodes as processes, injects faults, and checks what clients saw;
 //! - [`database`] is a private Postgres that counts the statements of Forebay;
 //! - [`kafka`] runs Kafka brokers; [`small_disk`] is a file system that a test can fill up;
+//! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
 //! - [`connection`] sends bytes and reads exactly one reply; [`http`] sends HTTP requests;
 //! - [`herd`] is thousands of connections that send a request at the same moment;
 //! - [`near_cache`] is a client with a local cache that CLIENT TRACKING invalidates;
@@ -34,7 +35,9 @@ pub mod conformance;
 pub mod connection;
 pub mod database;
 pub mod differential;
+pub mod disk_node;
 pub mod expectation;
+pub mod faulty_disk;
 pub mod herd;
 pub mod http;
 pub mod kafka;

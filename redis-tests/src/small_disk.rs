@@ -44,6 +44,16 @@ impl SmallDisk {
         fs::remove_file(self.filler()).expect("the file can be removed");
     }
 
+    /// Mounts the disk again, read-only or writable.
+    ///
+    /// # Panics
+    /// When a file is open for writing.
+    pub fn set_writable(&self, is_writable: bool) {
+        let options = if is_writable { "remount,rw" } else { "remount,ro" };
+        let mounted = Command::new("mount").args(["-o", options]).arg(&self.directory).status();
+        assert!(mounted.expect("mount can be run").success(), "the disk is in use");
+    }
+
     fn filler(&self) -> PathBuf {
         self.directory.join("filler")
     }

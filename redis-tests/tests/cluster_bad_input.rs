@@ -85,7 +85,7 @@ fn a_second_node_with_the_same_id_is_refused() {
 
 #[test]
 #[ignore = "takes minutes: run it by make show-cluster"]
-fn a_corrupted_raft_log_stops_the_node_and_no_key_is_lost() {
+fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let keys: Vec<String> = (0..200).map(|n| format!("kept:{n}")).collect();
     let mut connection = cluster.nodes[0].connect();
@@ -100,9 +100,9 @@ fn a_corrupted_raft_log_stops_the_node_and_no_key_is_lost() {
     bytes.iter_mut().enumerate().for_each(|(at, byte)| *byte = (at % 251) as u8);
     fs::write(&log, bytes).expect("the log can be written");
     cluster.nodes[1].start();
-    assert!(!cluster.nodes[1].await_end().success(), "the node runs with a corrupted log");
+    cluster.await_settled();
     let name = log.file_name().expect("a name").to_string_lossy().into_owned();
-    assert_logs(&cluster.nodes[1], &[&name]);
+    assert_logs(&cluster.nodes[1], &[&name, "is damaged", "under a new number"]);
     // Read the keys before anything is written, so that a new write cannot hide a lost one.
     for node in cluster.running() {
         let mut connection = node.connect();

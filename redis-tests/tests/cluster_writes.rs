@@ -233,6 +233,26 @@ fn write_behind_resumes_after_all_nodes_were_killed() {
     }
 }
 
+/// After all nodes were killed, only the owner's journal has a pending write. The node with the
+/// damaged log is removed and joins again. Its journal must not become obsolete in between.
+#[test]
+fn write_behind_resumes_from_the_journal_of_a_node_whose_raft_log_is_damaged() {
+    let (mut database, mut cluster) = start("behind");
+    set_all(&cluster.nodes[1], 100, 1);
+    await_written(&cluster);
+    database.stop();
+    set_all(&cluster.nodes[1], 100, 2);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    std::fs::write(cluster.nodes[0].data().join("raft.redb"), "not a log").expect("the log is ours");
+    database.start_again();
+    // The other nodes take the slots over first, and then wait only for this node's journal.
+    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    cluster.nodes[1..].iter().for_each(Node::await_ready);
+    cluster.nodes[0].start();
+    cluster.await_settled();
+    database.await_sql("SELECT count(*) FROM registers WHERE value = 2", "100");
+}
+
 /// A node is shut down while its writes are pending. Other nodes write them to the database, but
 /// the journal of the first node still has their records. Later all nodes are restarted, and forget
 /// which records were already written to the database. The old records must not replace newer

@@ -35,6 +35,8 @@ mod cluster_writes;
 mod collections;
 mod commands;
 mod conformance;
+mod damaged_disks;
+mod data_permissions;
 mod demo;
 mod differential;
 mod drain;
