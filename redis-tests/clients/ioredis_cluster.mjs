@@ -46,8 +46,10 @@ async function pipelines(redis) {
 }
 
 async function nodes(redis) {
-  if (mode === "cluster") assert.ok(redis.nodes("master").length >= 3);
-  else assert.equal(await redis.ping(), "PONG");
+  if (mode !== "cluster") return assert.equal(await redis.ping(), "PONG");
+  const masters = redis.nodes("master").length;
+  const isFrontend = (await redis.info("server")).includes("forebay_mode:frontend");
+  assert.ok(isFrontend ? masters === 1 : masters >= 3);
 }
 
 const redis = connect();

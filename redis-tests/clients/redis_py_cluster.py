@@ -86,7 +86,8 @@ def all_keys(r):
 def nodes(r):
     if MODE == "cluster":
         primaries = r.get_primaries()
-        assert len(primaries) >= 3, r.get_nodes()
+        is_frontend = r.info("server")["forebay_mode"] == "frontend"
+        assert len(primaries) == 1 if is_frontend else len(primaries) >= 3, r.get_nodes()
         assert r.cluster_info()["cluster_state"] == "ok"
     else:
         assert r.ping()
