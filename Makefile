@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup test test-cluster test-deploy test-databases test-applications test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
+.PHONY: help setup test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
@@ -9,6 +9,7 @@ help:
 	@echo "make test-deploy     check the Terraform and CloudFormation stacks, the dashboards and the alerts"
 	@echo "make test-databases  run the tests of loads, writes and feeds on PostgreSQL 14 to 18 and on Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
 	@echo "make test-applications  run programs in Python, Go and Java, with the default settings of their libraries, while nodes are killed"
+	@echo "make test-clients    run client libraries of Java, Go, Node and Python through all scenarios of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
 	@echo "make test-upgrade    upgrade clusters of earlier releases under load, downgrade them, and open their data (FROM=COMMIT for one release)"
 	@echo "make check           check the format and the generated code, and lint everything"
 	@echo "make proto           generate the Rust code from the .proto files"
@@ -62,6 +63,14 @@ test-applications: setup
 	redis-tests/scripts/setup applications
 	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,cluster_applications)
+
+# With FOREBAY_WRITE_DOCS=1, the run writes its tables into docs/clients.md.
+LIBRARIES ?=
+SCENARIOS ?=
+test-clients: setup
+	redis-tests/scripts/setup matrix
+	cargo build --release -p forebay
+	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,cluster_matrix)
 
 # The commits of release 0.1, of the release before the present one, of the last one whose feeds had
 # other checkpoints, and of the last one without the cluster's secret.

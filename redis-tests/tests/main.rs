@@ -22,6 +22,7 @@ mod cluster_ipv6;
 mod cluster_kafka;
 mod cluster_large_values;
 mod cluster_libraries;
+mod cluster_matrix;
 mod cluster_moves;
 mod cluster_partitions;
 mod cluster_replica_lag;
