@@ -33,7 +33,8 @@ const DOUBTS_CERTIFICATE: &str = "the other end does not accept the certificate 
 /// Explains why a call failed, if the reason is that the two ends do not trust each other.
 pub fn of_trust(status: &tonic::Status) -> Option<String> {
     let Some(source) = status.source() else {
-        return (status.code() == Code::PermissionDenied).then(|| status.message().to_owned());
+        let is_refusal = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
+        return is_refusal.then(|| status.message().to_owned());
     };
     let mut causes = std::iter::successors(Some(source), |error| cause(*error));
     causes.any(|cause| cause.is::<rustls::Error>() || cause.is::<UnprovenNode>()).then(|| in_words(source))

@@ -166,10 +166,11 @@ impl Node {
         let answer = tokio::time::timeout(timeout, super::service::client(channel).propose(request)).await;
         match answer {
             Err(_) => AttemptResult::Unknown(format!("{address} did not answer within {timeout:?}")),
-            Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+            Ok(Err(status)) if matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied) => {
                 refused(format!("{address}: {}", status.message()))
             }
-            Ok(Err(status)) if status.code() == Code::PermissionDenied => {
+            // The node is of this cluster, and demands its password.
+            Ok(Err(status)) if status.code() == Code::Unauthenticated => {
                 AttemptResult::Never(format!("{address}: {}", status.message()))
             }
             // The call failed before the change was proposed.

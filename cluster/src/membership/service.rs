@@ -121,7 +121,7 @@ impl MembershipHandler {
     fn check_password(&self, credentials: &Credentials) -> Result<(), tonic::Status> {
         match credentials.may_administer() || has_member_without_proofs(&self.node.state()) {
             true => Ok(()),
-            false => Err(tonic::Status::permission_denied(
+            false => Err(tonic::Status::unauthenticated(
                 "this needs the node's password: set FOREBAY_REQUIREPASS to it, or give all nodes the same FOREBAY_CLUSTER_SECRET",
             )),
         }

@@ -109,6 +109,15 @@ async fn a_refusal_by_another_cluster_at_a_former_address_is_not_final() {
     let forwarded: AttemptResult = super::super::wire::decode(&forwarded.content).expect("an outcome");
     assert!(matches!(forwarded, AttemptResult::NotNow(_)), "{forwarded}");
     foreign_node.crash().await;
+
+    let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let peer_port = socket.local_addr().expect("it is bound").port();
+    let secrets = crate::peer::ClusterSecrets { secret: "theirs".to_owned(), other: None, is_required: true };
+    let guarded = PeerPort::new(Routes::default(), &Access { secrets: Some(secrets), ..Access::default() });
+    let _served = tokio::spawn(guarded.serve(socket.into(), Default::default()));
+    node.book.store(gone, &Description { peer_port, ..theirs });
+    let asked = node.propose(&proposal, &[], Instant::now() + Duration::from_millis(500)).await;
+    assert!(matches!(asked, Err(ProposeError::NoLeader(_))), "a node with another secret: {asked:?}");
     second.crash().await;
 }
 
