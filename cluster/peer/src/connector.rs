@@ -23,8 +23,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// `address` is a host and a port. `within` limits the connection with its proofs. The TLS
-    /// handshake that follows has the same limit.
+    /// `address` is a host and a port. `within` is the time limit for one round trip, such as the
+    /// TCP connection or the TLS handshake.
     pub fn new(address: &str, access: &Access, within: Duration) -> Connector {
         Connector { address: address.to_owned(), access: access.clone(), within }
     }
@@ -42,9 +42,7 @@ impl Connector {
     }
 
     pub(crate) async fn connect(self) -> io::Result<TcpStream> {
-        let Connector { address, access, within } = self;
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {within:?}"));
-        tokio::time::timeout(within, handshake::connect(&address, &access)).await.map_err(late)?
+        handshake::connect(&self.address, &self.access, self.within).await
     }
 }
 

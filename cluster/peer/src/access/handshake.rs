@@ -17,6 +17,7 @@
 //! caller then connects again without the exchange, unless it requires the secret.
 
 use std::io;
+use std::time::Duration;
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -67,30 +68,45 @@ pub(crate) enum SecretRefusal {
 #[error("the other end does not prove the cluster's secret: check FOREBAY_CLUSTER_SECRET at both ends")]
 pub(crate) struct UnprovenNode;
 
-/// Connects to `address`, a host and a port, and exchanges the proofs.
+/// Connects to `address`, a host and a port, and exchanges the proofs. `within` is the time limit
+/// for one round trip.
 ///
 /// # Errors
 /// When the connection fails, or the node does not prove a secret that is required.
-pub(crate) async fn connect(address: &str, access: &Access) -> io::Result<TcpStream> {
-    let mut stream = open(address).await?;
-    // A certificate proves more than the password does.
-    let password = access.password.get().clone().filter(|_| access.tls.is_none());
+pub(crate) async fn connect(address: &str, access: &Access, within: Duration) -> io::Result<TcpStream> {
+    let mut stream = in_time(within, open(address)).await?;
+    // Guesses can be tested against a proof, and a password can be short. So it is proved only if
+    // the node may need it.
+    let password = access.password.get().clone().filter(|_| access.tls.is_none() && !access.requires_secret());
     if access.secrets.is_none() && password.is_none() {
         return Ok(stream);
     }
-    let Some(challenge) = ask_for_challenge(&mut stream).await? else {
-        return if access.requires_secret() { Err(io::Error::other(UnprovenNode)) } else { open(address).await };
-    };
+    // Two round trips, and the time until the node accepts the connection.
+    match in_time(3 * within, prove(&mut stream, access, password.as_deref())).await? {
+        Some(true) => Ok(stream),
+        _ if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
+        Some(false) => Ok(stream),
+        None => in_time(within, open(address)).await,
+    }
+}
+
+/// True if the node proves the secret, too. `None` if it does not know the exchange.
+async fn prove(stream: &mut TcpStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<Option<bool>> {
+    let Some(challenge) = ask_for_challenge(stream).await? else { return Ok(None) };
     let [secret, other] = both(access.secrets.as_ref());
     let proofs = [
         challenge.prove(Purpose::SecretOfCaller, secret),
         challenge.prove(Purpose::SecretOfCaller, other),
-        challenge.prove(Purpose::Password, password.as_ref().map(|password| &password[..])),
+        challenge.prove(Purpose::Password, password.map(Vec::as_slice)),
     ];
     stream.write_all(proofs.as_flattened()).await?;
-    let answer = read(&mut stream).await?;
-    let is_proven = [secret, other].into_iter().flatten().any(|key| challenge.is(&answer, Purpose::SecretOfNode, key));
-    if access.requires_secret() && !is_proven { Err(io::Error::other(UnprovenNode)) } else { Ok(stream) }
+    let answer = read(stream).await?;
+    Ok(Some([secret, other].into_iter().flatten().any(|key| challenge.is(&answer, Purpose::SecretOfNode, key))))
+}
+
+async fn in_time<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    tokio::time::timeout(limit, step).await.map_err(late)?
 }
 
 async fn open(address: &str) -> io::Result<TcpStream> {

@@ -2,6 +2,8 @@ use tokio::net::TcpListener;
 
 use super::*;
 
+const DEADLINE: Duration = Duration::from_secs(20);
+
 /// `words` has the secrets, `!` if they are required, and a password behind `=`.
 fn access(words: &str) -> Access {
     let mut secrets = words.split_whitespace().filter(|word| !word.starts_with(['!', '='])).map(str::to_owned);
@@ -22,7 +24,7 @@ async fn port() -> (TcpListener, String) {
 async fn exchange(caller: &Access, node: &Access) -> (Result<Credentials, SecretRefusal>, bool) {
     let (listener, address) = port().await;
     let calling = async {
-        let mut stream = connect(&address, caller).await?;
+        let mut stream = connect(&address, caller, DEADLINE).await?;
         stream.write_all(b"PRI").await.map(|()| stream)
     };
     let accepting = async { accept(&mut listener.accept().await?.0, node).await };
@@ -75,7 +77,7 @@ async fn a_caller_may_administer_as_soon_as_the_node_has_its_password_too() {
 
 #[tokio::test]
 async fn a_recorded_proof_is_refused_on_another_connection() {
-    let ((stranger, address), member) = (port().await, access("the-secret !"));
+    let ((stranger, address), member) = (port().await, access("the-secret ! =password"));
     let recording = async {
         let mut stream = stranger.accept().await?.0;
         let first: [u8; 48] = read(&mut stream).await?;
@@ -85,10 +87,11 @@ async fn a_recorded_proof_is_refused_on_another_connection() {
         stream.write_all(&proofs[..32]).await?;
         io::Result::Ok([&first[..], &proofs].concat())
     };
-    let (called, recorded) = tokio::join!(connect(&address, &member), recording);
+    let (called, recorded) = tokio::join!(connect(&address, &member, DEADLINE), recording);
     assert!(called.expect_err("the stranger has no proof").to_string().contains("does not prove"));
     let recorded = recorded.expect("the caller's bytes");
     assert!(!recorded.windows(10).any(|bytes| bytes == b"the-secret"));
+    assert!(recorded.ends_with(&NO_PROOF), "the password is proved needlessly");
 
     let (node, address) = port().await;
     let mut replay = TcpStream::connect(address).await.expect("a connection");
@@ -101,6 +104,6 @@ async fn a_recorded_proof_is_refused_on_another_connection() {
 async fn a_node_without_the_exchange_is_dialled_again_unless_the_secret_is_required() {
     let (listener, address) = port().await;
     let _closes_all = tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    assert!(connect(&address, &access("a")).await.is_ok());
-    assert!(connect(&address, &access("a !")).await.is_err());
+    assert!(connect(&address, &access("a"), DEADLINE).await.is_ok());
+    assert!(connect(&address, &access("a !"), DEADLINE).await.is_err());
 }
