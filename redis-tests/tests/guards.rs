@@ -80,15 +80,18 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
     command.args(["cluster", "status", "--node", &peer, "--cluster-secret", "guessed-guessed-guessed"]);
     let refused = String::from_utf8(command.output().expect("it runs").stderr).expect("text");
     assert!(refused.contains("have different secrets"), "{refused}");
+    let mut command = Command::new(forebay_binary());
+    command.args(["cluster", "rebalance", "--node", &peer, "--requirepass", "guessed"]);
+    assert!(!command.output().expect("it runs").status.success());
 
     let mut client = logged_in(&node, "right");
     let fields = ["failed_logins_resp", "failed_logins_http", "failed_logins_peer", "acl_access_denied_auth"];
-    assert_eq!(fields.map(|field| client.figure("stats", field)), [40, 20, 1, 60]);
+    assert_eq!(fields.map(|field| client.figure("stats", field)), [40, 20, 2, 60]);
     let metrics = http::request(loopback(node.ports().metrics), "GET", "/metrics", "").expect("metrics").body;
     assert!(metrics.contains("forebay_failed_logins_total{listener=\"http\"} 20\n"), "{metrics}");
     let log = node.process().output();
     assert_eq!((log.matches("a login failed").count(), log.matches("rejected a connection").count()), (2, 1), "{log}");
-    assert!(!log.contains("guessed"), "{log}");
+    assert!(log.contains("it has another password") && !log.contains("guessed"), "{log}");
 }
 
 #[test]

@@ -106,6 +106,11 @@ impl Credentials {
         credentials.ok_or_else(|| tonic::Status::internal("the caller's connection was not checked"))
     }
 
+    /// True if the caller has proved a password, but not this node's.
+    pub(crate) fn has_wrong_password(&self) -> bool {
+        self.0.as_ref().is_some_and(|caller| caller.proof.is_some())
+    }
+
     /// True if the caller may flush the cache, apply groups, and drain or remove nodes.
     #[inline]
     pub fn may_administer(&self) -> bool {

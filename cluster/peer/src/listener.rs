@@ -151,8 +151,10 @@ impl PeerPort {
         stream.set_nodelay(true).ok()?;
         let deadline = Instant::now() + FIRST_REQUEST;
         let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, &self.access)).await?.ok()?;
-        if let Err(refusal) = &decision {
-            self.note_refusal(address, &refusal.to_string());
+        match &decision {
+            Err(refusal) => self.note_refusal(address, &refusal.to_string()),
+            Ok(credentials) if credentials.has_wrong_password() => self.note_wrong_password(address),
+            Ok(_) => {}
         }
         let caller = Caller { address, decision, admitted, deadline, known: CancellationToken::new() };
         Some(Checked { stream, caller: Arc::new(caller) })
@@ -213,6 +215,15 @@ impl PeerPort {
             () = end => connection.as_mut().graceful_shutdown(),
         }
         Ok(connection.await?)
+    }
+
+    /// Counts as a failed login, because the answer to a request can tell a stranger that a guess
+    /// was wrong.
+    fn note_wrong_password(&self, caller: IpAddr) {
+        let why = "it has another password and no secret of the cluster, so it cannot flush or change the cluster";
+        if self.access.failed_logins.note(caller, why) {
+            tracing::warn!("cluster: a process at {caller} has connected: {why}");
+        }
     }
 
     fn note_refusal(&self, caller: IpAddr, why: &str) {
