@@ -219,6 +219,13 @@ impl Spec {
         self
     }
 
+    /// True if the command changes whole databases, as FLUSHALL does.
+    pub fn replaces_databases(&self) -> bool {
+        self.flags.contains(Flags::WRITE)
+            && self.keys.is_empty()
+            && self.acl_categories().contains(Categories::DANGEROUS)
+    }
+
     /// Sets the function that finds secret arguments.
     pub const fn secrets(mut self, secrets: fn(Args<'_>) -> Positions) -> Spec {
         self.secrets = secrets;

@@ -11,7 +11,7 @@ use forebay_store::UnixMillis;
 use crate::client::session::{EntryPort, Session};
 use crate::command::error::CommandError;
 use crate::command::pubsub::check_while_subscribed;
-use crate::command::spec::{Categories, Flags};
+use crate::command::spec::Flags;
 use crate::command::table::Command;
 use crate::node::Node;
 use crate::node::identity::DebugCommands;
@@ -134,19 +134,17 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
 }
 
 /// A node or frontend that has proved neither the cluster's secret nor this node's password may
-/// forward requests for keys. It may not flush, and not call commands that no node forwards, such
-/// as CONFIG.
+/// forward requests for keys. It may neither flush nor call administrative commands, such as
+/// CONFIG.
 fn check_unproven_peer(node: &Node, command: &Command) -> Result<(), CommandError> {
     let spec = command.spec;
     let is_upgrading =
         || node.member().is_some_and(|member| has_member_without_proofs(&member.membership.state().borrow()));
-    let is_flush = spec.flags.contains(Flags::WRITE)
-        && spec.acl_categories().contains(Categories::DANGEROUS)
-        && spec.keys.is_empty();
-    match spec.flags.contains(Flags::ADMIN) || is_flush && !is_upgrading() {
+    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases() && !is_upgrading() {
         false => Ok(()),
         true => Err(CommandError::text(
-            "NOPERM another node demands its password for this command: give all nodes and frontends the same FOREBAY_CLUSTER_SECRET",
+            "NOPERM a node demands its password for this command, but other nodes may have run it: give all nodes and \
+             frontends the same FOREBAY_CLUSTER_SECRET",
         )),
     }
 }
