@@ -1,15 +1,17 @@
 //! Limits the connections of a listener, so that silent ones cannot keep others out.
 //!
 //! A listener that only stops accepting at its limit can be filled by any stranger, and then fails
-//! its health checks. Here a new connection takes the place of a waiting one: the one that has
-//! waited longest for its client, among those of the address with the most connections. So no
-//! address can keep more than its share while another one needs room.
+//! its health checks. Here a new connection takes the place of a waiting connection. The address
+//! with the most connections loses the connection that has waited longest for its client. So no
+//! address can keep more than its share while another address needs room.
+//!
+//! A connection whose request runs needs no place. So slow requests leave room for health checks.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -26,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The connections of one listener.
 pub struct ConnectionLimit {
     most: usize,
+    /// The number of connections whose request runs.
+    busy: AtomicUsize,
     open: Mutex<OpenConnections>,
 }
 
@@ -52,15 +56,15 @@ pub struct Admitted {
 }
 
 /// While this value exists, the connection is not closed to make room.
-pub struct Busy(Arc<State>);
+pub struct Busy<'a>(&'a Admitted);
 
 impl ConnectionLimit {
     pub fn new(most: usize) -> Arc<ConnectionLimit> {
-        Arc::new(ConnectionLimit { most, open: Mutex::default() })
+        Arc::new(ConnectionLimit { most, busy: AtomicUsize::new(0), open: Mutex::default() })
     }
 
     /// Finds a place for a connection that was just accepted. Waits while all places are taken by
-    /// connections that are busy or new.
+    /// new connections.
     pub async fn admit(self: &Arc<Self>, client: IpAddr) -> Admitted {
         while self.count() >= self.most && !self.make_room() {
             tokio::time::sleep(PAUSE).await;
@@ -86,7 +90,7 @@ impl ConnectionLimit {
 
     /// The number of places that are taken.
     pub fn count(&self) -> usize {
-        self.open.lock().by_id.len()
+        self.open.lock().by_id.len().saturating_sub(self.busy.load(Relaxed))
     }
 }
 
@@ -120,10 +124,11 @@ impl Admitted {
         .await;
     }
 
-    /// Notes that a request runs.
-    pub fn busy(&self) -> Busy {
+    /// Notes that a request runs. `None` if `most` requests run already.
+    pub fn busy(&self, most: usize) -> Option<Busy<'_>> {
+        self.limit.busy.fetch_update(Relaxed, Relaxed, |busy| (busy < most).then_some(busy + 1)).ok()?;
         *self.state.waits_since.lock() = None;
-        Busy(Arc::clone(&self.state))
+        Some(Busy(self))
     }
 
     /// Frees the place of a connection that stays open, because its caller is now known.
@@ -138,11 +143,13 @@ impl Drop for Admitted {
     }
 }
 
-impl Drop for Busy {
+impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        *self.0.waits_since.lock() = Some(Instant::now());
-        if self.0.is_displaced.load(Relaxed) {
-            self.0.task.wake();
+        let Admitted { limit, state, .. } = self.0;
+        limit.busy.fetch_sub(1, Relaxed);
+        *state.waits_since.lock() = Some(Instant::now());
+        if state.is_displaced.load(Relaxed) {
+            state.task.wake();
         }
     }
 }
@@ -180,13 +187,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_with_a_running_request_keeps_its_place() {
-        let limit = ConnectionLimit::new(2);
-        let (running, idle) = (admit(&limit, "10.0.0.1").await, admit(&limit, "10.0.0.1").await);
-        let _request = running.busy();
+    async fn a_connection_with_a_running_request_stays_and_needs_no_place() {
+        let limit = ConnectionLimit::new(1);
+        let running = admit(&limit, "10.0.0.1").await;
+        let _request = running.busy(2);
+        let idle = admit(&limit, "10.0.0.1").await;
         let _new = admit(&limit, "10.0.0.1").await;
         assert_eq!(displaced([&running, &idle]), [false, true]);
-        let late_request = idle.busy();
+        assert!(idle.busy(1).is_none());
+        let late_request = idle.busy(2);
         assert_eq!(displaced([&idle]), [false]);
         drop(late_request);
         assert_eq!(displaced([&idle]), [true]);

@@ -48,6 +48,9 @@ use crate::engine::{Engine, unsure};
 /// How long a client may take to send a value.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The most requests that run at the same time, which mostly means that they wait for the database.
+const MAX_RUNNING: usize = 8192;
+
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 const BYTES: &str = "application/octet-stream";
@@ -120,7 +123,9 @@ pub(super) async fn delete(
 
 /// Runs a command in a session of its own.
 async fn run(engine: &Engine, connection: &Connection, arguments: &[&[u8]]) -> ParsedReply {
-    let _busy = connection.admitted.busy();
+    let Some(_busy) = connection.admitted.busy(MAX_RUNNING) else {
+        return ParsedReply::Error(format!("TRYAGAIN {MAX_RUNNING} HTTP requests are under way already"));
+    };
     let node = engine.node();
     let now = node.clock.unix_millis();
     let client = Arc::new(Client::unlisted(connection.peer, connection.local, now));

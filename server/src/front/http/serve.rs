@@ -19,11 +19,12 @@ use tracing::{debug, warn};
 
 use crate::start::tls::{HANDSHAKE, TlsAcceptor};
 
-/// The most connections of one listener that stay open after a request.
+/// While a listener has at most this many connections without a running request, a new one stays
+/// open after its request.
 const MAX_KEPT_ALIVE: usize = 1024;
 
 /// Further connections, which are closed after one request. So clients that are never idle leave
-/// room for health checks. Beyond these, a new connection displaces one that waits for its client.
+/// room for health checks. Beyond these, a new connection displaces a waiting one.
 const MAX_SPARE: usize = 64;
 
 /// How long a client may read nothing of a response.
