@@ -154,16 +154,24 @@ fn no_name_forges_a_line_of_the_log_the_console_or_the_metrics() {
     let forged = "x\nFORGED <script>";
     let env = [("FOREBAY_ZONE", forged), (&format!("FOREBAY_{forged}"), "1")];
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    let mut node = Forebay::start(ForebayOptions { env, ..ForebayOptions::default() }).expect("a node");
+    let database = tempfile::NamedTempFile::new().expect("a file");
+    // SQLite's error quotes the path, which is the key's capture.
+    let group = "[[group]]\nname = 'g'\nkey = 'g:{id}'\nload = \"SELECT json_extract('{}', $1)\"\nas = 'string'\n";
+    let options = ForebayOptions::in_front_of(&format!("sqlite://{}", database.path().display()), group);
+    let mut node = Forebay::start(ForebayOptions { env, ..options }).expect("a node");
     let mut client = node.connect();
     client.command("CONFIG SET slowlog-log-slower-than 0");
     client.call(&["SET", forged, "v"]).expect("a reply");
     client.call(&[forged]).expect("a reply");
+    assert!(client.call(&["GET", &format!("g:{forged}")]).expect("a reply").starts_with(b"-ORIGINERR"));
+    assert!(eventually(TIMEOUT, || node.process().output().contains("g:x")), "the key is not logged");
+    let peer = loopback(node.ports().peer).to_string();
+    let status = Command::new(forebay_binary()).args(["cluster", "status", "--node", &peer]).output().expect("it runs");
     let get = |port: u16, path| http::request(loopback(port), "GET", path, "").expect("a response").body;
     let (console, metrics) = (get(node.ports().http, "/"), get(node.ports().metrics, "/metrics"));
     let html = exchange(node.ports().http, "/", "Accept: text/html");
     assert!(html.contains("FORGED &lt;script"), "{html}");
-    for text in [node.process().output(), console, metrics] {
+    for text in [node.process().output(), console, metrics, String::from_utf8_lossy(&status.stdout).into_owned()] {
         assert!(text.contains("FORGED") && !text.contains("\nFORGED"), "{text}");
     }
 }

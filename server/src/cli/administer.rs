@@ -164,8 +164,9 @@ fn print_members(status: &Status, out: &mut impl Write) -> io::Result<()> {
             (false, false) => "learner",
         };
         let (owned, replicas) = held(state, *number);
-        let address = description.peer_address();
-        let zone = description.zone.as_deref().unwrap_or("-");
+        // Any node that joins chooses these texts.
+        let address = description.peer_address().escape_debug().to_string();
+        let zone = description.zone.as_deref().unwrap_or("-").escape_debug().to_string();
         let (number, id, standing) = (number.to_string(), description.id.as_str(), standing.as_str());
         writeln!(
             out,
