@@ -106,6 +106,8 @@ pub struct Config {
     /// How long a shutdown waits for connections to end.
     pub grace: Duration,
     pub log: LogConfig,
+    /// Warnings about files of secrets that have no effect.
+    pub ignored_files: Vec<Fault>,
 }
 
 /// The listeners. Port 0 takes a free port; `None` opens no listener.
@@ -188,7 +190,7 @@ impl Invocation {
             let has_groups = command_line.task.has_groups();
             Some(ConfigFile::parse(path.display().to_string(), text, has_groups, &mut faults))
         });
-        let mut reader = Reader { command_line: &command_line, environment, file, faults };
+        let mut reader = Reader { command_line: &command_line, environment, file, faults, ignored: Vec::new() };
         let config = Config::read(&mut reader, path);
         match reader.faults.is_empty() {
             true => Ok(Invocation { task: command_line.task, config }),
@@ -246,6 +248,7 @@ impl Config {
                 level: reader.value("log-level", parse::log_level),
                 format: reader.value("log-format", parse::log_format),
             },
+            ignored_files: std::mem::take(&mut reader.ignored),
         }
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct Reader<'r> {
     pub(super) environment: &'r Environment<'r>,
     pub(super) file: Option<ConfigFile>,
     pub(super) faults: Vec<Fault>,
+    /// Warnings about files of secrets that have no effect.
+    pub(super) ignored: Vec<Fault>,
 }
 
 /// Why a text is not a valid value of a setting.
@@ -117,6 +119,14 @@ impl Reader<'_> {
         let Some((file, path, source)) = named else { return (setting, texts, sources) };
         let lines = match sources.last().map(|direct| direct.priority().cmp(&source.priority())) {
             Some(Ordering::Greater) => return (setting, texts, sources),
+            // A container's start script may have read the file into the variable itself.
+            Some(Ordering::Equal) if matches!(source, Source::Environment) => {
+                if lines_of_secret(&path, setting).ok().as_ref() != Some(&texts) {
+                    let problem = format!("it is ignored, because {} has another value", setting.variable());
+                    self.ignored.push(Fault::unplaced(file.variable(), problem, "set only one of them"));
+                }
+                return (setting, texts, sources);
+            }
             Some(Ordering::Equal) => {
                 Err(Complaint::new(format!("{} is given, too", setting.flag()), "give only one of them"))
             }

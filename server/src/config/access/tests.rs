@@ -72,6 +72,11 @@ fn a_secret_and_its_file_follow_the_order_of_the_sources() {
     assert_eq!(password(&["--requirepass", "flag"], &[("FOREBAY_REQUIREPASS_FILE", "/none")]).as_deref(), Some("flag"));
     let both = faults(&["--requirepass", "x", "--requirepass-file", path(&saved)], &[]);
     assert!(both[0].contains("give only one of them"), "{both:?}");
+    for (value, warnings) in [("of the file", 0), ("other", 1)] {
+        let both = [("FOREBAY_REQUIREPASS", value), ("FOREBAY_REQUIREPASS_FILE", path(&saved))];
+        let read = config(&["--peer-port", "off"], &both);
+        assert_eq!((read.requirepass.as_deref(), read.risks().len()), (Some(value), warnings));
+    }
 }
 
 #[test]
