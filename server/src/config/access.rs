@@ -88,7 +88,7 @@ impl Config {
     }
 
     fn risk_of_client_ports(&self) -> Option<Fault> {
-        let is_open = self.relies_on_password() && self.requirepass.is_none() && !self.insecure;
+        let is_open = self.relies_on_password() && self.requirepass.is_none() && self.tls.is_some();
         let problem = format!(
             "any machine that can connect to {} can read and write every key: a server certificate encrypts, but keeps \
              no client out",

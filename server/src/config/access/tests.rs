@@ -26,9 +26,10 @@ fn open_peer_ports_cause_a_warning_until_a_proof_is_required() {
 fn a_server_certificate_alone_causes_a_warning() {
     let encrypted = "--peer-port off --tls-cert c --tls-key k";
     assert_eq!(risks(&format!("{encrypted} --bind 127.0.0.1,10.0.0.5")), ["--bind"]);
-    for guard in ["--tls-ca a", "--requirepass x", "--insecure"] {
+    for guard in ["--tls-ca a", "--requirepass x"] {
         assert_eq!(risks(&format!("{encrypted} --bind 10.0.0.5 {guard}")), [""; 0], "{guard}");
     }
+    assert_eq!(risks(&format!("{encrypted} --bind 10.0.0.5 --insecure")), ["--bind"]);
     assert_eq!(risks(encrypted), [""; 0]);
 }
 
