@@ -144,8 +144,9 @@ struct PendingCalls {
     /// The time of the last failed attempt to connect, and the reason. The next attempt comes after
     /// [`RETRY`].
     failed: Option<(tokio::time::Instant, String)>,
-    /// The connection on which streams are opened, as long as it works.
-    channel: Option<Channel>,
+    /// The connection on which streams are opened, as long as it works, and the version of the
+    /// password that it has proved.
+    channel: Option<(Channel, u64)>,
     /// Calls that failed before they got a number.
     unnumbered: u64,
     failures: Failures,
@@ -442,7 +443,8 @@ impl Link {
     }
 
     async fn channel(&self) -> Result<Channel, tonic::transport::Error> {
-        if let Some(channel) = self.calls.lock().channel.clone() {
+        let version = self.settings.access.password.version();
+        if let Some((channel, _)) = self.calls.lock().channel.clone().filter(|(_, proven)| *proven == version) {
             return Ok(channel);
         }
         let connector = Connector::new(&self.address, &self.settings.access, CONNECT);
@@ -454,7 +456,7 @@ impl Link {
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .executor(crate::inline::Executor);
         let channel = endpoint.connect_with_connector(connector).await?;
-        self.calls.lock().channel = Some(channel.clone());
+        self.calls.lock().channel = Some((channel.clone(), version));
         Ok(channel)
     }
 }
