@@ -1,4 +1,4 @@
-//! The table "Who may do what" of docs/security.md: each test starts a node with the settings of
+//! The table "Access by port" of docs/security.md: each test starts a node with the settings of
 //! one column, and tries each row as a stranger.
 
 use std::net::SocketAddr;
@@ -14,6 +14,19 @@ use forebay_redis_tests::process::eventually;
 const PAGE: &str = include_str!("../../docs/security.md");
 const PASSWORD: [&str; 2] = ["--requirepass", "the-password"];
 const GROUPS: &str = "[[group]]\nname = 'one'\nkey = 'one:{id}'\nload = 'SELECT $1'\nas = 'string'\n";
+
+/// The signs of a refusal by a guard. A refused frontend knows no cluster, and curl prints 000 if
+/// TLS fails.
+const REFUSALS: [&str; 8] = [
+    "NOAUTH",
+    "NOPERM",
+    "CLUSTERDOWN",
+    "401",
+    "000",
+    "needs the node's password",
+    "requires the cluster's secret",
+    "--peer-tls-cert",
+];
 
 #[test]
 fn by_default_the_table_is_true() {
@@ -79,6 +92,8 @@ impl Stranger {
             let address = socket(self.cluster.nodes[0].host(), row[1].parse().expect("a port"));
             let (has_succeeded, answer) = self.try_to(row[2], address);
             assert_eq!(if has_succeeded { "yes" } else { "no" }, row[at], "{}: {answer}", row[2]);
+            let is_refusal = REFUSALS.iter().any(|refusal| answer.contains(refusal));
+            assert!(has_succeeded || is_refusal || self.has_tls && answer.contains("Error: "), "{}: {answer}", row[2]);
         }
     }
 
@@ -101,7 +116,7 @@ impl Stranger {
             "apply groups" => (self.forebay(address, &format!("groups apply --unchecked {groups}")), "version 1"),
             // The cluster refuses these two changes for its only node, but only after the guards.
             "drain a node" => (self.forebay(address, "cluster drain 1"), "is the last node"),
-            "remove a node" => (self.forebay(address, "cluster remove 1"), "node 1 "),
+            "remove a node" => (self.forebay(address, "cluster remove 1"), "error: node 1 "),
             "rebalance" => (self.forebay(address, "cluster rebalance"), "nothing to do"),
             "change the placement" => (self.forebay(address, "cluster placement together"), "owns all slots"),
             // The Raft port answers an accepted caller that it has no such service, without a text.

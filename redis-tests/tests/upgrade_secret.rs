@@ -26,11 +26,15 @@ fn an_upgrade_keeps_flushes_working_in_a_cluster_with_a_password() {
     let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass x"));
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
     cluster.nodes.iter_mut().for_each(Node::start);
+    let frontend = cluster.prepare_frontend(&[0, 1]);
+    cluster.frontends[frontend].set_env("FOREBAY_REQUIREPASS", "x");
+    cluster.frontends[frontend].restart();
     for upgraded in 0..cluster.nodes.len() {
         await_settled_with_password(&cluster);
         restart(&mut cluster.nodes[upgraded], ["", "", ""]);
         await_settled_with_password(&cluster);
-        for node in &cluster.nodes {
+        cluster.frontends[frontend].await_ready();
+        for node in cluster.nodes.iter().chain(&cluster.frontends) {
             assert_eq!(logged_in(node, "x").command("FLUSHALL"), Reply::ok(), "{node} after step {upgraded}");
         }
     }

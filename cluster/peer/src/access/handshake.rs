@@ -9,8 +9,9 @@
 //! | 4 | node | a proof of the secret that matched |
 //!
 //! A proof is an HMAC-SHA256 of its purpose and all random bytes, or zeros for none. So the secret
-//! never crosses the network, and a recorded proof is of no use on another connection. That matters
-//! because nodes go on dialling the address of a former member, which a stranger may have by now.
+//! never crosses the network, and a recorded proof is of no use on another connection. But a proof
+//! does not name the node that was dialled. So a stranger at a dialled address can relay the
+//! exchange to a real node, and use that connection. Only certificates prevent this.
 //! The caller proves first, so that a stranger who connects gets nothing to test guesses against.
 //!
 //! A node before version 0.4.1 ends the connection after step 1, because that is not HTTP/2. The
