@@ -71,12 +71,8 @@ fn the_secret_is_switched_on_and_changed_under_load() {
     cluster.command(0, &["status", "--cluster-secret", NEW_SECRET]).expect("a status");
 }
 
-/// Two nodes that serve. The tests need not wait until all slots have moved.
 fn two_nodes(args: &str) -> Cluster {
-    let mut cluster = Cluster::prepare(ClusterOptions { nodes: 2, ..ClusterOptions::with(args) });
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.nodes.iter().for_each(Node::await_ready);
-    cluster
+    Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::with(args) })
 }
 
 /// Restarts all nodes once for each step, and asserts that no request fails.

@@ -164,7 +164,7 @@ fn no_name_forges_a_line_of_the_log_the_console_or_the_metrics() {
     client.call(&["SET", forged, "v"]).expect("a reply");
     client.call(&[forged]).expect("a reply");
     assert!(client.call(&["GET", &format!("g:{forged}")]).expect("a reply").starts_with(b"-ORIGINERR"));
-    assert!(eventually(TIMEOUT, || node.process().output().contains("g:x")), "the key is not logged");
+    assert!(eventually(TIMEOUT, || node.process().output().contains("bad JSON path")), "the error is not logged");
     let peer = loopback(node.ports().peer).to_string();
     let status = Command::new(forebay_binary()).args(["cluster", "status", "--node", &peer]).output().expect("it runs");
     let get = |port: u16, path| http::request(loopback(port), "GET", path, "").expect("a response").body;
