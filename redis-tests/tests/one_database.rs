@@ -1,4 +1,4 @@
-//! The cluster port has only database 0, and refuses the same commands as Redis Cluster.
+//! The cluster port has only database 0, and refuses other databases as Redis Cluster does.
 
 use std::net::SocketAddr;
 
@@ -11,9 +11,7 @@ use forebay_redis_tests::server::{Forebay, ForebayOptions, RedisServer};
 const COMMANDS: &str = "SELECT 3; SELECT 0; SELECT -1; SELECT 16; SELECT x; SELECT 99999999999
     SET {a}1 v; MOVE {a}1 1; MOVE {a}1 0; MOVE {a}1 x; SWAPDB 0 1; SWAPDB 0 0
     COPY {a}1 {a}2 DB 3; COPY {a}1 {a}2 DB -1; COPY {a}1 {a}2 DB x; COPY {a}1 {a}2 DB 0; COPY {a}1 {a}2 REPLACE
-    RPUSH {a}list 2 1; SORT {a}list BY w*; SORT {a}list BY nosort; SORT {a}list LIMIT 0 1 GET #; SORT_RO {a}list GET x*
-    SORT {a}list DESC; SORT {a}list BY get ALPHA; SORT {a}list GET
-    MULTI; SELECT 3; INCR {a}n; MOVE {a}1 1; SWAPDB 0 1; INCR {a}n; COPY {a}1 {a}3 DB 1; SORT {a}list BY w*; EXEC
+    MULTI; SELECT 3; INCR {a}n; MOVE {a}1 1; SWAPDB 0 1; INCR {a}n; COPY {a}1 {a}3 DB 1; EXEC
     MULTI; MOVE {a}1 1; EXEC
     MULTI; SELECT 0; GET {a}1; EXEC";
 

@@ -24,11 +24,6 @@ const STORED: KeySpec = KeySpec {
 
 const COST: &str = "O(N+M*log(M)), N being the number of elements and M the number of elements returned";
 
-const PATTERNS: &str = "`BY` and `GET` do not load missing keys from the SQL database. They are refused at port 6380, and if \
-                        several nodes own keys.";
-const NO_BY: &str = "ERR BY option of SORT denied in Cluster mode.";
-const NO_GET: &str = "ERR GET option of SORT denied in Cluster mode.";
-
 pub(super) const TABLE: &[Spec] = &[
     Spec::new(
         "sort",
@@ -39,8 +34,7 @@ pub(super) const TABLE: &[Spec] = &[
     .keys(&[SORTED, STORED])
     .load(Load::AllBefore)
     .on_keys(sort)
-    .refused_in_cluster(sort_in_cluster)
-    .differs(PATTERNS)
+    .differs("`BY` and `GET` do not load missing keys from the SQL database.")
     .docs(
         "generic",
         "1.0.0",
@@ -57,8 +51,7 @@ pub(super) const TABLE: &[Spec] = &[
     .keys(&[SORTED])
     .load(Load::OnMiss)
     .on_keys(sort_ro)
-    .refused_in_cluster(sort_in_cluster)
-    .differs(PATTERNS)
+    .differs("`BY` and `GET` do not load missing keys from the SQL database.")
     .docs(
         "generic",
         "7.0.0",
@@ -111,9 +104,9 @@ impl<'c> Options<'c> {
             stores: false,
         };
         let topology = call.node.topology.load();
-        let denied = |error: &'static str| match topology.is_alone() || topology.is_together() {
+        let denied = |option: &str| match topology.is_alone() || topology.is_together() {
             true => Ok(()),
-            false => Err(CommandError::text(error)),
+            false => Err(CommandError::from(format!("ERR {option} option of SORT denied in cluster mode."))),
         };
         let mut at = 2;
         while at < call.args.len() {
@@ -135,13 +128,13 @@ impl<'c> Options<'c> {
                 if !pattern.contains(&b'*') {
                     options.keeps_order = true;
                 } else {
-                    denied(NO_BY)?;
+                    denied("BY")?;
                     options.by = Some(pattern);
                 }
                 at += 1;
             } else if call.is(at, "GET") && left > 0 {
                 options.get.push(call.arg(at + 1));
-                denied(NO_GET)?;
+                denied("GET")?;
                 at += 1;
             } else {
                 return Err(CommandError::Syntax);
@@ -149,21 +142,6 @@ impl<'c> Options<'c> {
             at += 1;
         }
         Ok(options)
-    }
-}
-
-/// Redis Cluster refuses the options that read other keys.
-fn sort_in_cluster(args: Args<'_>) -> Option<&'static str> {
-    let mut at = 2;
-    loop {
-        let (option, value) = (args.get(at)?, args.get(at + 1)?);
-        at += match &option.to_ascii_lowercase()[..] {
-            b"get" => return Some(NO_GET),
-            b"by" if value.contains(&b'*') => return Some(NO_BY),
-            b"by" | b"store" => 2,
-            b"limit" => 3,
-            _ => 1,
-        };
     }
 }
 
