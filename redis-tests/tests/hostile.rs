@@ -53,7 +53,7 @@ const MISTAKES: &[(&str, &str)] = &[
 ];
 
 /// The password protects only the client ports. If other hosts can reach the ports between nodes,
-/// one warning says that these ports need no password. `--insecure` switches the warning off.
+/// one warning says that these ports need no password. `--insecure` shortens the warning.
 #[test]
 fn a_warning_names_node_ports_that_are_open_to_other_hosts() {
     let start = |args: &str| {
@@ -68,7 +68,7 @@ fn a_warning_names_node_ports_that_are_open_to_other_hosts() {
     let words = format!("at port {} (nodes) or {} (Raft) can read and write every key", ports.peer, ports.raft);
     assert_eq!(output.matches(&words).count(), 1, "{output}");
     let (output, _) = start("--requirepass secret --insecure");
-    assert!(!output.contains("can read and write every key"), "{output}");
+    assert!(!output.contains("can read and write every key") && output.contains("demand no proof"), "{output}");
 }
 
 #[test]

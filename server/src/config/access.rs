@@ -114,10 +114,15 @@ impl Config {
             }
         };
         let stranger = if is_local { "any process of this machine" } else { "any machine" };
-        let problem = format!(
-            "{stranger} that can connect to the peer port or the Raft port can read and write every key without a \
-             password, take over the cluster, and run SQL as its database role"
-        );
+        let (bind, peer, raft) = (self.listeners.bind.main(), member.peer_port, member.raft_port);
+        let problem = match self.insecure {
+            true => "the ports for nodes demand no proof, so only the network that --insecure trusts protects them"
+                .to_owned(),
+            false => format!(
+                "{stranger} that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
+                 without a password, take over the cluster, and run SQL as its database role"
+            ),
+        };
         Some(Fault::unplaced("--cluster-secret", problem, hint))
     }
 }
