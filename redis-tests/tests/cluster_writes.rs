@@ -236,6 +236,7 @@ fn write_behind_resumes_after_all_nodes_were_killed() {
 /// After all nodes were killed, only the owner's journal has a pending write. The node with the
 /// damaged log is removed and joins again. Its journal must not become obsolete in between.
 #[test]
+#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_resumes_from_the_journal_of_a_node_whose_raft_log_is_damaged() {
     let (mut database, mut cluster) = start("behind");
     set_all(&cluster.nodes[1], 100, 1);
