@@ -291,6 +291,9 @@ fn the_client_cache_of_redis_py_follows_the_database() {
 fn in_front_of(database: &Database) -> Forebay {
     let server = Forebay::with_database(database, GROUPS, &[]);
     server.await_feed("wal");
+    // The start of the feed invalidates all groups. That is over when a later change is confirmed.
+    database.sql("UPDATE products SET name = 'last' WHERE id = 500");
+    database.await_confirmation();
     server
 }
 
