@@ -1,5 +1,5 @@
 //! Creates, replaces and keeps aside the files of the data directory. They contain keys, values and
-//! SQL, so only their owner may use them, whatever the umask is.
+//! SQL, so only their owner may use them, under any umask.
 
 mod watermark;
 

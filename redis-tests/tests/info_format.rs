@@ -1,4 +1,4 @@
-//! Every line of INFO has a form that all client libraries parse, whatever free text it contains.
+//! Every line of INFO has a form that all client libraries parse, with any free text in it.
 
 use std::fs;
 

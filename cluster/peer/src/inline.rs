@@ -35,7 +35,8 @@ thread_local! {
     static COLLECTED: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// What a thread is doing. A task that it wakes is collected, except in [`Phase::Outside`].
+/// The present activity of a thread. It collects the tasks that it wakes, except in
+/// [`Phase::Outside`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Outside,

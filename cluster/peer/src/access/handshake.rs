@@ -12,7 +12,7 @@
 //! never crosses the network, and a recorded proof is of no use on another connection. But a proof
 //! does not name the node that was dialled. So a stranger at a dialled address can relay the
 //! exchange to a real node, and use that connection. Only certificates prevent this.
-//! The caller proves first, so that a stranger who connects gets nothing to test guesses against.
+//! The caller proves first, so that the node sends no proof to a caller without the secret.
 //!
 //! A node before version 0.4.1 ends the connection after step 1, because that is not HTTP/2. The
 //! caller then connects again without the exchange, unless it requires the secret.

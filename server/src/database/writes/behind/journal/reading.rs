@@ -1,5 +1,5 @@
 //! Reads all intact lines of a journal, and finds the damaged parts between them. The time is
-//! linear in the length of the file, whatever the damage is.
+//! linear in the length of the file, with any damage.
 
 use std::cell::OnceCell;
 use std::ops::Range;
