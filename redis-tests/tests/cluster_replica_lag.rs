@@ -1,4 +1,4 @@
-//! Measures how often a replica lacks a key right after the reply to its SET, and the processor
+//! Measures how often a replica lacks a value right after the reply to its SET, and the processor
 //! time of a replicated SET. Forebay and redis-server each have two replicas.
 
 use std::net::SocketAddr;
@@ -58,38 +58,43 @@ impl Subject {
     fn measure(&self) {
         self.await_replicas();
         LOADS.into_iter().for_each(|load| self.measure_sets(load, "no readers"));
-        let mut readers: Vec<Connection> = self.replicas.iter().copied().map(connect).collect();
+        // Consecutive connections belong to different workers, and only one worker has the feed.
+        let mut readers: Vec<Connection> = self.replicas.iter().flat_map(|&at| [at, at]).map(connect).collect();
         // A redis-server without cluster mode refuses READONLY, and does not need it.
         readers.iter_mut().for_each(|reader| drop(reader.command("READONLY")));
         self.await_replicas();
-        for pause in [Duration::ZERO, Duration::from_millis(2)] {
-            self.measure_lag(&mut readers, pause);
+        for (pause, keys) in [(Duration::ZERO, tries()), (Duration::ZERO, 1), (Duration::from_millis(2), tries())] {
+            self.measure_lag(&mut readers, pause, keys);
         }
         LOADS.into_iter().for_each(|load| self.measure_sets(load, "with readers"));
     }
 
-    /// Reads each key at a replica until it is there. The servers are idle for `pause` before each
-    /// SET.
-    fn measure_lag(&self, readers: &mut [Connection], pause: Duration) {
+    /// Writes `keys` keys in turn, and reads each new value at a replica until it is there. The
+    /// servers are idle for `pause` before each SET.
+    fn measure_lag(&self, readers: &mut [Connection], pause: Duration, keys: usize) {
         let (mut writer, tries) = (connect(self.master), tries());
         let mut lags = Vec::new();
         for n in 0..tries {
             thread::sleep(pause);
-            let (key, reader) = (format!("lag:{}:{n}", pause.as_millis()), &mut readers[n % readers.len()]);
-            let get = format!("GET {key}");
-            assert_eq!(writer.command(&format!("SET {key} v")), Reply::ok());
+            let (key, reader) =
+                (format!("lag:{}:{keys}:{}", pause.as_millis(), n % keys), &mut readers[n % readers.len()]);
+            let (get, value) = (format!("GET {key}"), Reply::bulk(&n.to_string()));
+            assert_eq!(writer.command(&format!("SET {key} {n}")), Reply::ok());
             let written = Instant::now();
             let mut reply = reader.command(&get);
-            let was_missing = reply.is_nil();
-            while reply.is_nil() && written.elapsed() < TIMEOUT {
+            let was_late = reply != value;
+            while reply != value && written.elapsed() < TIMEOUT {
                 reply = reader.command(&get);
             }
-            lags.extend(was_missing.then(|| written.elapsed()));
-            assert_eq!(reply, Reply::bulk("v"), "{key} at a replica of {}", self.name);
+            lags.extend(was_late.then(|| written.elapsed()));
+            assert_eq!(reply, value, "{key} at a replica of {}", self.name);
         }
         let (share, longest) =
             (100.0 * lags.len() as f64 / tries as f64, lags.iter().max().copied().unwrap_or_default());
-        println!("{}, pause {pause:?}: {share:.1} % of {tries} GETs were nil, for up to {longest:.1?}", self.name);
+        println!(
+            "{}, {keys} keys, pause {pause:?}: {share:.2} % of {tries} GETs missed the write, for up to {longest:.1?}",
+            self.name
+        );
     }
 
     fn measure_sets(&self, (connections, pipeline, factor): (usize, usize, usize), readers: &str) {

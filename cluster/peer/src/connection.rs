@@ -39,7 +39,7 @@ impl Connection {
     ) -> Result<Connection, Failure> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT:?}"));
         let stream = Connector::new(address, access, CONNECT).connect().await?;
-        let stream = worker.register_socket(stream.into_std()?)?;
+        let stream: Box<dyn WorkerStream> = worker.register_socket(stream.into_std()?)?;
         let stream = match &access.tls {
             None => stream,
             Some(tls) => {

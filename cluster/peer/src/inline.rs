@@ -75,10 +75,15 @@ pub fn begin_round(has_time: bool) {
     POLLS_LEFT.set(if has_time { POLLS_PER_ROUND } else { 0 });
 }
 
+/// True if this thread is a worker with little to do in its present round.
+pub(crate) fn has_time() -> bool {
+    POLLS_LEFT.get() > 0
+}
+
 /// Calls `wake`, and keeps the tasks that it wakes for [`run`], if this thread has time for them.
 /// The caller may hold locks, because no task is polled.
 pub fn collect(wake: impl FnOnce()) {
-    if POLLS_LEFT.get() == 0 || PHASE.get() != Phase::Outside {
+    if !has_time() || PHASE.get() != Phase::Outside {
         return wake();
     }
     PHASE.set(Phase::Collecting);
@@ -116,7 +121,7 @@ pub async fn go_home() {
 }
 
 fn run_collected() {
-    while POLLS_LEFT.get() > 0 {
+    while has_time() {
         let Some(task) = next_collected() else { return };
         POLLS_LEFT.set(POLLS_LEFT.get() - 1);
         PHASE.set(Phase::Polling);

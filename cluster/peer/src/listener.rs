@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::Either;
@@ -34,6 +35,7 @@ use tonic::service::Routes;
 
 use crate::access::handshake::{self, SecretRefusal};
 use crate::access::{Access, Credentials};
+use crate::arrivals::{Arrivals, Watched};
 use crate::connection_limit::{Admitted, ConnectionLimit};
 use crate::sockets::Listener;
 use crate::worker::WorkerExecutor;
@@ -51,6 +53,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a connection could not be accepted. If the system has no descriptor or memory
 /// for it, an attempt without a pause would fail again at once, and the loop would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The path of the request that opens a replication feed.
+const FEED: &str = "/forebay.peer.v1.Peer/Feed";
 
 /// A port for other nodes, with its services.
 pub struct PeerPort {
@@ -73,6 +77,7 @@ struct Caller {
     deadline: Instant,
     /// Cancelled by the first accepted request.
     known: CancellationToken,
+    has_feed: Arc<AtomicBool>,
 }
 
 /// Passes the requests of an accepted caller to the services, and answers those of a refused one
@@ -156,14 +161,19 @@ impl PeerPort {
             Ok(credentials) if credentials.has_wrong_password() => self.note_wrong_password(address),
             Ok(_) => {}
         }
-        let caller = Caller { address, decision, admitted, deadline, known: CancellationToken::new() };
+        let caller =
+            Caller { address, decision, admitted, deadline, known: CancellationToken::new(), has_feed: Arc::default() };
         Some(Checked { stream, caller: Arc::new(caller) })
     }
 
     /// Serves a connection on this worker thread, which also serves clients, until it ends.
-    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, Checked { stream, caller }: Checked) {
+    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, arrivals: Arc<Arrivals>, connection: Checked) {
+        let Checked { stream, caller } = connection;
         let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
-            Ok(stream) => self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await,
+            Ok(stream) => {
+                let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_feed));
+                self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await
+            }
             Err(error) => Err(error.into()),
         };
         note_end(served, &caller);
@@ -239,7 +249,7 @@ impl Service<Request<Incoming>> for CheckedService {
     type Future = Answering;
 
     fn call(&self, mut request: Request<Incoming>) -> Answering {
-        let Caller { decision, admitted, known, .. } = &*self.caller;
+        let Caller { decision, admitted, known, has_feed, .. } = &*self.caller;
         match decision {
             Err(refusal) => Either::Right(ready(Ok(Status::permission_denied(refusal.to_string()).into_http()))),
             Ok(credentials) => {
@@ -247,6 +257,7 @@ impl Service<Request<Incoming>> for CheckedService {
                     admitted.release();
                     known.cancel();
                 }
+                has_feed.fetch_or(request.uri().path() == FEED, Relaxed);
                 request.extensions_mut().insert(credentials.clone());
                 Either::Left(self.routes.call(request))
             }

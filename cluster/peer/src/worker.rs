@@ -9,6 +9,7 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -23,10 +24,15 @@ pub trait WorkerThread {
     ///
     /// # Errors
     /// When the operating system refuses to watch the socket.
-    fn register_socket(&self, stream: std::net::TcpStream) -> io::Result<Box<dyn WorkerStream>>;
+    fn register_socket(&self, stream: std::net::TcpStream) -> io::Result<Box<dyn WorkerSocket>>;
 }
 
 /// A socket that belongs to one thread. All tasks of this thread can use it.
+pub trait WorkerSocket: WorkerStream + AsFd {}
+
+impl<S: WorkerStream + AsFd> WorkerSocket for S {}
+
+/// A [`WorkerSocket`], or TLS on top of one.
 pub trait WorkerStream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> WorkerStream for S {}

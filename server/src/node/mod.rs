@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{SLOT_COUNT, Topology};
 use forebay_origin::Origin;
 use forebay_store::{Garbage, Store, UnixMillis};
@@ -57,6 +58,8 @@ pub struct Node {
     /// The epoch (version of the cluster's agreed state) whose roles this node uses. Tasks
     /// subscribe to wait for a later epoch.
     pub changes: watch::Sender<u64>,
+    /// The connections on which this node's replicas receive changes.
+    pub arrivals: Arc<Arrivals>,
     pub clients: Clients,
     pub channels: Channels,
     pub gates: Gates,

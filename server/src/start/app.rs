@@ -278,6 +278,7 @@ fn build(
         cluster,
         changes: watch::Sender::new(0),
         waiting: Default::default(),
+        arrivals: Arc::default(),
         clients: Default::default(),
         channels: Default::default(),
         compactions: Default::default(),

@@ -155,6 +155,9 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
                 }
                 Err(end) => return end,
             };
+            if let Some(applied) = self.unapplied_changes() {
+                applied.await;
+            }
             loop {
                 let answered = self.answer().await;
                 // Replies that are complete are sent before the connection ends.
@@ -183,6 +186,13 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    /// The wait for changes that have reached this node's replicas before the client's requests.
+    /// Boxed, because it is rare.
+    #[inline]
+    fn unapplied_changes(&self) -> Option<Pin<Box<impl Future<Output = ()> + use<S>>>> {
+        self.session.readonly.then(|| self.engine.node().arrivals.unapplied())?.map(Box::pin)
     }
 
     /// Ends the connection after the replies, if [`Order::Leave`] was requested. If part of a

@@ -28,7 +28,7 @@ use std::sync::atomic::{
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use forebay_cluster::peer::inline;
+use forebay_cluster::peer::{arrivals, inline};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
@@ -188,6 +188,7 @@ impl Scheduler {
                 if self.woken.has_any.load(Relaxed) && poll_woken(&mut woken) {
                     return Ok(());
                 }
+                arrivals::end_round();
                 clients.drain(..).for_each(|key| tasks.poll_woken(key));
             } else {
                 tasks.handle(&events, |key, task| tasks.poll(key, task));
@@ -195,6 +196,7 @@ impl Scheduler {
             if poll_woken(&mut woken) {
                 return Ok(());
             }
+            arrivals::end_round();
             // The tasks that were woken during the last pass are polled in the next round.
             self.woken.return_unpolled(&mut woken);
         }

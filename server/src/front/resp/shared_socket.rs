@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -63,6 +64,12 @@ fn wait<T>(polled: Poll<T>, waiting: &Cell<Option<Waker>>, context: &Context<'_>
         waiting.set(Some(context.waker().clone()));
     }
     polled
+}
+
+impl AsFd for SharedSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
 }
 
 impl AsyncRead for SharedSocket {

@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::io::{self, IoSlice, Write};
 use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -127,6 +128,12 @@ impl ClientSocket for TlsStream<Socket> {
 
     fn end_by_reset(&self) {
         self.get_ref().0.end_by_reset();
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
     }
 }
 

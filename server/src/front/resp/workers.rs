@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::JoinHandle;
 
 use forebay_cluster::listener::{Checked, PeerPort};
-use forebay_cluster::peer::{WorkerStream, WorkerThread, enter, gather_on_this_thread, send_gathered};
+use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, send_gathered};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -58,7 +58,7 @@ impl WorkerThread for WorkerAccess {
         self.0.spawn_task(task);
     }
 
-    fn register_socket(&self, stream: std::net::TcpStream) -> io::Result<Box<dyn WorkerStream>> {
+    fn register_socket(&self, stream: std::net::TcpStream) -> io::Result<Box<dyn WorkerSocket>> {
         Ok(Box::new(self.0.share(mio::net::TcpStream::from_std(stream))?))
     }
 }
@@ -170,8 +170,8 @@ async fn serve_all(mut arrivals: mpsc::Receiver<Arrival>, worker: &Arc<Worker>, 
             // Not tracked, because other nodes keep their connections open, and the shutdown must
             // not wait for them.
             Arrival::Peer { connection, port } => {
-                let access = Rc::clone(&access);
-                spawner.spawn_task(Box::pin(async move { port.serve_on(access, connection).await }));
+                let (access, changes) = (Rc::clone(&access), Arc::clone(&worker.engine.node().arrivals));
+                spawner.spawn_task(Box::pin(async move { port.serve_on(access, changes, connection).await }));
             }
         }
     }
