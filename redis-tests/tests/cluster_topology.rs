@@ -152,6 +152,18 @@ fn each_port_names_addresses_that_its_clients_can_use() {
 }
 
 #[test]
+fn a_client_that_is_sent_to_the_cluster_ports_counts_each_key_once() {
+    const KEYS: usize = 100;
+    let cluster = Cluster::start(ClusterOptions::with("--announce-cluster-ports"));
+    let mut client = cluster.nodes[0].connect();
+    (0..KEYS).for_each(|n| assert_eq!(client.command(&format!("SET k{n} v")), Reply::ok()));
+    let masters = named(&mut client);
+    assert_eq!(masters, cluster.nodes.iter().map(|node| node.direct().to_string()).collect());
+    let keys = |master: &String| connect(master.parse().expect("an address")).command("KEYS *");
+    assert_eq!(masters.iter().map(|master| keys(master).items().map_or(0, <[Reply]>::len)).sum::<usize>(), KEYS);
+}
+
+#[test]
 fn a_node_that_appears_alone_names_the_address_that_its_client_can_reach() {
     let start = |args: &[&str]| {
         let options = ForebayOptions { args: args.iter().map(ToString::to_string).collect(), ..Default::default() };

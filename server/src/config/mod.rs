@@ -72,6 +72,8 @@ pub struct Config {
     pub announce_replicas: bool,
     /// The open port describes this node as the only one.
     pub announce_alone: bool,
+    /// The open port names the cluster ports of the nodes.
+    pub announce_cluster_ports: bool,
     /// The host and the port under which the open port describes this process as the only node.
     pub announce_address: Option<(String, u16)>,
     /// The task metadata endpoint of Amazon ECS, if the process runs in an ECS task.
@@ -224,6 +226,7 @@ impl Config {
             cluster_secrets: read_secrets(reader),
             announce_replicas: reader.value("announce-replicas", parse::switch),
             announce_alone: reader.value("announce-alone", parse::switch),
+            announce_cluster_ports: reader.value("announce-cluster-ports", parse::switch),
             announce_address: reader.optional("announce-address", parse::client_address),
             ecs_metadata: (reader.environment)(ecs::ENDPOINT).and_then(|endpoint| endpoint.into_string().ok()),
             threads: reader.optional("threads", parse::at_least_one).unwrap_or_else(cores),

@@ -159,6 +159,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     .of_nodes("a frontend always describes itself as the only node"),
     Setting::new(
         Topic::Cluster,
+        "announce-cluster-ports",
+        "",
+        "false",
+        "At the open port, name the nodes' cluster ports, so that cluster clients move there: for programs that send DBSIZE, \
+         KEYS or SCAN to every node",
+    )
+    .of_nodes("a frontend always describes itself as the only node"),
+    Setting::new(
+        Topic::Cluster,
         "announce-address",
         "HOST:PORT",
         "",

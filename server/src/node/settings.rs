@@ -64,6 +64,8 @@ pub struct Settings {
     pub announce_replicas: AtomicBool,
     /// The open port describes this node as the only one, with all slots.
     pub announce_alone: AtomicBool,
+    /// The open port names the cluster ports of the nodes.
+    pub announce_cluster_ports: AtomicBool,
     /// The host and the port under which the open port describes this process as the only node.
     pub announce_address: OnceLock<(String, u16)>,
     /// `DEBUG SET-ACTIVE-EXPIRE 0` sets it to false.
@@ -209,6 +211,7 @@ impl Default for Settings {
             tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
             announce_replicas: AtomicBool::new(false),
             announce_alone: AtomicBool::new(false),
+            announce_cluster_ports: AtomicBool::new(false),
             announce_address: OnceLock::new(),
             active_expire: AtomicBool::new(true),
             housekeeping: AtomicBool::new(true),

@@ -313,6 +313,7 @@ fn settings(config: &Config, access: &Access) -> Settings {
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
     settings.announce_replicas.store(config.announce_replicas, Relaxed);
+    settings.announce_cluster_ports.store(config.announce_cluster_ports, Relaxed);
     settings.announce_alone.store(config.announce_alone, Relaxed);
     if let Some(address) = &config.announce_address {
         settings.announce_address.get_or_init(|| address.clone());

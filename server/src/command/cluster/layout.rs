@@ -62,7 +62,8 @@ impl Layout {
             (false, true) => Replicas::OfSlots,
             (false, false) => Replicas::Hidden,
         };
-        Layout::new(topology, session.entry_port, replicas)
+        let names_cluster_ports = node.settings.announce_cluster_ports.load(Relaxed);
+        Layout::new(topology, if names_cluster_ports { EntryPort::Direct } else { session.entry_port }, replicas)
     }
 
     /// Describes all members of `topology`.
@@ -113,9 +114,9 @@ impl Layout {
         if self.omits_host { "" } else { &node.host }
     }
 
-    /// The port that the client connects to for `node`. It is of the same kind as the port that the
-    /// client has reached, because only this kind may be published. A node without a cluster port
-    /// has only its open port.
+    /// The port that the client connects to for `node`. By default it is of the same kind as the
+    /// port that the client has reached, because only this kind may be published. A node without a
+    /// cluster port has only its open port.
     pub(super) fn port(&self, node: &Member) -> u16 {
         if self.port == EntryPort::Open || node.direct_port == 0 { node.open_port } else { node.direct_port }
     }
