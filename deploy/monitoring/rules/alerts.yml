@@ -110,6 +110,15 @@ groups:
         annotations:
           summary: "More than 6 logins a minute fail at the listener {{ $labels.listener }}."
           runbook: docs/operations.md#forebayloginsfail
+      - alert: ForebayFileDamaged
+        expr: |-
+          forebay_damaged_files > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged file in its data directory."
+          runbook: docs/operations.md#forebayfiledamaged
       - alert: ForebayMemoryAboveLimit
         expr: |-
           forebay_memory_bytes{kind="resident"} / ignoring (kind) (forebay_memory_bytes{kind="limit"} > 0) > 1.2
