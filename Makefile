@@ -157,4 +157,5 @@ ARGS ?= all
 bench:
 	redis-tests/scripts/setup bench
 	cargo build --release -p forebay -p forebay-benches --bins
+	valkey=$${VALKEY_SERVER:-$$(redis-tests/scripts/valkey)}; [ -z "$$valkey" ] || export VALKEY_SERVER="$$valkey"; \
 	"$${CARGO_TARGET_DIR:-target}/release/forebay-benches" $(ARGS)

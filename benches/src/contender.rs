@@ -8,10 +8,11 @@ use std::process::Command;
 
 use forebay_redis_tests::process::{ServerProcess, StartError, free_ports, loopback};
 
+use crate::failure::Failure;
 use crate::load::driver::{Driver, LoadError};
 use crate::load::replies::Wire;
 use crate::load::tape::Tape;
-use crate::load::workload::Dataset;
+use crate::load::workload::{Dataset, Workload};
 use crate::processor::{self, CpuTime, ProcessId};
 use crate::wire;
 
@@ -33,6 +34,8 @@ pub(crate) enum Kind {
     Memcached {
         threads: usize,
     },
+    /// See [`crate::floor`].
+    Floor,
     Forebay {
         binary: PathBuf,
         threads: usize,
@@ -54,6 +57,7 @@ pub(crate) struct Contender {
     /// The server's name in the result tables.
     pub(crate) name: &'static str,
     wire: Wire,
+    is_floor: bool,
     address: SocketAddr,
     process: ServerProcess,
     /// The current data of the server.
@@ -77,11 +81,16 @@ impl Contender {
             (command, loopback(port))
         };
         let (process, address) = ServerProcess::start(name, command, |&address| wire::answers(address, wire))?;
-        Ok(Contender { name, wire, address, process, dataset: None })
+        Ok(Contender { name, wire, is_floor: matches!(kind, Kind::Floor), address, process, dataset: None })
     }
 
     pub(crate) fn wire(&self) -> Wire {
         self.wire
+    }
+
+    /// True if the server has the commands of the workload.
+    pub(crate) fn runs(&self, workload: Workload) -> bool {
+        workload.is_on(self.wire) && (!self.is_floor || matches!(workload, Workload::Get | Workload::Set))
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -105,6 +114,18 @@ impl Contender {
     /// The resident memory in bytes.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.process.resident_bytes()
+    }
+
+    /// The highest resident memory since the start, in bytes.
+    pub(crate) fn peak_resident_bytes(&self) -> u64 {
+        self.process.peak_resident_bytes()
+    }
+
+    /// A number of `INFO memory`.
+    pub(crate) fn memory_field(&self, name: &str) -> Result<u64, Failure> {
+        let fields = wire::statistics(self.address, self.wire).map_err(Failure::Statistics)?;
+        let number = fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| value.parse().ok());
+        number.ok_or_else(|| Failure::Statistics(std::io::Error::other(format!("INFO lacks the number {name}"))))
     }
 
     /// The working directory.
@@ -151,7 +172,7 @@ impl Kind {
     pub(crate) fn wire(&self) -> Wire {
         match self {
             Kind::Memcached { .. } => Wire::Memcached,
-            Kind::Redis { .. } | Kind::Forebay { .. } => Wire::Resp,
+            Kind::Redis { .. } | Kind::Floor | Kind::Forebay { .. } => Wire::Resp,
         }
     }
 
@@ -160,6 +181,7 @@ impl Kind {
         match self {
             Kind::Redis { program, io_threads } => redis(program, *io_threads),
             Kind::Memcached { threads } => memcached(*threads),
+            Kind::Floor => floor(),
             Kind::Forebay { binary, threads, groups } => forebay(binary, *threads, *groups, directory),
         }
     }
@@ -190,6 +212,13 @@ fn memcached(threads: usize) -> (Command, u16) {
     // memcached refuses to run as root without `-u root`. For other users the option has no effect.
     command.args(["-u", "root", "-l", "127.0.0.1", "-p", &port.to_string(), "-t", &threads.to_string()]);
     command.args(["-m", MEMCACHED_MEGABYTES, "-c", "4096"]);
+    (command, port)
+}
+
+fn floor() -> (Command, u16) {
+    let [port] = free_ports();
+    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
+    command.args(["floor", "--port", &port.to_string()]);
     (command, port)
 }
 

@@ -20,6 +20,8 @@ pub(crate) enum Failure {
     Statistics(std::io::Error),
     #[error("a client has not got its value: {0}")]
     Client(std::io::Error),
+    #[error("the floor cannot serve: {0}")]
+    Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]
     CrossCheck(String),
     #[error("callgrind has written no counts: {error}")]

@@ -8,20 +8,19 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
+use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
 
 use crate::failure::Failure;
 use crate::load::driver::Driver;
 use crate::load::replies::Wire;
 use crate::load::tape::Tape;
-use crate::load::workload::{self, Kind};
+use crate::nodes::Nodes;
 use crate::option_values::{count, seconds};
 use crate::processor::{self, CpuTime};
 use crate::{compare, forebay_binary, wire};
 
 /// Compares forwarded GETs with direct GETs, by processor time and latency. Measures two Forebay
-/// nodes, and redis-server behind haproxy.
+/// nodes, one node of three beside a single node, and redis-server behind haproxy.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Options {
     /// Rounds of each route (direct, forwarded, behind haproxy). The best round counts for
@@ -33,7 +32,7 @@ pub(crate) struct Options {
     /// Seconds of a round.
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     seconds: f64,
-    /// Number of keys of each node.
+    /// Number of keys of each route.
     #[arg(long, default_value_t = 10_000, value_parser = count::<usize>())]
     keys: usize,
     /// A second Forebay binary to compare with.
@@ -49,9 +48,6 @@ const POINTS: [(usize, usize); 4] = [(50, 1), (50, 16), (50, 64), (1, 1)];
 
 /// The number of parts of a round with a single client.
 const CUTS: usize = 5;
-
-/// Time limit for two nodes to form a cluster.
-const FORMED: Duration = Duration::from_secs(20);
 
 /// The size of a value in bytes.
 const VALUE_BYTES: usize = 64;
@@ -87,13 +83,13 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let placement = compare::Placement::apart(0);
     processor::pin_this_thread(&placement.load);
     let binary = forebay_binary()?;
-    let mut clusters = vec![("Forebay", Pair::start(&binary)?)];
+    let mut clusters = vec![("Forebay", Clusters::start(&binary)?)];
     if let Some(baseline) = &options.baseline {
-        clusters.push(("baseline", Pair::start(baseline)?));
+        clusters.push(("baseline", Clusters::start(baseline)?));
     }
     let mut routes = Vec::new();
-    for (name, pair) in &clusters {
-        routes.extend(pair.routes(name, options.keys)?);
+    for (name, clusters) in &clusters {
+        routes.extend(clusters.routes(name, options.keys)?);
     }
     let proxied = if options.without_redis { None } else { Some(Proxied::start()?) };
     if let Some(proxied) = &proxied {
@@ -126,6 +122,12 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
 }
 
 impl Route {
+    /// Writes the keys, and prepares GETs of them.
+    fn to(name: String, address: SocketAddr, keys: &[usize], processes: Vec<u32>) -> Result<Route, Failure> {
+        Driver::connect(address, Wire::Resp, 1, 64, &Tape::setting(keys, VALUE_BYTES))?.run_through()?;
+        Ok(Route { name, address, tape: Tape::getting(keys, REQUESTS), processes, rounds: Vec::new() })
+    }
+
     fn round(&mut self, clients: usize, pipeline: usize, duration: Duration) -> Result<(), Failure> {
         let mut driver = Driver::connect(self.address, Wire::Resp, clients, pipeline, &self.tape)?;
         driver.warm_up(duration.mul_f64(WARM_UP))?;
@@ -177,99 +179,26 @@ fn median(figures: impl Iterator<Item = f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// Two nodes. All requests go to the first one.
-pub(crate) struct Pair {
-    pub(crate) first: Member,
-    pub(crate) second: Member,
-}
+/// Clusters of one, two and three nodes. All requests go to the first node of a cluster.
+struct Clusters([Nodes; 3]);
 
-pub(crate) struct Member {
-    pub(crate) process: ServerProcess,
-    pub(crate) open: SocketAddr,
-}
-
-impl Pair {
-    pub(crate) fn start(binary: &Path) -> Result<Pair, Failure> {
-        let [first_peer, second_peer] = free_ports();
-        let first = Member::start(binary, first_peer, second_peer)?;
-        let second = Member::start(binary, second_peer, first_peer)?;
-        let pair = Pair { first, second };
-        let share = |member: &Member| member.slots().map_or(0, |slots| slots.len());
-        // Wait until each node owns about half of the slots.
-        let is_formed = || share(&pair.first).min(share(&pair.second)) > usize::from(SLOT_COUNT) * 2 / 5;
-        match eventually(FORMED, is_formed) {
-            true => Ok(pair),
-            false => Err(Failure::NoCluster),
-        }
+impl Clusters {
+    fn start(binary: &Path) -> Result<Clusters, Failure> {
+        let start = |count| Nodes::start(binary, count, Nodes::PLAIN);
+        Ok(Clusters([start(1)?, start(2)?, start(3)?]))
     }
 
-    /// GETs for keys of the node that receives them, and for keys of the other node.
-    fn routes(&self, name: &str, keys: usize) -> Result<[Route; 2], Failure> {
-        let processes = vec![self.first.process.id(), self.second.process.id()];
-        let route = |owner: &Member, what: &str| -> Result<Route, Failure> {
-            let keys = owner.keys(keys)?;
-            Driver::connect(self.first.open, Wire::Resp, 1, 64, &Tape::setting(&keys, VALUE_BYTES))?.run_through()?;
-            let tape = Tape::getting(&keys, REQUESTS);
-            let name = format!("{name}, {what}");
-            Ok(Route { name, address: self.first.open, tape, processes: processes.clone(), rounds: Vec::new() })
+    fn routes(&self, name: &str, keys: usize) -> Result<[Route; 4], Failure> {
+        let [one, two, three] = &self.0;
+        let route = |what: &str, nodes: &Nodes, keys: Vec<usize>| {
+            Route::to(format!("{name}, {what}"), nodes.members[0].open, &keys, nodes.processes())
         };
-        Ok([route(&self.first, "at the owner")?, route(&self.second, "forwarded")?])
-    }
-}
-
-impl Member {
-    fn start(binary: &Path, peer: u16, other_peer: u16) -> Result<Member, Failure> {
-        let command = |directory: &Path| {
-            let [open, direct, raft, http] = free_ports();
-            let mut command = Command::new(binary);
-            command.args(["node", "--bind", "127.0.0.1", "--threads", "1", "--bootstrap-expect", "2", "--copies", "1"]);
-            command.arg("--data-dir").arg(directory.join("data")).args(["--join", &format!("127.0.0.1:{other_peer}")]);
-            let ports = [
-                ("port", open),
-                ("direct-port", direct),
-                ("raft-port", raft),
-                ("http-port", http),
-                ("peer-port", peer),
-            ];
-            for (flag, port) in ports {
-                command.arg(format!("--{flag}")).arg(port.to_string());
-            }
-            command.args(["--metrics-port", "off"]);
-            (command, loopback(open))
-        };
-        let (process, open) = ServerProcess::start("forebay", command, |&address| wire::answers(address, Wire::Resp))?;
-        Ok(Member { process, open })
-    }
-
-    /// The slots that the node owns according to its own CLUSTER NODES.
-    fn slots(&self) -> Result<Vec<u16>, Failure> {
-        let nodes = wire::text(self.open, "CLUSTER NODES").map_err(Failure::Statistics)?;
-        let own = nodes.lines().find(|line| line.contains("myself")).unwrap_or_default();
-        // The first eight fields describe the node; the others are slot ranges.
-        Ok(own.split(' ').skip(8).flat_map(range).collect())
-    }
-
-    /// The name of a key that the node owns.
-    pub(crate) fn key(&self) -> Result<String, Failure> {
-        let number = self.keys(1)?.remove(0);
-        Ok(String::from_utf8_lossy(&workload::name(Kind::Strings, number)).into_owned())
-    }
-
-    /// Keys that the node owns.
-    fn keys(&self, count: usize) -> Result<Vec<usize>, Failure> {
-        let slots = self.slots()?;
-        let is_own = |number: &usize| slots.binary_search(&slot_of(&workload::name(Kind::Strings, *number))).is_ok();
-        Ok((0..).filter(is_own).take(count).collect())
-    }
-}
-
-/// Parses `first-last` or a single slot.
-fn range(text: &str) -> impl Iterator<Item = u16> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    match (first.parse::<u16>(), last.parse::<u16>()) {
-        (Ok(first), Ok(last)) => first..=last,
-        #[expect(clippy::reversed_empty_ranges, reason = "no slots")]
-        _ => 1..=0,
+        Ok([
+            route("at the owner", two, two.members[0].keys(keys)?)?,
+            route("forwarded", two, two.members[1].keys(keys)?)?,
+            route("a single node", one, (0..keys).collect())?,
+            route("one node of three, any key", three, (0..keys).collect())?,
+        ])
     }
 }
 
@@ -305,14 +234,10 @@ impl Proxied {
 
     fn routes(&self, keys: usize) -> Result<[Route; 2], Failure> {
         let keys: Vec<_> = (0..keys).collect();
-        Driver::connect(self.direct, Wire::Resp, 1, 64, &Tape::setting(&keys, VALUE_BYTES))?.run_through()?;
-        let route = |name: &str, address, processes| {
-            let tape = Tape::getting(&keys, REQUESTS);
-            Route { name: name.to_owned(), address, tape, processes, rounds: Vec::new() }
-        };
+        let route = |name: &str, address, processes| Route::to(name.to_owned(), address, &keys, processes);
         Ok([
-            route("redis-server", self.direct, vec![self.redis.id()]),
-            route("redis-server behind haproxy", self.through, vec![self.redis.id(), self.proxy.id()]),
+            route("redis-server", self.direct, vec![self.redis.id()])?,
+            route("redis-server behind haproxy", self.through, vec![self.redis.id(), self.proxy.id()])?,
         ])
     }
 }

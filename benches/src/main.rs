@@ -6,8 +6,10 @@ mod compare;
 mod contender;
 mod contention;
 mod cross_check;
+mod endurance;
 mod experiment;
 mod failure;
+mod floor;
 mod forwarded;
 #[cfg(test)]
 mod gates;
@@ -17,8 +19,10 @@ mod interrupt;
 mod large;
 mod load;
 mod memory;
+mod nodes;
 mod option_values;
 mod processor;
+mod progress;
 mod wire;
 
 use std::path::PathBuf;
@@ -44,28 +48,33 @@ enum Measurement {
     Contention(contention::Options),
     Forwarded(forwarded::Options),
     Large(large::Options),
+    Endurance(endurance::Options),
     Experiment(experiment::Options),
-    /// Runs all measurements except `hit-ratio` and the experiments. `compare` runs twice: with one
-    /// worker and with two.
+    /// Runs all measurements except `hit-ratio`, `endurance` and the experiments. `compare` runs twice:
+    /// with one worker and with two.
     All,
     HitRatio(hit_ratio::Options),
+    #[command(hide = true)]
+    Floor(floor::Options),
 }
 
 /// The measurements of `all`, with the headings of their tables.
 const ALL: &[(&str, &str)] = &[
-    ("Processor time, throughput and latency", "compare"),
+    ("Processor time, throughput and latency", "compare --floor"),
     ("Two worker threads", "compare --threads 2 --without-memcached --only get,set --pipelines 1,16,64"),
     ("Processor time under the load of redis-benchmark", "cross-check"),
     ("Memory of a key", "memory"),
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
     ("Forwarded requests", "forwarded"),
-    ("Large requests", "large"),
+    ("Large requests, a full memory, and idle servers", "large"),
 ];
 
 fn main() -> ExitCode {
     let invocation = Invocation::parse();
-    let outcome = interrupt::watch().map_err(Failure::from).and_then(|()| run(&invocation.measurement));
+    // The floor has no results to print, so a signal may end it at once.
+    let watched = if matches!(invocation.measurement, Measurement::Floor(_)) { Ok(()) } else { interrupt::watch() };
+    let outcome = watched.map_err(Failure::from).and_then(|()| run(&invocation.measurement));
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -86,6 +95,8 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Forwarded(options) => forwarded::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Experiment(options) => experiment::run(options),
+        Measurement::Endurance(options) => endurance::run(options),
+        Measurement::Floor(options) => floor::run(options).map_err(Failure::Floor),
         Measurement::All => run_all(),
         Measurement::HitRatio(options) => {
             hit_ratio::run(options);

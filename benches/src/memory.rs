@@ -24,8 +24,8 @@ pub(crate) struct Options {
     /// keys is then lower, so that there are as many elements as --keys.
     #[arg(long, value_delimiter = ',', value_parser = count::<usize>())]
     elements: Vec<usize>,
-    /// A valkey-server to compare with.
-    #[arg(long, value_name = "BINARY")]
+    /// A valkey-server to compare with, as `make bench` names it.
+    #[arg(long, env = "VALKEY_SERVER", value_name = "BINARY")]
     valkey: Option<PathBuf>,
     /// A second Forebay binary to compare with.
     #[arg(long, value_name = "BINARY")]

@@ -57,6 +57,15 @@ impl Sub for CpuTime {
     }
 }
 
+/// How often the threads of the process have gone to sleep since its start.
+pub(crate) fn wake_ups(process: ProcessId) -> u64 {
+    let of_task = |task| {
+        let status = fs::read_to_string(format!("/proc/{process}/task/{task}/status")).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?.trim().parse::<u64>().ok()
+    };
+    tasks(process).into_iter().filter_map(of_task).sum()
+}
+
 /// Binds all present and future threads of the process to `cpus`.
 ///
 /// # Panics

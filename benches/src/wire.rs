@@ -83,7 +83,7 @@ pub(crate) fn text(address: SocketAddr, request: &str) -> io::Result<String> {
 }
 
 /// Sends a command and returns the first line of its reply. Fails if the reply is an error.
-fn ask(address: SocketAddr, request: &str) -> io::Result<String> {
+pub(crate) fn ask(address: SocketAddr, request: &str) -> io::Result<String> {
     read_line(&mut send(address, request)?).and_then(no_error)
 }
 

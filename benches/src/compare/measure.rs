@@ -54,7 +54,7 @@ impl Measured {
     pub(crate) fn new(point: Point, contenders: &mut [Contender], options: &Options) -> Result<Measured, Failure> {
         let dataset = point.dataset();
         let mut servers = Vec::new();
-        for contender in contenders.iter_mut().filter(|contender| point.workload.is_on(contender.wire())) {
+        for contender in contenders.iter_mut().filter(|contender| contender.runs(point.workload)) {
             contender.load_dataset(&dataset)?;
             servers.push((&*contender, Server::new(contender.name)));
         }

@@ -12,11 +12,11 @@ use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 
 use super::plot::Plot;
-use super::progress::{self, Progress};
 use super::report::Limit::AtMost;
 use super::report::{Figure, Measure, Report, Unit};
 use super::{machine, settling};
 use crate::failure::Failure;
+use crate::progress::{self, Progress};
 use minority::Minority;
 
 const ZONES: usize = 3;

@@ -5,7 +5,6 @@ mod faults;
 mod html;
 mod machine;
 mod plot;
-mod progress;
 mod report;
 mod scale;
 mod settling;

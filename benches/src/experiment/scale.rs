@@ -13,12 +13,12 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::reply::Reply;
 
 use super::plot::Plot;
-use super::progress::{self, Progress};
 use super::report::Limit::{AtLeast, AtMost};
 use super::report::{Figure, Measure, Report, Unit};
 use super::{machine, settling};
 use crate::failure::Failure;
 use crate::option_values::within;
+use crate::progress::{self, Progress};
 use cost::Cost;
 
 /// The size of the cluster at the start.

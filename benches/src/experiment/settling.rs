@@ -5,8 +5,8 @@ use std::time::Duration;
 use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::Cluster;
 
-use super::progress;
 use crate::failure::Failure;
+use crate::progress;
 
 /// Starts the nodes that do not run, and waits until all slots are in place.
 pub(super) fn start(cluster: &mut Cluster) -> Result<(), Failure> {

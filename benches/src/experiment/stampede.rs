@@ -19,10 +19,10 @@ use tokio::task::JoinSet;
 
 use super::machine;
 use super::plot::Plot;
-use super::progress::Progress;
 use super::report::{Figure, Limit, Measure, Report, Unit};
 use crate::failure::Failure;
 use crate::option_values::within;
+use crate::progress::Progress;
 use application::Application;
 use client::Client;
 

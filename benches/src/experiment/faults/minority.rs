@@ -8,8 +8,8 @@ use forebay_redis_tests::cluster::nodes::Cluster;
 use forebay_redis_tests::reply::Reply;
 
 use super::is_leader;
-use crate::experiment::progress;
 use crate::failure::Failure;
+use crate::progress;
 
 /// The keys among which one is sought that the minority owns.
 const CANDIDATES: usize = 200;

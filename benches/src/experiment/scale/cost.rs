@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::cluster::node::Node;
 use forebay_redis_tests::cluster::nodes::Cluster;
 
-use crate::experiment::progress;
 use crate::failure::Failure;
 use crate::load::driver::Driver;
 use crate::load::replies::Wire;
 use crate::load::tape::Tape;
 use crate::load::workload::{Kind, name};
 use crate::processor::CpuTime;
+use crate::progress;
 
 pub(super) const DESCRIPTION: &str = "For this time, 50 connections send pipelines of 16 GETs to one node at a time. A cluster \
     client asks only for this node's keys, and a plain client for all keys. The time that the nodes need while idle is \

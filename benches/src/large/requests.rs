@@ -3,40 +3,27 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::probe::{Probe, ProbeRequests};
 use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
 
+use super::client::Client;
 use crate::failure::Failure;
-use crate::forwarded::Pair;
 use crate::load::replies::Wire;
+use crate::nodes::Nodes;
 use crate::{forebay_binary, wire};
-
-/// Measures single large requests, each in two sizes, with Forebay and with redis-server.
-#[derive(Args, Debug, Clone)]
-pub(crate) struct Options {
-    /// Divides all sizes, for machines with little memory.
-    #[arg(long, default_value_t = 1, value_parser = RangedU64ValueParser::<usize>::new().range(1..=LARGEST_DIVISOR))]
-    divided_by: usize,
-}
 
 /// The factor between the two sizes of a request.
 const FACTOR: usize = 10;
 
 /// With this divisor, the smallest request still has one key.
-const LARGEST_DIVISOR: u64 = (ROWS / FACTOR) as u64;
-
-/// The time limit for a reply.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const LARGEST_DIVISOR: u64 = (ROWS / FACTOR) as u64;
 
 /// The pieces in which a slow client sends a value, in bytes.
 const PIECE: usize = 16 * 1024;
@@ -94,20 +81,20 @@ struct Sample {
 }
 
 /// Prints the table.
-pub(crate) fn run(options: &Options) -> Result<(), Failure> {
+pub(super) fn run(divided_by: usize) -> Result<(), Failure> {
     let binary = forebay_binary()?;
     let database = Database::start(SCHEMA);
     let (forebay, address) = start(&binary, &database)?;
     let (redis, redis_address) = start_redis()?;
-    let pair = Pair::start(&binary)?;
+    let pair = Nodes::start(&binary, 2, Nodes::PLAIN)?.members;
     let servers = [
         Server { name: "Forebay", address, key: "key".to_owned(), processes: vec![&forebay] },
         Server { name: "redis-server", address: redis_address, key: "key".to_owned(), processes: vec![&redis] },
         Server {
             name: "Forebay, forwarded",
-            address: pair.first.open,
-            key: pair.second.key()?,
-            processes: vec![&pair.first.process, &pair.second.process],
+            address: pair[0].open,
+            key: pair[1].key()?,
+            processes: vec![&pair[0].process, &pair[1].process],
         },
     ];
     println!(
@@ -115,7 +102,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     );
     println!("| --- | ---: | --- | ---: | ---: | ---: | ---: |");
     for (kind, full) in KINDS {
-        for size in [full / FACTOR, full].map(|size| size / options.divided_by) {
+        for size in [full / FACTOR, full].map(|size| size / divided_by) {
             // The two nodes have no database.
             for server in servers.iter().filter(|server| kind != Kind::MissingKeys || server.processes.len() == 1) {
                 eprintln!("{kind}, {}: {}", kind.in_words(size), server.name);
@@ -132,7 +119,6 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             }
         }
     }
-    println!();
     Ok(())
 }
 
@@ -174,7 +160,7 @@ impl Server<'_> {
         let (spent, memory) = (processor(), sum(ServerProcess::resident_bytes));
         let probe = Probe::start(self.address, ProbeRequests::single(&["GET", "other"], b"$1\r\n1\r\n".len()));
         let began = Instant::now();
-        client.run(kind, &request, size).map_err(Failure::Statistics)?;
+        kind.run(&mut client, &request, size).map_err(Failure::Statistics)?;
         let took = began.elapsed();
         let longest_wait = probe.end().slowest();
         Ok(Sample {
@@ -202,6 +188,22 @@ impl Kind {
         }
     }
 
+    fn run(self, client: &mut Client, request: &[u8], size: usize) -> std::io::Result<()> {
+        match self {
+            Kind::SlowValue => {
+                for piece in request.chunks(PIECE) {
+                    client.send(piece)?;
+                    std::thread::yield_now();
+                }
+            }
+            Kind::MissingKeys | Kind::Pipeline | Kind::Value => client.send(request)?,
+        }
+        for _ in 0..if self == Kind::Pipeline { size } else { 1 } {
+            client.skip_reply()?;
+        }
+        Ok(())
+    }
+
     fn in_words(self, size: usize) -> String {
         match self {
             Kind::MissingKeys => format!("{size} keys"),
@@ -219,65 +221,5 @@ impl std::fmt::Display for Kind {
             Kind::Value => "SET",
             Kind::SlowValue => "SET, sent in pieces of 16 KiB",
         })
-    }
-}
-
-/// A client that can send before it reads.
-struct Client {
-    sending: TcpStream,
-    replies: BufReader<TcpStream>,
-}
-
-impl Client {
-    fn connect(address: SocketAddr) -> std::io::Result<Client> {
-        let sending = TcpStream::connect(address)?;
-        sending.set_nodelay(true)?;
-        sending.set_read_timeout(Some(TIMEOUT))?;
-        sending.set_write_timeout(Some(TIMEOUT))?;
-        let replies = BufReader::with_capacity(1 << 20, sending.try_clone()?);
-        Ok(Client { sending, replies })
-    }
-
-    fn run(&mut self, kind: Kind, request: &[u8], size: usize) -> std::io::Result<()> {
-        match kind {
-            Kind::SlowValue => {
-                for piece in request.chunks(PIECE) {
-                    self.sending.write_all(piece)?;
-                    std::thread::yield_now();
-                }
-            }
-            Kind::MissingKeys | Kind::Pipeline | Kind::Value => self.sending.write_all(request)?,
-        }
-        for _ in 0..if kind == Kind::Pipeline { size } else { 1 } {
-            self.skip_reply()?;
-        }
-        Ok(())
-    }
-
-    fn ask(&mut self, request: &[u8]) -> std::io::Result<()> {
-        self.sending.write_all(request)?;
-        self.skip_reply()
-    }
-
-    /// Reads one reply.
-    fn skip_reply(&mut self) -> std::io::Result<()> {
-        let mut left = 1_i64;
-        while left > 0 {
-            left -= 1;
-            let mut line = Vec::new();
-            std::io::BufRead::read_until(&mut self.replies, b'\n', &mut line)?;
-            let number =
-                || std::str::from_utf8(&line[1..]).ok().and_then(|number| number.trim_end().parse().ok()).unwrap_or(0);
-            match line.first() {
-                Some(b'$') if number() >= 0 => {
-                    let length = number() as u64 + 2;
-                    std::io::copy(&mut (&mut self.replies).take(length), &mut std::io::sink())?;
-                }
-                Some(b'*') => left += number(),
-                Some(b'-') | None => return Err(std::io::Error::other(String::from_utf8_lossy(&line).into_owned())),
-                Some(_) => {}
-            }
-        }
-        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Shows the progress of an experiment, and ends its waits after Ctrl-C.
+//! Shows the progress of a measurement, and ends its waits after Ctrl-C.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use crate::interrupt;
 const POLL: Duration = Duration::from_millis(50);
 
 /// A bar on a terminal. Elsewhere, one line for each step.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: ProgressBar,
     steps: usize,
 }
 
 impl Progress {
-    pub(super) fn new(steps: usize) -> Progress {
+    pub(crate) fn new(steps: usize) -> Progress {
         let style = ProgressStyle::with_template("{spinner} [{bar:30}] {pos}/{len} {elapsed} {msg}");
         let style = style.expect("the template is valid").progress_chars("=> ");
         let bar = ProgressBar::new(steps as u64).with_style(style).with_finish(ProgressFinish::AndClear);
@@ -27,7 +27,7 @@ impl Progress {
     }
 
     /// Begins the next step.
-    pub(super) fn step(&self, name: String) -> Result<(), Failure> {
+    pub(crate) fn step(&self, name: String) -> Result<(), Failure> {
         self.bar.inc(1);
         if self.bar.is_hidden() {
             eprintln!("[{}/{}] {name}", self.bar.position(), self.steps);
@@ -38,12 +38,12 @@ impl Progress {
 }
 
 /// Lets `duration` pass.
-pub(super) fn pause(duration: Duration) -> Result<(), Failure> {
+pub(crate) fn pause(duration: Duration) -> Result<(), Failure> {
     within(duration, || false).map(drop)
 }
 
 /// Waits until `condition` holds. False if it does not within `limit`.
-pub(super) fn within(limit: Duration, mut condition: impl FnMut() -> bool) -> Result<bool, Failure> {
+pub(crate) fn within(limit: Duration, mut condition: impl FnMut() -> bool) -> Result<bool, Failure> {
     let deadline = Instant::now() + limit;
     while !condition() {
         unless_interrupted()?;
@@ -55,6 +55,7 @@ pub(super) fn within(limit: Duration, mut condition: impl FnMut() -> bool) -> Re
     Ok(true)
 }
 
-fn unless_interrupted() -> Result<(), Failure> {
+/// Fails after Ctrl-C.
+pub(crate) fn unless_interrupted() -> Result<(), Failure> {
     if interrupt::requested() { Err(Failure::Interrupted) } else { Ok(()) }
 }
