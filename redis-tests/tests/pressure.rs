@@ -80,6 +80,13 @@ fn an_idle_server_uses_little_processor_time() {
 }
 
 #[test]
+fn the_only_member_of_a_cluster_leaves_maxmemory_to_the_data() {
+    let server = Forebay::start(ForebayOptions::default()).unwrap_or_else(|error| panic!("{error}"));
+    let allocated = used(&mut server.connect());
+    assert!(allocated < 20 * MIB as u64, "{allocated} bytes are allocated without a key");
+}
+
+#[test]
 fn large_values_use_bounded_memory() {
     for mib in [1, setting("FOREBAY_LARGE", 16)] {
         let mut server = start();
