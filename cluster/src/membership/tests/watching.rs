@@ -117,6 +117,9 @@ async fn known_members_are_asked_before_the_source_of_seeds() {
             // On a busy machine, the member may have replied too late.
             Ok(_) => assert!(began.elapsed() >= FIRST, "the source was asked before the member had its time"),
         }
+        // A look-up sends several queries, and the next attempt must not find them.
+        drop(working);
+        while silent.recv(&mut [0; 512]).is_ok() {}
     }
     node.crash().await;
 }
