@@ -1,13 +1,15 @@
-//! The leader's duties besides Raft. It declares a silent member down. If the member stays away,
-//! the leader declares it lost, so that other nodes get its slots, and finally removes it. The
-//! leader also keeps Raft's own members and voters in line with the members of the cluster.
+//! The leader's duties besides Raft. It triggers heartbeats, and declares a silent member down. If
+//! the member stays away, the leader declares it lost, so that other nodes get its slots, and
+//! finally removes it. The leader also keeps Raft's own members and voters in line with the members
+//! of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use openraft::{BasicNode, ChangeMembers};
+use openraft::async_runtime::WatchReceiver;
+use openraft::{BasicNode, ChangeMembers, ServerState};
 use tokio::time::MissedTickBehavior;
 
 use super::grants::is_voter;
@@ -30,12 +32,19 @@ impl Node {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let is_changing = Arc::new(AtomicBool::new(false));
         loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.closing.cancelled() => return,
+            let next_round = async {
+                ticks.tick().await;
+                self.wait_for_duties(raft_node).await;
+            };
+            if self.closing.run_until_cancelled(next_round).await.is_none() {
+                return;
             }
             let now = Instant::now();
             let leadership = raft_node.leadership(&self.timing);
+            if leadership.term.is_some() {
+                // Fails only if Raft has stopped, which the renewal of the lease reports.
+                let _stopped = raft_node.raft.trigger().heartbeat().await;
+            }
             let state = self.state();
             let changes = {
                 let mut grants = raft_node.grants.lock();
@@ -56,6 +65,20 @@ impl Node {
                 if let Some((members, retain)) = next_change(&raft_node.metrics(), &state) {
                     self.change_raft(members, retain, &is_changing);
                 }
+            }
+        }
+    }
+
+    /// Waits while this node has no duties: while it does not lead, or is the only node.
+    async fn wait_for_duties(&self, raft_node: &RaftNode) {
+        let (mut roles, mut states) = (raft_node.raft.server_metrics(), self.state.subscribe());
+        let leads = roles.borrow_and_update().state == ServerState::Leader;
+        let state = Arc::clone(&states.borrow_and_update());
+        let is_alone = || state.members().count() == 1 && next_change(&raft_node.metrics(), &state).is_none();
+        if !leads || is_alone() {
+            tokio::select! {
+                _ = roles.changed() => {}
+                _ = states.changed() => {}
             }
         }
     }

@@ -84,6 +84,23 @@ pub(super) fn config(timing: &Timing) -> Result<Arc<Config>, String> {
     config.validate().map(Arc::new).map_err(|error| error.to_string())
 }
 
+/// Raft's timer, which starts elections and sends a leader's heartbeats. It wakes the node a
+/// hundred times a second, so it is stopped while the cluster has a leader, which then sends its
+/// heartbeats itself ([`leading`](super::leading)). It runs again when this value is dropped.
+pub(super) struct Timer<'r>(pub(super) &'r Raft);
+
+impl Timer<'_> {
+    pub(super) fn set_running(&self, is_running: bool) {
+        self.0.runtime_config().tick(is_running);
+    }
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.set_running(true);
+    }
+}
+
 /// A node's number as an openraft id.
 pub(super) fn raft_id(number: NodeNumber) -> u64 {
     u64::from(number.0)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The time limits of a cluster. All its nodes should use the same.
 ///
-/// Heartbeats are small, so one every 50 ms costs next to nothing. openraft sends them from tasks
+/// The leader sends a heartbeat every 50 ms. openraft sends heartbeats from tasks
 /// of their own, so log entries do not delay them. A follower that receives none waits for
 /// `election_max`, and then for a random time between `election_min` and `election_max` (openraft).
 /// That is 450 to 600 ms, so on a busy machine nine heartbeats in a row may be late before the
@@ -102,5 +102,11 @@ mod tests {
         assert_eq!(Timing::default().check(), Ok(()));
         let hasty = Timing { down_after: Duration::from_millis(1_000), ..Timing::default() };
         assert!(hasty.check().is_err());
+    }
+
+    #[test]
+    fn a_follower_notices_a_silent_leader_before_its_election_is_due() {
+        let timing = Timing::default();
+        assert!(timing.renewal + timing.renewal_timeout() < timing.election_max + timing.election_min);
     }
 }
