@@ -45,6 +45,9 @@ const DEADLINE_BYTES: f64 = 8.0;
 /// thread adds its allocations with a delay.
 const SLACK: f64 = 128.0 * 1024.0;
 
+/// The bytes that a database needs once, to count the keys with a deadline in each slot.
+const SLOT_COUNTS: f64 = 48.0 * 16_384.0;
+
 #[test]
 fn keys_that_expire_together_are_removed() {
     let keys = keys();
@@ -87,7 +90,7 @@ fn an_expiry_time_costs_at_most_eight_bytes() {
         "an expiry time costs {more:.2} bytes by the allocator's count, {:.2} resident",
         with.resident - without.resident
     );
-    assert!(more <= DEADLINE_BYTES + SLACK / keys as f64, "{more:.2} bytes");
+    assert!(more <= DEADLINE_BYTES + (SLACK + SLOT_COUNTS) / keys as f64, "{more:.2} bytes");
 }
 
 /// Bytes per key.

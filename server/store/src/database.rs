@@ -123,6 +123,9 @@ struct Statistics {
     /// its deadline. [`NEVER`] if no entry has had a deadline since the last visit.
     next_death: Box<[UnixMillis]>,
     counts: EntryCounts,
+    /// For each slot, the counts of the entries that are absent or have a deadline. With them, a
+    /// slot is emptied without visiting its entries. Empty until there is such an entry.
+    special: Vec<EntryCounts>,
 }
 
 /// Counts over all slots.
@@ -148,6 +151,7 @@ impl Database {
             statistics: Box::new(Statistics {
                 next_death: vec![NEVER; slots].into_boxed_slice(),
                 counts: EntryCounts::default(),
+                special: Vec::new(),
             }),
         }
     }
@@ -187,30 +191,47 @@ impl Database {
     }
 
     /// Updates the counts after an entry has changed.
-    pub(crate) fn recount(&mut self, before: &CountedEntry, after: &CountedEntry) {
-        self.statistics.counts.subtract(before);
-        self.statistics.counts.add(after);
+    pub(crate) fn recount(&mut self, slot: usize, before: &CountedEntry, after: &CountedEntry) {
+        self.statistics.count(slot, before, EntryCounts::subtract);
+        self.statistics.count(slot, after, EntryCounts::add);
     }
 
     /// Adds an entry, whose key must not exist.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, entry: Entry, seed: HashSeed) {
-        self.statistics.counts.add(&CountedEntry::of(&entry));
+        self.statistics.count(slot, &CountedEntry::of(&entry), EntryCounts::add);
         self.tables[slot].0.insert(hash, entry, |other| seed.hash(other.key()));
     }
 
     /// Removes all entries of a slot. Returns them, and how many of them have a deadline.
     pub(crate) fn clear(&mut self, slot: usize) -> (Table<Entry>, usize) {
         let cleared = std::mem::replace(&mut self.tables[slot].0, Table::new());
-        let before = self.statistics.counts.volatile;
-        cleared.iter().for_each(|entry| self.statistics.counts.subtract(&CountedEntry::of(entry)));
-        self.statistics.next_death[slot] = NEVER;
-        (cleared, before - self.statistics.counts.volatile)
+        let Statistics { next_death, counts, special } = &mut *self.statistics;
+        let special = special.get_mut(slot).map(std::mem::take).unwrap_or_default();
+        counts.entries -= cleared.len();
+        counts.keys -= cleared.len() - special.entries + special.keys;
+        counts.volatile -= special.volatile;
+        counts.volatile_keys -= special.volatile_keys;
+        counts.deadlines -= special.deadlines;
+        next_death[slot] = NEVER;
+        (cleared, special.volatile)
     }
 
     pub(crate) fn remove(&mut self, slot: usize, place: RecordPlace) -> Entry {
         let entry = self.tables[slot].0.remove(place).expect(PLACE_IS_VALID);
-        self.statistics.counts.subtract(&CountedEntry::of(&entry));
+        self.statistics.count(slot, &CountedEntry::of(&entry), EntryCounts::subtract);
         entry
+    }
+}
+
+impl Statistics {
+    /// Adds or subtracts an entry.
+    #[inline]
+    fn count(&mut self, slot: usize, entry: &CountedEntry, change: impl Fn(&mut EntryCounts, &CountedEntry)) {
+        change(&mut self.counts, entry);
+        if entry.is_absent || entry.is_volatile() {
+            self.special.resize(self.next_death.len(), EntryCounts::default());
+            change(&mut self.special[slot], entry);
+        }
     }
 }
 

@@ -406,14 +406,14 @@ impl Shard {
     }
 
     fn note_change(&mut self, key: &Key<'_>, before: &CountedEntry, after: &CountedEntry) {
+        let slot = self.placement.index(key.slot());
         if let Some(database) = self.database_mut(key.db()) {
-            database.recount(before, after);
+            database.recount(slot, before, after);
         }
         if key.db() != INTERNAL_DB && before.is_volatile() != after.is_volatile() {
             let stats = self.stats_mut();
             stats.volatile = stats.volatile - usize::from(before.is_volatile()) + usize::from(after.is_volatile());
         }
-        let slot = self.placement.index(key.slot());
         self.note_death(key.db(), slot, after.dead_at);
     }
 

@@ -174,3 +174,27 @@ fn a_version_changes_with_the_value_and_the_deadline() {
         versions.push(version);
     }
 }
+
+#[test]
+fn after_the_flush_of_a_slot_the_counts_are_those_of_the_other_slots() {
+    let store = Store::new(StoreConfig::default());
+    for slot in [SLOT, OTHER] {
+        let deadline = Expiry::At(NOW + i64::from(slot));
+        for (number, expiry) in [(1, Expiry::None), (2, deadline), (3, deadline), (3, Expiry::None), (1, deadline)] {
+            set(&store, slot, 0, number, b"v", expiry);
+        }
+        let (absent, mut keyspace) = (store.key(0, slot, b"absent"), store.lock(slot, NOW));
+        let fence = keyspace.begin_load(&absent);
+        let fill = crate::Fill { deadline: Some(NOW + 1), stale_for_ms: 0, refresh_at: None, filled_at: NOW, group: 0 };
+        let _stored = keyspace.fill(&absent, None, fill, &fence);
+    }
+    let counts = || {
+        let cell = store.cell_of(SLOT);
+        (store.len(0), store.volatile_len(0), store.average_ttl(0, NOW), cell.entries(), cell.volatile())
+    };
+    assert_eq!(counts(), (6, 4, i64::from(SLOT + OTHER) / 2, 8, 6));
+    drop(store.flush_slots(None, &mut |slot| slot == SLOT));
+    assert_eq!(counts(), (3, 2, i64::from(OTHER), 4, 3));
+    drop(store.flush_slots(None, &mut |_| true));
+    assert_eq!(counts(), (0, 0, 0, 0, 0));
+}
