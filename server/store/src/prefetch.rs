@@ -1,17 +1,19 @@
 //! Prefetching the keys of a batch of commands, so that the cache misses of different keys overlap
 //! instead of adding up.
 //!
-//! A lookup reads the key's shard, then a bucket of the index, then the entry. In a large store
+//! A lookup reads the table of the key's slot, then a bucket of the index, then the entry. In a large store
 //! most of these reads are cache misses. Each read gets its address from the previous one, so it
 //! must wait. But the misses of different keys can overlap: the first cache line of every key is
 //! requested, then the second one of every key. By the time all first lines have been requested,
 //! the earliest of them have arrived.
 
+use smallvec::SmallVec;
+
 use crate::entry::Entry;
 use crate::key::Key;
 use crate::shard::Shard;
 use crate::store::Store;
-use crate::table::PrefetchedBucket;
+use crate::table::{PrefetchedBucket, Table};
 
 /// Maximum number of keys that one [`Store::prefetch`] covers. Each key needs about five cache
 /// lines. So the lines of all keys fit in 32 KiB, the smallest common size of a first-level cache.
@@ -38,16 +40,24 @@ impl Store {
     pub fn prefetch(&self, keys: &[Key<'_>]) {
         let keys = &keys[..keys.len().min(MAX_PREFETCHED)];
         for key in keys {
-            fetch_line(self.cell_of(key.slot()));
+            self.unless_locked(key, |_, table| fetch_line(table));
         }
         for key in keys {
-            self.prefetch_unless_locked(key, |_, _| {});
+            self.unless_locked(key, |_, table| _ = table.prefetch(key.hash()));
         }
+        // A quarter of the entries is in an overflow bucket, which needs one more pass.
+        let mut deeper: SmallVec<[&Key<'_>; MAX_PREFETCHED]> = SmallVec::new();
         for key in keys {
             self.prefetch_unless_locked(key, |shard, bucket| {
                 if !bucket.visit_likely(Entry::prefetch) {
                     shard.prefetch_admission(key);
+                    deeper.extend(bucket.overflow().map(|_| key));
                 }
+            });
+        }
+        for key in deeper {
+            self.prefetch_unless_locked(key, |_, bucket| {
+                _ = bucket.overflow().map(|next| next.visit_likely(Entry::prefetch))
             });
         }
     }
@@ -71,9 +81,18 @@ impl Store {
 
     #[inline]
     fn prefetch_unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, PrefetchedBucket<'_, Entry>)) {
+        self.unless_locked(key, |shard, table| {
+            if let Some(bucket) = table.prefetch(key.hash()) {
+                then(shard, bucket);
+            }
+        });
+    }
+
+    #[inline]
+    fn unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, &Table<Entry>)) {
         if let Some(shard) = self.cell_of(key.slot()).try_lock() {
-            if let Some(bucket) = shard.table(key).and_then(|table| table.prefetch(key.hash())) {
-                then(&shard, bucket);
+            if let Some(table) = shard.table(key) {
+                then(&shard, table);
             }
         }
     }

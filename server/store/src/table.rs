@@ -319,6 +319,12 @@ pub(crate) struct PrefetchedBucket<'t, R> {
 }
 
 impl<R> PrefetchedBucket<'_, R> {
+    /// The lookup in the next bucket of the chain, if there is one.
+    #[inline]
+    pub(crate) fn overflow(&self) -> Option<Self> {
+        Some(PrefetchedBucket { bucket: self.bucket.link()?, tag: self.tag })
+    }
+
     /// In the first bucket, visits the records with the wanted record's [`tag`], and returns true.
     /// If there are none, prefetches the next bucket of the chain, and returns false.
     #[inline]
