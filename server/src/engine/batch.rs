@@ -143,15 +143,25 @@ impl<'b> Batch<'_, 'b> {
     }
 
     /// Prefetches the memory of the keys if there are several. A single key gains nothing from it.
-    /// If all requests were sent to other nodes, this node does not read their keys.
+    /// This node does not read the keys of requests that it has sent to other nodes.
     #[inline]
     pub fn prefetch(&self, session: &Session) {
-        let is_elsewhere =
-            session.ahead.as_ref().is_some_and(|ahead| ahead.len() >= self.requests.len() && ahead.are_all_sent());
-        if self.keys.len() > 1 && !is_elsewhere {
-            self.engine.node.store.prefetch(self.keys);
+        match session.ahead {
+            None => self.prefetch_keys(self.keys),
+            Some(_) => {
+                self.prefetch_keys(
+                    &self.keys.iter().filter(|key| self.topology.is_here(key.slot())).copied().collect::<Keys<'_>>(),
+                );
+            }
+        }
+    }
+
+    #[inline]
+    fn prefetch_keys(&self, keys: &[Key<'_>]) {
+        if keys.len() > 1 {
+            self.engine.node.store.prefetch(keys);
             if self.categories.intersects(Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET)) {
-                self.engine.node.store.prefetch_collections(self.keys);
+                self.engine.node.store.prefetch_collections(keys);
             }
         }
     }

@@ -61,11 +61,6 @@ impl Ahead {
         self.order.is_empty()
     }
 
-    /// True if all of these requests were sent to other nodes.
-    pub(crate) fn are_all_sent(&self) -> bool {
-        self.order.iter().all(|sent| matches!(sent, RequestState::Sent(_)))
-    }
-
     pub(crate) fn add_local(&mut self) {
         self.order.push_back(RequestState::Local);
     }
