@@ -42,11 +42,10 @@ impl Buffer for Vec<u8> {
     }
 
     fn splice(&mut self, range: Range<usize>, parts: &[&[u8]]) {
-        if range.start == self.len() {
-            parts.iter().for_each(|part| self.extend_from_slice(part));
-        } else {
-            Vec::splice(self, range, parts.concat());
-        }
+        let behind = self.len() - range.end;
+        self.drain(range.clone());
+        parts.iter().for_each(|part| self.extend_from_slice(part));
+        self[range.start..].rotate_left(behind);
     }
 }
 
