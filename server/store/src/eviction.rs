@@ -32,6 +32,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::UnixMillis;
+use crate::entry::Entry;
 use crate::random::Random;
 use crate::settings::Settings;
 
@@ -88,9 +89,14 @@ trait Algorithm {
         access
     }
 
-    /// Compares the metadata of an entry whose probation has ended (the newcomer) with that of the
+    /// The score of an entry of `bytes` bytes, from its [`Self::score`].
+    fn for_size(score: u64, _bytes: usize) -> u64 {
+        score
+    }
+
+    /// Compares the score of an entry whose probation has ended (the newcomer) with that of the
     /// lowest-scored other entry. True if the newcomer stays and the other entry is evicted.
-    fn outranks(_newcomer: u32, _lowest_scored: u32, _context: &AccessContext<'_>) -> bool {
+    fn outranks(_newcomer: u64, _lowest_scored: u64, _context: &AccessContext<'_>) -> bool {
         true
     }
 }
@@ -229,8 +235,9 @@ impl EvictionPolicy {
     }
 
     #[inline]
-    fn score(self, access: u32, deadline: Option<UnixMillis>, context: &AccessContext<'_>) -> u64 {
-        with_algorithm!(self, score(access, deadline, context))
+    fn score(self, entry: &Entry, context: &AccessContext<'_>) -> u64 {
+        let score = with_algorithm!(self, score(entry.access(), entry.deadline(), context));
+        with_algorithm!(self, for_size(score, entry.allocated(Some(1))))
     }
 
     fn ghost_uses(self, access: u32, context: &AccessContext<'_>) -> u8 {
@@ -250,7 +257,7 @@ impl EvictionPolicy {
         with_algorithm!(self, after_probation(access))
     }
 
-    fn outranks(self, newcomer: u32, lowest_scored: u32, context: &AccessContext<'_>) -> bool {
+    fn outranks(self, newcomer: u64, lowest_scored: u64, context: &AccessContext<'_>) -> bool {
         with_algorithm!(self, outranks(newcomer, lowest_scored, context))
     }
 

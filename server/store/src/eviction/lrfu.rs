@@ -10,6 +10,9 @@
 //! applies. With `volatile-lrfu`, the rule does not change. Both rules read the same four bytes of
 //! each entry, so no data is rebuilt when the rule changes.
 //!
+//! By frequency, a use of a small entry counts up to four times as much as a use of a large one,
+//! because the room of one large entry can save the loads of many small ones.
+//!
 //! The rule by frequency is based on TinyLFU (G. Einziger et al., "TinyLFU: A Highly Efficient
 //! Cache Admission Policy", ACM Transactions on Storage 13(4), 2017): uses are halved at intervals,
 //! and a new entry is on [`probation`](super::probation) before it is compared with older ones.
@@ -78,8 +81,16 @@ impl Algorithm for Lrfu {
         access & !NEWCOMER
     }
 
-    fn outranks(newcomer: u32, lowest_scored: u32, context: &AccessContext<'_>) -> bool {
-        outranks_by(context.settings.lrfu_stats().rule(), newcomer, lowest_scored, context)
+    /// Multiplies the uses by the entry's weight. By recency, a score has no uses.
+    #[inline]
+    fn for_size(score: u64, bytes: usize) -> u64 {
+        let doublings = (bytes / SMALL_ENTRY).max(1).ilog2();
+        let weight = MOST_WEIGHT.saturating_sub(u64::from(doublings)).max(LEAST_WEIGHT);
+        ((score >> TIME_BITS) * weight) << TIME_BITS | score & u64::from(TIME_MASK)
+    }
+
+    fn outranks(newcomer: u64, lowest_scored: u64, context: &AccessContext<'_>) -> bool {
+        outranks_by(context.settings.lrfu_stats().rule(), newcomer, lowest_scored)
     }
 }
 
@@ -106,11 +117,16 @@ pub(super) fn score_by(rule: Rule, access: u32, context: &AccessContext<'_>) -> 
 }
 
 /// See [`Algorithm::outranks`].
-pub(super) fn outranks_by(rule: Rule, newcomer: u32, lowest_scored: u32, context: &AccessContext<'_>) -> bool {
-    let now = ticks(context.now);
-    let uses = |access| Metadata(access).uses_by(now, context.settings.lrfu_stats().half_life_bits());
-    rule == Rule::Recency || uses(newcomer) > uses(lowest_scored)
+pub(super) fn outranks_by(rule: Rule, newcomer: u64, lowest_scored: u64) -> bool {
+    rule == Rule::Recency || newcomer >> TIME_BITS > lowest_scored >> TIME_BITS
 }
+
+/// A use of an entry below twice [`SMALL_ENTRY`] bytes has the most weight. Each doubling of the size
+/// takes one from it. The weights differ far less than the sizes, because uses are counted only up
+/// to [`MOST_USES`], and a large entry that is used all the time must stay.
+const SMALL_ENTRY: usize = 128;
+const MOST_WEIGHT: u64 = 8;
+const LEAST_WEIGHT: u64 = 2;
 
 /// The access metadata of an entry, with the layout that the module's documentation shows.
 #[derive(Clone, Copy)]

@@ -18,7 +18,7 @@ use super::probation::{ProbationQueue, TRACE};
 use super::request_rate::RequestRate;
 use super::{AccessContext, EvictionPolicy};
 use crate::UnixMillis;
-use crate::database::INTERNAL_DB;
+use crate::database::{INTERNAL_DB, PLACE_IS_VALID};
 use crate::entry::Entry;
 use crate::garbage::Garbage;
 use crate::key::Key;
@@ -129,6 +129,11 @@ impl Shard {
         if let Some(entry) = database.and_then(|database| database.table_mut(located.slot).at_mut(located.place)) {
             entry.set_access(policy.after_probation(located.access));
         }
+    }
+
+    fn score(&self, policy: EvictionPolicy, located: &LocatedEntry, context: &AccessContext<'_>) -> u64 {
+        let entry = self.database(located.db).and_then(|database| database.table(located.slot).at(located.place));
+        policy.score(entry.expect(PLACE_IS_VALID), context)
     }
 
     /// Locates an entry by the [`TRACE`] of its hash. If another entry has the same trace, either
@@ -259,7 +264,9 @@ impl ClockSweep {
         };
         let outranked = self.outranked_newcomer(shard, &lowest_scored, context, &may_evict);
         match outranked {
-            Some(_) => self.pool.offer(Candidate::of(&lowest_scored, self.policy, context)),
+            Some(_) => {
+                self.pool.offer(Candidate::of(&lowest_scored, shard.score(self.policy, &lowest_scored, context)))
+            }
             None => self.entries_to_pass = context.settings.maxmemory_samples(),
         }
         outranked.or(Some(lowest_scored))
@@ -304,7 +311,7 @@ impl ClockSweep {
                 let (access, deadline) = (entry.access(), entry.deadline());
                 if policy.may_take(deadline) && !policy.is_on_probation(access, since, context) {
                     passed += 1;
-                    pool.consider(policy.score(access, deadline, context), db, slot, || shard.seed().hash(entry.key()));
+                    pool.consider(policy.score(entry, context), db, slot, || shard.seed().hash(entry.key()));
                 }
             });
             self.entries_to_pass = self.entries_to_pass.saturating_sub(passed);
@@ -325,7 +332,7 @@ impl ClockSweep {
     ) -> Option<LocatedEntry> {
         while let Some(candidate) = self.pool.pop() {
             let Some(located) = shard.locate(candidate.db, candidate.slot, candidate.hash & TRACE) else { continue };
-            let score = self.policy.score(located.access, located.deadline, context);
+            let score = shard.score(self.policy, &located, context);
             let may_go = self.policy.may_take(located.deadline) && may_evict(shard.slot(located.slot));
             if score <= candidate.score && may_go {
                 return Some(located);
@@ -346,7 +353,8 @@ impl ClockSweep {
         may_evict: &impl Fn(u16) -> bool,
     ) -> Option<LocatedEntry> {
         let newcomer = self.next_newcomer(shard)?;
-        let stays = self.policy.outranks(newcomer.access, lowest_scored.access, context);
+        let [new, lowest] = [&newcomer, lowest_scored].map(|located| shard.score(self.policy, located, context));
+        let stays = self.policy.outranks(new, lowest, context);
         if stays || !self.policy.may_take(newcomer.deadline) || !may_evict(shard.slot(newcomer.slot)) {
             shard.end_probation(self.policy, &newcomer);
             return None;
@@ -369,8 +377,7 @@ impl ClockSweep {
 }
 
 impl Candidate {
-    fn of(located: &LocatedEntry, policy: EvictionPolicy, context: &AccessContext<'_>) -> Self {
-        let score = policy.score(located.access, located.deadline, context);
+    fn of(located: &LocatedEntry, score: u64) -> Self {
         Candidate { hash: located.hash, score, slot: located.slot as u16, db: located.db }
     }
 }

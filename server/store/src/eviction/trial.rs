@@ -241,7 +241,8 @@ impl Model {
     /// Compares `newcomer`, a key whose probation has ended, with `lowest_scored`, and returns the
     /// one to evict. `ClockSweep::outranked_newcomer` does the same for a shard.
     fn decide(&mut self, lowest_scored: Record, newcomer: Record, context: &AccessContext<'_>) -> Option<Record> {
-        if !outranks_by(self.rule, newcomer.access, lowest_scored.access, context) {
+        let [new, lowest] = [newcomer.access, lowest_scored.access].map(|access| score_by(self.rule, access, context));
+        if !outranks_by(self.rule, new, lowest) {
             return Some(newcomer);
         }
         self.end_probation(newcomer);

@@ -71,10 +71,10 @@ fn a_newcomer_stays_if_it_has_more_uses_or_if_the_rule_is_recency() {
     let settings = settings();
     let [one, two] = [0, 1].map(|ghost_uses| Lrfu::admitted_with_ghost(ghost_uses, &at(START, &settings)));
     let member = Lrfu::after_probation(one);
-    assert!(Lrfu::outranks(two, member, &at(START, &settings)));
-    assert!(!Lrfu::outranks(one, member, &at(START, &settings)));
+    assert!(outranks(two, member, &at(START, &settings)));
+    assert!(!outranks(one, member, &at(START, &settings)));
     settings.lrfu_stats().note_trial(-1_000);
-    assert!(Lrfu::outranks(one, member, &at(START, &settings)));
+    assert!(outranks(one, member, &at(START, &settings)));
 }
 
 #[test]
@@ -123,4 +123,20 @@ fn metadata_of_other_policies_is_accepted() {
             assert!(u32::from(Lrfu::ghost_uses(access, &context)) <= MOST_USES);
         }
     }
+}
+
+fn outranks(newcomer: u32, member: u32, context: &AccessContext<'_>) -> bool {
+    Lrfu::outranks(Lrfu::score(newcomer, None, context), Lrfu::score(member, None, context), context)
+}
+
+#[test]
+fn a_small_entry_outranks_a_large_one_unless_that_has_many_more_uses() {
+    let settings = Settings::default();
+    let score = |uses, bytes| {
+        let access = Metadata::new(ticks(START), uses, false).0;
+        Lrfu::for_size(Lrfu::score(access, None, &at(START, &settings)), bytes)
+    };
+    assert_eq!(score(2, 40), score(2, 255));
+    assert!(score(2, 100) > score(2, 1000) && score(2, 100) > score(7, 1 << 20));
+    assert!(score(2, 100) < score(9, 512 << 20));
 }
