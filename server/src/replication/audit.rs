@@ -1,19 +1,24 @@
 //! Owners regularly send digests of their slots, so that replicas can detect that they have
 //! diverged.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::{DigestLimits, UnixMillis};
 
 use super::effect::Record;
 use super::{Host, Replication};
+use crate::upkeep::beat;
 
 /// Every slot is compared once in this time.
 const ROUND: Duration = Duration::from_secs(60);
 
-/// The number of slots that are compared together.
-const AT_ONCE: u16 = 32;
+/// The slots of one period are compared together if that is quick, because each message wakes the
+/// replicas' nodes.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// After comparing slots for this long, the task lets the same time pass.
+const TURN: Duration = Duration::from_millis(2);
 
 /// A slot with more than this is not compared, because the digest reads the whole slot under one
 /// lock. A digest of this size takes half a millisecond. A slot exceeds the limits if it has large
@@ -29,11 +34,18 @@ const MARGIN: UnixMillis = 60_000;
 impl Replication {
     /// Sends digests of all slots of this node, a few at a time. Never returns.
     pub async fn audit(&self, host: &dyn Host) {
-        let mut ticks = tokio::time::interval(ROUND * u32::from(AT_ONCE) / u32::from(SLOT_COUNT));
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for first in (0..SLOT_COUNT).step_by(usize::from(AT_ONCE)).cycle() {
+        let at_once = u64::from(SLOT_COUNT).div_ceil(ROUND.as_secs() / PERIOD.as_secs());
+        let (mut ticks, mut slots) = (beat::every(PERIOD), (0..SLOT_COUNT).cycle());
+        loop {
             ticks.tick().await;
-            (first..first + AT_ONCE).for_each(|slot| self.audit_slot(host, slot));
+            let mut began = Instant::now();
+            for slot in slots.by_ref().take(at_once as usize) {
+                self.audit_slot(host, slot);
+                if began.elapsed() >= TURN {
+                    tokio::time::sleep(TURN).await;
+                    began = Instant::now();
+                }
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Background work that keeps memory small: expiry, eviction, compaction and freeing.
 
+pub mod beat;
 pub mod compaction;
 pub mod eviction;
 pub mod expiry;

@@ -69,7 +69,7 @@ type PendingAnswer = Pin<Box<dyn Future<Output = Answered> + Send>>;
 /// Listens to all owners while clients of this node track keys. Also ends the subscriptions of
 /// other nodes that no longer send requests. Never returns.
 pub async fn listen(node: Arc<Node>) -> Infallible {
-    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    let mut checks = crate::upkeep::beat::every(CHECK_INTERVAL);
     let Some(cluster) = &node.cluster else {
         return std::future::pending().await;
     };

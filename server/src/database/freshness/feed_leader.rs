@@ -35,10 +35,11 @@ const MAX_EVENTS_AT_ONCE: usize = 64;
 /// Does the feed leader's work whenever this node is the feed leader. Never returns.
 pub async fn run_feed_leader(engine: Arc<Engine>) -> Infallible {
     let alone_since = engine.node().clock.unix_millis() as u64;
+    let mut checks = crate::upkeep::beat::every(CHECK_INTERVAL);
     loop {
         let may_begin = |_: &u64| engine.node().member().is_none_or(Member::is_ready);
         let Some(term) = term(&engine, alone_since).filter(may_begin) else {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            checks.tick().await;
             continue;
         };
         let mut feed_leader = FeedLeader {
@@ -55,7 +56,7 @@ pub async fn run_feed_leader(engine: Arc<Engine>) -> Infallible {
         // it could miss changes.
         while self::term(&engine, alone_since) == Some(term) {
             feed_leader.follow_needed_feeds().await;
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            checks.tick().await;
         }
         feed_leader.end().await;
     }

@@ -13,7 +13,6 @@ use forebay_cluster::{Node as Member, NodeNumber, Standing as MemberStanding, To
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::MissedTickBehavior;
 use tracing::warn;
 
 use super::message::{question, reports};
@@ -73,8 +72,7 @@ pub async fn measure(node: Arc<Node>) -> Infallible {
     let mut waiting: [VecDeque<Sample>; AGES.len()] = Default::default();
     let mut rounds = FuturesUnordered::new();
     let mut log = StaleLog::default();
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = crate::upkeep::beat::every(TICK);
     let mut period_ends = Instant::now();
     loop {
         tokio::select! {
