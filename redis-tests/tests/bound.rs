@@ -88,16 +88,26 @@ fn resident_memory_shrinks_after_value_sizes_change() {
     assert!(came_down, "{resident} bytes stay resident with a limit of {limit}");
 }
 
+/// Larger values lie in larger pages, and from 16 KiB on, readers may share them.
+#[test]
+fn resident_memory_shrinks_after_most_large_values_are_deleted() {
+    assert_shrinks_after_deletes((4_000, 100_000));
+}
+
 /// Deletes leave a few keys in each page. Even without `maxmemory`, the server moves these keys and
 /// returns the empty pages.
 #[test]
 fn resident_memory_shrinks_after_most_keys_are_deleted() {
+    assert_shrinks_after_deletes((100, 300));
+}
+
+fn assert_shrinks_after_deletes(sizes: (usize, usize)) {
     let mut server = start(None);
     let mut client = server.connect();
     let empty = server.process().resident_bytes();
-    let load = Load::of((100, 300));
+    let load = Load::of(sizes);
     let first_key = load.first_key();
-    let keys = load.run(&mut server, LIMIT << 21).writes;
+    let keys = load.run(&mut server, LIMIT << 22).writes;
     let full = server.process().resident_bytes();
     for first in (first_key..first_key + keys).step_by(BATCH) {
         let gone: Vec<_> = (first..first + BATCH).filter(|n| n % 16 != 0).map(|n| encode(&["DEL", &key(n)])).collect();

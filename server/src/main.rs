@@ -8,5 +8,6 @@ use forebay::node::memory::CountingAllocator;
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
+    forebay::node::memory::begin_with_small_pages();
     forebay::start::program::main()
 }

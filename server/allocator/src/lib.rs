@@ -1,6 +1,6 @@
 //! The allocator mimalloc, built so that small blocks are aligned to 8 bytes instead of 16.
 //!
-//! Each function calls the function of mimalloc with the same name: `malloc` calls `mi_malloc`, and
+//! Most functions call the function of mimalloc with the same name: `malloc` calls `mi_malloc`, and
 //! so on. See mimalloc's documentation.
 
 // This dependency is only needed for mimalloc's sources, which the build script compiles.
@@ -31,7 +31,17 @@ unsafe extern "C" {
     /// The size of the block that a request for `size` bytes would get.
     #[link_name = "forebay_good_size"]
     pub safe fn good_size(size: usize) -> usize;
-    /// Returns memory to the system: the pages that have been empty for a while.
-    #[link_name = "forebay_collect"]
-    pub safe fn collect();
+
+    /// Keeps the system from using huge pages for the first 48 MiB. Call it at the start.
+    #[link_name = "forebay_begin_with_small_pages"]
+    pub safe fn begin_with_small_pages();
+    /// From now on, only [`return_empty`] returns empty pages to the system.
+    #[link_name = "forebay_keep_empty"]
+    pub safe fn keep_empty();
+    /// The bytes of the pages that have become empty, and have not been returned to the system.
+    #[link_name = "forebay_empty_size"]
+    pub safe fn empty_size() -> usize;
+    /// Returns empty pages to the system, until they have `wanted` bytes. Returns their size.
+    #[link_name = "forebay_return_empty"]
+    pub safe fn return_empty(wanted: usize) -> usize;
 }

@@ -256,11 +256,9 @@ fn allocator_statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::Continue)
 }
 
-/// Returns memory pages to the system if they have been empty for at least a second. Pages that
-/// became empty within the last second will probably be used again. The allocator returns them
-/// later.
+/// Starts to return empty memory pages to the system.
 fn purge(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    memory::give_back();
+    call.node.reclaimer.return_empty_pages();
     call.reply.ok();
     Ok(Flow::Continue)
 }

@@ -16,7 +16,7 @@ use crate::command::table::Command;
 use crate::node::Node;
 use crate::node::identity::DebugCommands;
 use crate::node::memory;
-use crate::upkeep::eviction;
+use crate::upkeep::{eviction, resident};
 
 /// Entries that are evicted between two checks of memory. With fewer, more time would go into
 /// choosing shards of this node's store and taking their locks.
@@ -177,7 +177,7 @@ pub(crate) fn make_room(node: &Node, now: UnixMillis) -> bool {
 /// Evicts a little more than necessary, so that the next requests need not evict.
 #[cold]
 fn evict(node: &Node, budget: u64, now: UnixMillis) -> bool {
-    let mut evicted = 0;
+    let (mut evicted, before) = (0, memory::used());
     while memory::used() > budget && evicted < EVICTIONS_PER_REQUEST {
         let step = eviction::step(node, now, EVICTIONS_IN_A_ROW);
         if step.evicted == 0 {
@@ -186,6 +186,7 @@ fn evict(node: &Node, budget: u64, now: UnixMillis) -> bool {
         evicted += step.evicted;
     }
     let (limit, used) = (node.settings.maxmemory.load(Relaxed), memory::used());
+    resident::after_eviction(node, before.saturating_sub(used));
     used <= limit.max(node.settings.lowering.tolerated(used)) + limit / OVERSHOOT
 }
 

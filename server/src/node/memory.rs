@@ -8,11 +8,13 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_void;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use forebay_allocator as mimalloc;
-use forebay_store::{allocated_layout, natural_alignment};
+use forebay_store::{allocated_layout, natural_alignment, parse_integer};
 
 /// Bytes that a thread may allocate or free before it adds them to the total.
 pub const SLACK: i64 = 32 * 1024;
@@ -36,6 +38,12 @@ pub fn used() -> u64 {
     (TOTAL.load(Relaxed) + mine).max(0) as u64
 }
 
+/// Leaves allocated bytes out of [`used`], because they only fill holes. Before or after they are
+/// freed, the negative number must follow.
+pub fn discount(bytes: i64) {
+    count(-bytes);
+}
+
 /// The highest [`used`] since the start.
 pub fn peak() -> u64 {
     (PEAK.load(Relaxed).max(0) as u64).max(used())
@@ -43,54 +51,60 @@ pub fn peak() -> u64 {
 
 /// Bytes of physical memory that the process occupies (`VmRSS`), or 0 if the system does not say.
 pub fn resident() -> u64 {
-    std::fs::read_to_string("/proc/self/statm")
-        .ok()
-        .and_then(|statm| statm.split_whitespace().nth(1)?.parse::<u64>().ok())
-        .map_or(0, |pages| pages * PAGE)
+    statm().0
 }
 
-/// Makes the allocator return pages to the system if they have been empty for at least one second.
-/// By itself, the allocator looks for such pages only when it takes or empties a page. So without
-/// this call, the pages that a compaction has emptied would stay resident until the next requests.
-pub fn give_back() {
-    mimalloc::collect();
+/// The resident bytes that belong to no file and were not allocated, such as stacks.
+pub fn unallocated() -> u64 {
+    Resident::now(0).holes
 }
 
-/// The bytes of `limit` that must stay unallocated so that resident memory stays near the limit,
-/// too. `before` is the result of the previous call.
-///
-/// The allocator occupies more memory than it hands out, because pages become partly free when the
-/// sizes of values change or many small values are replaced. The *excess* is the resident memory
-/// above the tolerated amount. It determines how many bytes must stay unallocated. The result
-/// approaches this number by one step in each call. Steps down are a quarter as large as steps up.
-///
-/// The number depends only on the present excess, and is not a sum over the calls. Resident memory
-/// does not fall right after an eviction, because a compaction must first empty the pages. Until
-/// the allocator has returned them to the system, a sum would grow with every call.
-pub fn withheld(limit: u64, resident: u64, before: u64) -> u64 {
-    let bound = limit + (limit / 100 * RESIDENT_PERCENT_OVER).max(PROGRAM);
-    let wanted = (resident.saturating_sub(bound) * EXCESS_TAKEN).min(limit / MOST_WITHHELD);
-    let step = limit / SMOOTHING;
-    wanted.clamp(before.saturating_sub(step / 4), before + step)
+/// All resident bytes, and those of them that belong to files. The file stays open, because opening
+/// it takes longer than reading it.
+fn statm() -> (u64, u64) {
+    static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
+    let mut line = [0; 128];
+    let length = STATM.as_ref().and_then(|file| file.read_at(&mut line, 0).ok()).unwrap_or(0);
+    let mut fields = line[..length].split(|byte| *byte == b' ').skip(1);
+    let mut bytes = || fields.next().and_then(parse_integer).map_or(0, |pages| pages as u64 * PAGE);
+    (bytes(), bytes())
 }
 
-/// Resident memory may exceed the limit by this percentage, or by [`PROGRAM`] if that is more.
-const RESIDENT_PERCENT_OVER: u64 = 8;
+/// The resident memory, and its parts that are not allocated, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Resident {
+    pub total: u64,
+    /// The program's code and stacks.
+    pub program: u64,
+    /// Pages of the allocator without a block in use.
+    pub empty: u64,
+    /// The free blocks of the other pages.
+    pub holes: u64,
+}
 
-/// Bytes for the program itself, its stacks and buffers.
-const PROGRAM: u64 = 20 << 20;
+impl Resident {
+    /// `at_start` is the result of [`unallocated`] before there was any data.
+    pub fn now(at_start: u64) -> Resident {
+        let ((total, code), empty) = (statm(), mimalloc::empty_size() as u64);
+        let program = code + at_start;
+        Resident { total, program, empty, holes: total.saturating_sub(program + empty + used()) }
+    }
+}
 
-/// Bytes that must stay unallocated for each byte of excess. One byte would not be enough, because
-/// eviction leaves half of the freed memory in pages that are not empty.
-const EXCESS_TAKEN: u64 = 2;
+/// Keeps the memory of a process with little data small. Call it at the start.
+pub fn begin_with_small_pages() {
+    mimalloc::begin_with_small_pages();
+}
 
-/// A step is at most this fraction (one 32nd) of the limit, so that no request has to evict much at
-/// once.
-const SMOOTHING: u64 = 32;
+/// From now on, only [`give_back`] returns the allocator's empty pages to the system.
+pub fn keep_empty_pages() {
+    mimalloc::keep_empty();
+}
 
-/// At most this fraction (a quarter) of the limit must stay unallocated. Without this bound, memory
-/// that the allocator never returns could cause the eviction of all entries.
-const MOST_WITHHELD: u64 = 4;
+/// Returns empty pages to the system, until they have `bytes` bytes. Returns their size.
+pub fn give_back(bytes: u64) -> u64 {
+    mimalloc::return_empty(usize::try_from(bytes).unwrap_or(usize::MAX)) as u64
+}
 
 /// Bytes of physical memory of the machine, or 0 if the system does not say.
 pub fn of_machine() -> u64 {
@@ -213,26 +227,9 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: u64 = 256 << 20;
-
-    #[test]
-    fn withheld_bytes_follow_resident_memory_within_bounds() {
-        assert_eq!(withheld(LIMIT, LIMIT, 0), 0);
-        let over = LIMIT + LIMIT / 4;
-        let first = withheld(LIMIT, over, 0);
-        assert!(first > 0 && withheld(LIMIT, over, first) > first);
-        let most = (0..100).fold(0, |before, _| withheld(LIMIT, over, before));
-        assert_eq!(most, LIMIT / 4);
-        let a_little_over = LIMIT + LIMIT / 100 * RESIDENT_PERCENT_OVER + (1 << 20);
-        let little = (0..100).fold(0, |before, _| withheld(LIMIT, a_little_over, before));
-        assert_eq!(little, 2 << 20);
-        let none = (0..1_000).fold(most, |before, _| withheld(LIMIT, LIMIT, before));
-        assert_eq!(none, 0);
-    }
-
     #[test]
     fn the_allocator_rounds_sizes_as_the_store_counts_them() {
-        for size in 1..=1024 {
+        for size in (1..=1024).chain((1..=128).map(|kib| kib << 10)) {
             assert_eq!(mimalloc::good_size(size), allocated_size(size), "{size} bytes");
         }
     }
@@ -263,7 +260,23 @@ mod tests {
     }
 
     #[test]
-    fn the_programs_own_memory_does_not_count_against_a_small_limit() {
-        assert_eq!(withheld(1 << 20, 18 << 20, 0), 0);
+    fn empty_pages_are_returned_and_blocks_in_use_keep_their_content() {
+        keep_empty_pages();
+        let layout = Layout::from_size_align(1 << 20, 8).unwrap();
+        // SAFETY: a block is used within its size, and freed with its layout.
+        unsafe {
+            let blocks: Vec<*mut u8> = (0..64).map(|_| CountingAllocator.alloc(layout)).collect();
+            blocks.iter().for_each(|block| block.write_bytes(0xa5, layout.size()));
+            blocks.iter().step_by(2).for_each(|block| CountingAllocator.dealloc(*block, layout));
+            let before = Resident::now(0);
+            assert!(before.empty >= 32 << 20, "{before:?}");
+            assert!((8 << 20..12 << 20).contains(&give_back(8 << 20)));
+            assert!(give_back(u64::MAX) >= 20 << 20);
+            assert!(resident() < before.total - (24 << 20), "{before:?}, then {}", resident());
+            for block in blocks.into_iter().skip(1).step_by(2) {
+                assert!(std::slice::from_raw_parts(block, layout.size()).iter().all(|byte| *byte == 0xa5));
+                CountingAllocator.dealloc(block, layout);
+            }
+        }
     }
 }

@@ -68,6 +68,8 @@ pub struct Node {
     pub compactions: Compactions,
     /// Notified when memory is short, so that entries must be evicted.
     pub eviction_needed: Notify,
+    /// Notified when an entry will expire soon.
+    pub expiry_due: Notify,
     /// Requests that wait for an element of a list or sorted set.
     pub waiting: Arc<Waiting>,
 }

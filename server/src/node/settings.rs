@@ -20,7 +20,7 @@ pub struct Settings {
     /// The limit of allocated bytes. 0 for no limit.
     pub maxmemory: AtomicU64,
     /// The part of `maxmemory` that may not be allocated, because the allocator takes more memory
-    /// from the system than it hands out. See [`crate::node::memory::withheld`].
+    /// from the system than it hands out. See [`crate::upkeep::resident`].
     pub withheld: AtomicU64,
     pub lowering: Lowering,
     pub maxclients: AtomicUsize,

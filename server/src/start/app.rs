@@ -282,6 +282,7 @@ fn build(
         clients: Default::default(),
         channels: Default::default(),
         compactions: Default::default(),
+        expiry_due: Default::default(),
         eviction_needed: Default::default(),
         gates: Default::default(),
         tracking: Default::default(),

@@ -32,7 +32,7 @@ pub struct Telemetry {
     pub rates: Rates,
     /// Allocated bytes at the start, before there was any data.
     pub used_at_start: u64,
-    /// Resident bytes at the start beyond the allocated memory: mostly the program's code.
+    /// Resident bytes at the start beyond the allocated memory and the program's code.
     pub program_size: u64,
 }
 
@@ -73,7 +73,7 @@ impl Telemetry {
             loads: LoadCounts::default(),
             rates: Rates::default(),
             used_at_start: crate::node::memory::used(),
-            program_size: crate::node::memory::resident().saturating_sub(crate::node::memory::used()),
+            program_size: crate::node::memory::unallocated(),
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! This happens after `CONFIG SET maxmemory` with a lower limit. It also happens if resident memory
 //! exceeds `maxmemory`, because entries may then use only a part of `maxmemory`
-//! ([`memory::withheld`]).
+//! ([`resident`](super::resident)).
 //!
 //! The housekeeping task notices that memory is short. The first worker evicts entries between
 //! requests. Requests that need memory evict entries themselves (`engine/gates.rs`).

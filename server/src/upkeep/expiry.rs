@@ -13,9 +13,17 @@ use crate::upkeep::turns::{Pauses, TURN};
 /// Entries that are visited between two checks of the clock.
 const STEP: usize = 128;
 
-/// The shortest and the longest time until the next search for expired entries, in milliseconds.
+/// The shortest and the longest timer for the next search for expired entries, in milliseconds.
 const SOONEST: UnixMillis = 5;
 const LATEST: UnixMillis = 100;
+
+/// Wakes the workers if an entry dies within `interval`, the time until the next call.
+pub fn notify_if_due(node: &Node, interval: Duration) {
+    let left = node.store.next_death(&ExpiryShare::new(0, 1)).saturating_sub(node.clock.unix_millis());
+    if left <= interval.as_millis() as UnixMillis {
+        node.expiry_due.notify_waiters();
+    }
+}
 
 /// Removes the expired entries of a worker's share. Never returns. `worker` is the worker's number.
 pub async fn expire(node: &Node, worker: usize) -> Infallible {
@@ -25,7 +33,10 @@ pub async fn expire(node: &Node, worker: usize) -> Infallible {
     loop {
         match work.turn() {
             true => pauses.pause().await,
-            false => tokio::time::sleep(work.pause()).await,
+            false => match work.pause() {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => node.expiry_due.notified().await,
+            },
         }
     }
 }
@@ -58,10 +69,11 @@ impl Work<'_> {
         }
     }
 
-    /// The time until the next turn, if there is nothing to do now.
-    fn pause(&self) -> Duration {
+    /// The time until the next turn, if there is nothing to do now. `None` if no entry dies soon:
+    /// the worker then sleeps until [`notify_if_due`] wakes it.
+    fn pause(&self) -> Option<Duration> {
         let left = self.node.store.next_death(&self.share).saturating_sub(self.node.clock.unix_millis());
-        Duration::from_millis(left.clamp(SOONEST, LATEST) as u64)
+        (left <= LATEST).then(|| Duration::from_millis(left.max(SOONEST) as u64))
     }
 }
 

@@ -14,8 +14,7 @@ use crate::client::clients::Order;
 use crate::client::tracking::listen;
 use crate::node::Node;
 use crate::node::memory;
-use crate::upkeep::compaction;
-use crate::upkeep::eviction;
+use crate::upkeep::{beat, eviction, expiry, resident};
 
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -30,18 +29,13 @@ pub fn start(node: &Arc<Node>, background: &Handle) -> JoinSet<()> {
 }
 
 async fn check_periodically(node: Arc<Node>) {
-    let mut interval = tokio::time::interval(INTERVAL);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut interval, mut resident) = (beat::every(INTERVAL), resident::Check::default());
+    memory::keep_empty_pages();
     loop {
         interval.tick().await;
         if !node.is_upkeep_paused(node.clock.unix_millis()) {
-            let resident = memory::resident();
-            withhold(&node, resident);
-            let wasted = compaction::goal(&node, resident);
-            node.compactions.request(wasted);
-            if wasted > 0 {
-                memory::give_back();
-            }
+            resident.run(&node);
+            expiry::notify_if_due(&node, INTERVAL);
             eviction::notify_if_short(&node);
             node.tracking.shrink_table(&node);
             close_idle(&node);
@@ -49,20 +43,6 @@ async fn check_periodically(node: Arc<Node>) {
         }
         node.telemetry.sample_rates(node.clock.unix_millis());
     }
-}
-
-/// Adjusts the part of `maxmemory` that may not be allocated, so that resident memory stays near
-/// the limit as well.
-fn withhold(node: &Node, resident: u64) {
-    if node.settings.lowering.is_recent(node.clock.unix_millis()) {
-        return;
-    }
-    let (limit, before) = (node.settings.maxmemory.load(Relaxed), node.settings.withheld.load(Relaxed));
-    let withheld = match limit {
-        0 => 0,
-        limit => memory::withheld(limit, resident, before),
-    };
-    node.settings.withheld.store(withheld, Relaxed);
 }
 
 /// Closes clients that have been idle for longer than the setting `timeout`. As in Redis, clients

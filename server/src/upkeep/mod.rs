@@ -6,4 +6,5 @@ pub mod eviction;
 pub mod expiry;
 pub mod housekeeping;
 pub mod reclaim;
+pub mod resident;
 pub mod turns;

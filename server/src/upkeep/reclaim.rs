@@ -1,5 +1,6 @@
 //! Frees removed values on a separate thread. So a request that removes much data, such as UNLINK
-//! or FLUSHALL ASYNC, does not wait until the memory is freed.
+//! or FLUSHALL ASYNC, does not wait until the memory is freed. The thread also returns empty pages
+//! to the system.
 
 use std::io;
 use std::sync::Arc;
@@ -9,6 +10,8 @@ use std::thread::{Builder, JoinHandle};
 
 use forebay_store::Garbage;
 
+use crate::node::memory;
+
 /// The number of removals that may wait for the thread. Beyond that, callers free the memory
 /// themselves. This slows them down, so that removals cannot outrun the thread.
 const MAX_WAITING: usize = 1024;
@@ -16,9 +19,14 @@ const MAX_WAITING: usize = 1024;
 /// The thread and its queue. Dropping this waits until the thread has freed everything.
 pub struct Reclaimer {
     /// `None` only while this is being dropped.
-    queue: Option<SyncSender<Garbage>>,
+    queue: Option<SyncSender<Job>>,
     thread: Option<JoinHandle<()>>,
     counts: Arc<ValueCounts>,
+}
+
+enum Job {
+    Free(Garbage),
+    ReturnEmptyPages,
 }
 
 /// The numbers of values that wait to be freed, and that were freed.
@@ -49,12 +57,17 @@ impl Reclaimer {
         };
         let values = garbage.len() as u64;
         self.counts.pending.fetch_add(values, Relaxed);
-        if let Err(TrySendError::Full(back) | TrySendError::Disconnected(back)) =
-            queue.try_send(std::mem::take(garbage))
+        if let Err(TrySendError::Full(Job::Free(back)) | TrySendError::Disconnected(Job::Free(back))) =
+            queue.try_send(Job::Free(std::mem::take(garbage)))
         {
             self.counts.pending.fetch_sub(values, Relaxed);
             *garbage = back;
         }
+    }
+
+    /// Makes the thread return the allocator's empty pages to the system, unless its queue is full.
+    pub fn return_empty_pages(&self) {
+        let _full = self.queue.as_ref().map(|queue| queue.try_send(Job::ReturnEmptyPages));
     }
 
     /// The number of values that wait to be freed.
@@ -83,13 +96,20 @@ impl Drop for Reclaimer {
     }
 }
 
-fn reclaim(waiting: &Receiver<Garbage>, counts: &ValueCounts) {
-    for garbage in waiting {
-        let values = garbage.len() as u64;
-        drop(garbage);
-        counts.reclaimed.fetch_add(values, Relaxed);
-        counts.pending.fetch_sub(values, Relaxed);
+fn reclaim(waiting: &Receiver<Job>, counts: &ValueCounts) {
+    for job in waiting {
+        match job {
+            Job::Free(garbage) => free(garbage, counts),
+            Job::ReturnEmptyPages => drop(memory::give_back(u64::MAX)),
+        }
     }
+}
+
+fn free(garbage: Garbage, counts: &ValueCounts) {
+    let values = garbage.len() as u64;
+    drop(garbage);
+    counts.reclaimed.fetch_add(values, Relaxed);
+    counts.pending.fetch_sub(values, Relaxed);
 }
 
 #[cfg(test)]

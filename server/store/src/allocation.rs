@@ -10,16 +10,25 @@ use std::alloc::Layout;
 const WORD: usize = 8;
 /// Up to this size, every multiple of a word is a block size.
 const FINE_BINS_END: usize = 8 * WORD;
-/// Above this size (`MI_LARGE_MAX_OBJ_SIZE`), each allocation gets operating system pages of its
-/// own.
-const BINS_END: usize = 512 * 1024;
-const PAGE: usize = 4096;
+/// Above this size (`MI_LARGE_MAX_OBJ_SIZE`), each allocation gets a page of its own, which is a
+/// multiple of [`SMALL_PAGE`].
+const BINS_END: usize = 128 * 1024;
 const CACHE_LINE: usize = 64;
 
-/// Blocks of up to this size lie in pages of [`SMALL_PAGE`] bytes, which start at multiples of that
-/// size (`MI_SMALL_MAX_OBJ_SIZE` and `MI_SMALL_PAGE_SIZE` in `include/mimalloc/types.h`).
-pub(crate) const LARGEST_SMALL_BLOCK: usize = 10 * 1024;
-pub(crate) const SMALL_PAGE: usize = 64 * 1024;
+/// The smallest page (`server/allocator/build.rs`).
+pub(crate) const SMALL_PAGE: usize = 16 * 1024;
+
+/// The size of the page in which a block of this size lies with others. A page starts at a multiple
+/// of its size. `None` if the block has a page of its own. See `MI_SMALL_MAX_OBJ_SIZE` and its
+/// neighbours in `include/mimalloc/types.h`.
+pub(crate) const fn page_size(block: usize) -> Option<usize> {
+    match block {
+        0..=2048 => Some(SMALL_PAGE),
+        2049..=20_480 => Some(8 * SMALL_PAGE),
+        20_481..=BINS_END => Some(64 * SMALL_PAGE),
+        _ => None,
+    }
+}
 
 /// The size of the block for a request of `size` bytes. A request for 0 bytes allocates nothing.
 pub const fn allocated_size(size: usize) -> usize {
@@ -30,7 +39,7 @@ pub const fn allocated_size(size: usize) -> usize {
     } else if size <= BINS_END {
         size.next_multiple_of(coarse_step(size))
     } else {
-        size.next_multiple_of(PAGE)
+        size.next_multiple_of(SMALL_PAGE)
     }
 }
 
@@ -81,8 +90,8 @@ mod tests {
             (128, 128),
             (129, 160),
             (1025, 1280),
-            (512 * 1024, 512 * 1024),
-            (512 * 1024 + 1, 516 * 1024),
+            (112 * 1024 + 1, 128 * 1024),
+            (128 * 1024 + 1, 144 * 1024),
         ];
         for (asked, given) in bins {
             assert_eq!(allocated_size(asked), given, "{asked} bytes");

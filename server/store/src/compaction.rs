@@ -6,22 +6,28 @@
 //!
 //! A compaction walks twice through all databases that clients can select. (It leaves out
 //! [`INTERNAL_DB`](crate::database::INTERNAL_DB).) The first walk surveys how much of each page is
-//! in use. The second walk moves the blocks of the sparsest pages to new blocks, which the
-//! allocator places in fuller pages. Each step visits a few entries under one shard's lock.
+//! in use. The second walk moves the blocks of the sparsest pages into the free blocks of
+//! fuller pages ([`plugs`]). Each step visits a few entries under one shard's lock.
 //!
 //! Memory outside the store, such as clients' buffers, counts as unused and is not moved. A page
 //! with such a block cannot be freed, even if all its other blocks were moved.
 
 mod density;
+mod plugs;
 
+use crate::allocation::allocated_size;
 use crate::database::Database;
 use crate::entry::Entry;
 use crate::shard::Shard;
 use crate::store::Store;
 use density::Density;
+use plugs::Plugs;
 
 /// Entries visited before the lock is released.
 const VISITS_PER_LOCK: usize = 64;
+
+/// Moving this many bytes takes about as long as visiting an entry.
+const BYTES_PER_VISIT: usize = 512;
 
 /// A compaction in progress.
 #[derive(Debug)]
@@ -30,6 +36,7 @@ pub struct Compaction {
     /// The number of bytes to free, see [`Self::new`].
     goal: usize,
     density: Density,
+    plugs: Plugs,
     at: Position,
 }
 
@@ -62,30 +69,50 @@ pub struct CompactionStep {
 }
 
 impl Compaction {
-    /// A compaction that frees at least `goal` bytes, if possible. Of each emptied page, only the
-    /// unused bytes count, because the used ones move to other pages.
+    /// A compaction that frees at least `goal` bytes, if possible.
     pub fn new(goal: usize) -> Self {
-        Compaction { phase: Phase::Survey, goal, density: Density::default(), at: Position::default() }
+        Compaction {
+            phase: Phase::Survey,
+            goal,
+            density: Density::default(),
+            plugs: Plugs::default(),
+            at: Position::default(),
+        }
     }
 
+    /// The most bytes that any compaction could have freed, as the first walk has found.
+    pub fn freeable(&self) -> usize {
+        self.density.unused()
+    }
+
+    /// The bytes that the compaction has allocated only to keep other blocks out of some pages. They
+    /// would be unused otherwise, and are freed at its end.
+    pub fn plugged(&self) -> usize {
+        self.plugs.bytes()
+    }
+
+    /// Does the work behind a walk. It needs several calls, so that each of them is short.
     fn end_phase(&mut self) {
-        self.at = Position::default();
         self.phase = match self.phase {
-            Phase::Survey if self.density.choose(self.goal) => Phase::Move,
+            Phase::Survey if self.density.choose_more(self.goal) => return,
+            Phase::Move if self.plugs.free_more() => return,
+            Phase::Survey if self.density.gain() > 0 => Phase::Move,
             Phase::Survey | Phase::Move | Phase::Ended => Phase::Ended,
         };
+        self.at = Position::default();
     }
 }
 
 impl Store {
     /// Continues a compaction for about `budget` entries.
     pub fn compact_step(&self, compaction: &mut Compaction, budget: usize) -> CompactionStep {
-        let mut visit = Visit { looked_at: 0, moved: 0, phase: compaction.phase, density: &mut compaction.density };
-        while visit.looked_at < budget && compaction.phase != Phase::Ended {
+        let (density, plugs) = (&mut compaction.density, &mut compaction.plugs);
+        let mut visit = Visit { looked_at: 0, effort: 0, moved: 0, phase: compaction.phase, density, plugs };
+        while visit.effort < budget && compaction.phase != Phase::Ended {
             let at = &mut compaction.at;
             match self.cells().get(at.shard) {
                 Some(cell) => {
-                    let limit = (visit.looked_at + VISITS_PER_LOCK).min(budget);
+                    let limit = (visit.effort + VISITS_PER_LOCK).min(budget);
                     if !cell.lock().compact(at, limit, &mut visit) {
                         *at = Position { shard: at.shard + 1, ..Position::default() };
                     }
@@ -105,26 +132,30 @@ impl Store {
 /// memory blocks.
 pub(crate) struct Visit<'v> {
     looked_at: usize,
+    /// The visited entries, the new plugs, and the moved bytes in units of [`BYTES_PER_VISIT`].
+    effort: usize,
     moved: usize,
     phase: Phase,
     density: &'v mut Density,
+    plugs: &'v mut Plugs,
 }
 
 impl Visit<'_> {
     /// Must be called for every memory block that can be moved. Returns true if the caller must
     /// move the block now.
     pub(crate) fn must_move(&mut self, block: *const u8, bytes: usize) -> bool {
+        let bytes = allocated_size(bytes);
         match self.phase {
             Phase::Survey => {
                 self.density.note(block, bytes);
                 false
             }
-            Phase::Move => {
-                let moves = self.density.is_chosen(block, bytes);
-                self.moved += usize::from(moves);
-                moves
+            Phase::Move if self.density.is_chosen(block, bytes) => {
+                self.moved += 1;
+                self.effort += self.plugs.steer(self.density, bytes) + bytes / BYTES_PER_VISIT;
+                true
             }
-            Phase::Ended => false,
+            Phase::Move | Phase::Ended => false,
         }
     }
 }
@@ -146,11 +177,21 @@ impl Shard {
 impl Database {
     fn compact(&mut self, at: &mut Position, limit: usize, visit: &mut Visit<'_>) -> bool {
         while at.slot < self.slots() {
-            if visit.looked_at >= limit {
+            if visit.effort >= limit {
                 return true;
+            }
+            let table = self.table(at.slot);
+            if at.cursor == 0 {
+                table.scan(0, Entry::prefetch_head);
+            }
+            // The entries of the next bucket arrive in the cache while this one is visited.
+            let next = table.prefetch_scan(at.cursor);
+            if next != 0 {
+                table.prefetch_scan(table.scan(next, Entry::prefetch_head));
             }
             at.cursor = self.table_mut(at.slot).compact(at.cursor, visit, |entry: &mut Entry, visit| {
                 visit.looked_at += 1;
+                visit.effort += 1;
                 entry.compact(visit);
             });
             if at.cursor == 0 {

@@ -89,10 +89,7 @@ impl BigString {
         allocated_size(size_of::<BigString>()) + allocated_size(buffer)
     }
 
-    /// Moves the bytes if the compaction has chosen them. The compaction chooses only blocks of up
-    /// to [`LARGEST_SMALL_BLOCK`] bytes. Bytes that readers may share are always longer.
-    ///
-    /// [`LARGEST_SMALL_BLOCK`]: crate::allocation::LARGEST_SMALL_BLOCK
+    /// Moves the bytes if the compaction has chosen them, unless a reader shares them now.
     pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
         match self {
             BigString::Unique(bytes) => {
@@ -107,7 +104,11 @@ impl BigString {
                     *packed = packed.clone();
                 }
             }
-            BigString::Shared(_) => {}
+            BigString::Shared(bytes) => {
+                if bytes.is_unique() && visit.must_move(bytes.as_ptr(), allocated_size(bytes.len())) {
+                    *bytes = Bytes::copy_from_slice(bytes);
+                }
+            }
         }
     }
 

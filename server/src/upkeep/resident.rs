@@ -1,0 +1,203 @@
+//! Keeps the resident memory near `maxmemory`, although this limit counts only allocated bytes.
+//!
+//! Three more things are resident. The *program* is its code and stacks: room is reserved for it.
+//! *Empty* pages are returned to the system. *Holes* are the free blocks of pages in use, and a
+//! [compaction](super::compaction) closes them.
+//!
+//! Background tasks do this work. But if the sizes of values change, clients can cause holes faster
+//! than a background task closes them. Then the requests that evict entries help, in proportion to
+//! the evicted bytes.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::node::Node;
+use crate::node::memory::{self, Resident};
+use crate::upkeep::compaction;
+use crate::upkeep::turns::TURN;
+
+/// Resident memory may exceed the limit by this percentage. One point remains below 10 % for the
+/// time until the next check.
+const PERCENT_OVER: u64 = 9;
+
+/// The least room for holes and empty pages: this percentage of the limit, or [`LEAST_SLACK`].
+const SLACK_PERCENT: u64 = 2;
+const LEAST_SLACK: u64 = 4 << 20;
+
+/// At most this percentage of the limit is reserved. With a small limit, the program does not fit
+/// into it, and resident memory exceeds the limit by more than [`PERCENT_OVER`].
+const MOST_RESERVED_PERCENT: u64 = 9;
+
+/// One check withholds at most this fraction of the limit more, so that no request has to evict
+/// much at once.
+const SMOOTHING: u64 = 64;
+
+/// At most this fraction (a quarter) of the limit must stay unallocated. Without this bound, memory
+/// that the allocator never returns could cause the eviction of all entries.
+const MOST_WITHHELD: u64 = 4;
+
+/// Requests check the resident memory whenever they have evicted this many bytes.
+const CHECKED_EVERY: u64 = 128 << 10;
+
+/// The most bytes that a request returns to the system, which takes about half a millisecond.
+const RETURNED_BY_REQUEST: u64 = 2 << 20;
+
+/// Without pressure, empty pages are returned when they exceed this size at several checks in a
+/// row. Until then they may be used again, which saves their page faults.
+const EMPTY_KEPT: u64 = 1 << 20;
+const CHECKS_UNTIL_RETURN: u32 = 10;
+
+/// Without pressure, this many checks lie between two compactions. Values that grow cause new holes
+/// all the time, and fill many of them again.
+const CHECKS_UNTIL_COMPACTION: u32 = 20;
+
+/// The room for each kind of resident memory, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Room {
+    limit: u64,
+    /// The part of the limit that stays unallocated.
+    reserved: u64,
+    /// The most resident memory.
+    ceiling: u64,
+    /// The room for holes and empty pages.
+    slack: u64,
+}
+
+/// The periodic check.
+#[derive(Default)]
+pub struct Check {
+    /// The number of checks in a row that have found empty pages.
+    with_empty_pages: u32,
+    /// The number of checks in a row that have found no compaction under way.
+    without_compaction: u32,
+}
+
+impl Check {
+    /// Starts the background work that the resident memory needs.
+    pub fn run(&mut self, node: &Node) {
+        let resident = compaction::resident(node);
+        let room = Room::of(node, &resident);
+        withhold(node, room, &resident);
+        let excess = room.map_or(0, |room| room.excess(&resident));
+        self.without_compaction =
+            if node.compactions.running() { 0 } else { self.without_compaction.saturating_add(1) };
+        node.compactions.request(match room.filter(|_| excess > 0) {
+            Some(room) => compaction::goal(node, &resident, Some(room.slack / 2)),
+            None if self.without_compaction >= CHECKS_UNTIL_COMPACTION => compaction::goal(node, &resident, None),
+            None => 0,
+        });
+        self.with_empty_pages = if resident.empty > EMPTY_KEPT { self.with_empty_pages + 1 } else { 0 };
+        if self.with_empty_pages >= CHECKS_UNTIL_RETURN || (excess > 0 && self.with_empty_pages > 0) {
+            self.with_empty_pages = 0;
+            node.reclaimer.return_empty_pages();
+        }
+    }
+}
+
+/// Notes that a request has evicted `bytes`, and lets it help if too much memory is resident.
+pub fn after_eviction(node: &Node, bytes: u64) {
+    let evicted = &node.compactions.evicted_since_check;
+    if evicted.fetch_add(bytes, Relaxed) + bytes >= CHECKED_EVERY {
+        help(node, evicted.swap(0, Relaxed));
+    }
+}
+
+fn help(node: &Node, evicted: u64) {
+    let resident = compaction::resident(node);
+    let Some(room) = Room::of(node, &resident) else { return };
+    let excess = room.excess(&resident);
+    if excess == 0 {
+        return;
+    }
+    let returned = memory::give_back(excess.min(RETURNED_BY_REQUEST));
+    if returned < excess.min(RETURNED_BY_REQUEST) {
+        let goal = compaction::goal(node, &resident, Some(room.slack / 2));
+        compaction::help(node, goal, time_to_help(evicted));
+    }
+}
+
+/// Closing the holes of evicted bytes moves several times as many bytes, and visits all entries.
+fn time_to_help(evicted: u64) -> Duration {
+    TURN * (evicted / CHECKED_EVERY).clamp(1, 2) as u32
+}
+
+/// Adjusts the part of `maxmemory` that may not be allocated.
+fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
+    if !node.settings.lowering.is_recent(node.clock.unix_millis()) {
+        let before = node.settings.withheld.load(Relaxed);
+        node.settings.withheld.store(room.map_or(0, |room| room.withheld(resident, before)), Relaxed);
+    }
+}
+
+impl Room {
+    /// `None` without a limit.
+    fn of(node: &Node, resident: &Resident) -> Option<Room> {
+        let limit = node.settings.maxmemory.load(Relaxed);
+        (limit > 0).then(|| Room::new(limit, resident.program))
+    }
+
+    fn new(limit: u64, program: u64) -> Room {
+        let percent = |share| limit / 100 * share;
+        let needed = program + percent(SLACK_PERCENT).max(LEAST_SLACK);
+        let reserved = needed.saturating_sub(percent(PERCENT_OVER)).min(percent(MOST_RESERVED_PERCENT));
+        let beyond = needed.max(percent(PERCENT_OVER) + reserved);
+        Room { limit, reserved, ceiling: (limit - reserved).saturating_add(beyond), slack: beyond - program }
+    }
+
+    /// The resident bytes above the mark at which the work begins. The mark leaves a quarter of the
+    /// slack, because a compaction frees pages only in its second walk.
+    fn excess(&self, resident: &Resident) -> u64 {
+        resident.total.saturating_sub(self.ceiling - self.slack / 4)
+    }
+
+    /// The bytes that must stay unallocated. `before` is the result of the previous call.
+    ///
+    /// Holes that exceed the slack are withheld, too. The result approaches this number by one step
+    /// in each call, and steps down are a quarter as large as steps up. Holes do not count beyond
+    /// the memory above the ceiling, because an eviction itself causes holes.
+    fn withheld(&self, resident: &Resident, before: u64) -> u64 {
+        let above = (resident.total.saturating_sub(resident.empty)).saturating_sub(self.ceiling);
+        let wanted = (self.reserved + above).min(self.limit / MOST_WITHHELD);
+        let step = self.limit / SMOOTHING;
+        wanted.clamp(before.saturating_sub(step / 4), before + step).max(self.reserved)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const PROGRAM: u64 = 30 * MIB;
+
+    fn resident(total: u64, empty: u64) -> Resident {
+        Resident { total, program: PROGRAM, empty, holes: 0 }
+    }
+
+    #[test]
+    fn from_256_mib_on_a_tenth_above_the_limit_is_enough_for_nine_tenths_of_it() {
+        for limit in [256 * MIB, 1024 * MIB, 64 << 30] {
+            let room = Room::new(limit, PROGRAM);
+            assert!(room.ceiling <= limit + limit / 10 && room.reserved <= limit / 10, "{room:?}");
+            assert_eq!(limit - room.reserved + PROGRAM + room.slack, room.ceiling);
+        }
+        assert_eq!(Room::new(1024 * MIB, PROGRAM).reserved, 0);
+    }
+
+    #[test]
+    fn the_program_does_not_use_up_a_small_limit() {
+        let room = Room::new(MIB, PROGRAM);
+        assert!(room.withheld(&resident(PROGRAM + 2 * MIB, 0), 0) < MIB / 10);
+        assert_eq!(room.excess(&resident(PROGRAM + 2 * MIB, 0)), 0);
+    }
+
+    #[test]
+    fn withheld_bytes_follow_resident_memory_within_bounds() {
+        let room = Room::new(1024 * MIB, PROGRAM);
+        let settled = |resident, start| (0..1000).fold(start, |before, _| room.withheld(&resident, before));
+        assert_eq!(room.withheld(&resident(2048 * MIB, 0), 0), 16 * MIB);
+        assert_eq!(settled(resident(2048 * MIB, 0), 0), 256 * MIB);
+        assert_eq!(settled(resident(room.ceiling + MIB, 0), 0), MIB);
+        assert_eq!(settled(resident(2048 * MIB, 1024 * MIB), 256 * MIB), 0, "empty pages need no eviction");
+    }
+}
