@@ -21,7 +21,7 @@ help:
 	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
 	@echo "make show-aws        run the containers of the AWS stack with a local stand-in for Cloud Map, and replace one"
 	@echo "make show-dashboards run the query of each panel against a real cluster and a real Prometheus"
-	@echo "make bench           compare Forebay with redis-server and memcached (ARGS='compare --only get', benches/README.md)"
+	@echo "make bench           compare Forebay with redis-server, Valkey and memcached (ARGS='compare --only get', benches/README.md)"
 	@echo "make fuzz            send ten million random frames to the decoder (FRAMES=… for another number)"
 
 setup:

@@ -34,6 +34,10 @@ pub(crate) enum Kind {
     Memcached {
         threads: usize,
     },
+    /// Forebay with one thread as the only member of a cluster, as it starts by default.
+    Member {
+        binary: PathBuf,
+    },
     /// See [`crate::floor`].
     Floor,
     Forebay {
@@ -172,7 +176,7 @@ impl Kind {
     pub(crate) fn wire(&self) -> Wire {
         match self {
             Kind::Memcached { .. } => Wire::Memcached,
-            Kind::Redis { .. } | Kind::Floor | Kind::Forebay { .. } => Wire::Resp,
+            Kind::Redis { .. } | Kind::Floor | Kind::Member { .. } | Kind::Forebay { .. } => Wire::Resp,
         }
     }
 
@@ -182,6 +186,7 @@ impl Kind {
             Kind::Redis { program, io_threads } => redis(program, *io_threads),
             Kind::Memcached { threads } => memcached(*threads),
             Kind::Floor => floor(),
+            Kind::Member { binary } => member(binary, directory),
             Kind::Forebay { binary, threads, groups } => forebay(binary, *threads, *groups, directory),
         }
     }
@@ -222,21 +227,33 @@ fn floor() -> (Command, u16) {
     (command, port)
 }
 
-fn forebay(binary: &Path, threads: usize, groups: Groups, directory: &Path) -> (Command, u16) {
+fn member(binary: &Path, directory: &Path) -> (Command, u16) {
+    let [peer, raft] = free_ports().map(|port| port.to_string());
+    let (mut command, port) = node(binary, 1, directory);
+    command.args(["--peer-port", &peer, "--raft-port", &raft]);
+    (command, port)
+}
+
+fn node(binary: &Path, threads: usize, directory: &Path) -> (Command, u16) {
     let [port, direct, http, metrics] = free_ports().map(|port| port.to_string());
     let mut command = Command::new(binary);
     command.args(["node", "--bind", "127.0.0.1", "--threads", &threads.to_string(), "--data-dir"]);
     command.arg(directory.join("data"));
-    command.args(["--port", &port, "--direct-port", &direct, "--http-port", &http]);
+    command.args(["--port", &port, "--direct-port", &direct, "--http-port", &http, "--metrics-port", &metrics]);
+    (command, port.parse().expect("a port was written"))
+}
+
+fn forebay(binary: &Path, threads: usize, groups: Groups, directory: &Path) -> (Command, u16) {
+    let (mut command, port) = node(binary, threads, directory);
     // Without a peer port, Forebay runs alone, like the other servers.
-    command.args(["--peer-port", "off", "--metrics-port", &metrics]);
+    command.args(["--peer-port", "off"]);
     if groups == Groups::Matching {
         let path = directory.join("groups.toml");
         fs::write(&path, GROUPS).expect("the directory is ours");
         command.arg("--groups").arg(path);
         command.arg("--origin").arg(format!("sqlite://{}?mode=rwc", directory.join("origin.db").display()));
     }
-    (command, port.parse().expect("a port was written"))
+    (command, port)
 }
 
 /// Groups whose queries need no table. The last one matches `key:…`, the keys of string datasets.

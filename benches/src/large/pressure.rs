@@ -36,7 +36,7 @@ const LOADS: [(&str, &[Phase]); 3] = [
     ),
 ];
 
-/// The used memory is read this often in each phase.
+/// The memory is read this often in each phase.
 const SAMPLES: usize = 60;
 
 struct Phase {
@@ -52,26 +52,28 @@ struct Figures {
     reads: usize,
     hits: usize,
     used: Vec<u64>,
+    resident: Vec<u64>,
 }
 
 /// Prints the table.
 pub(super) fn run(servers: &[(&'static str, Kind)]) -> Result<(), Failure> {
     println!(
-        "| values, maxmemory {} MiB | server | used, mean MiB | resident, peak MiB | of the limit | hit ratio, % | processor seconds |",
+        "| values, maxmemory {} MiB | server | used, mean MiB | resident, mean MiB | peak MiB | peak / limit | hit ratio, % | processor seconds |",
         LIMIT >> 20
     );
-    println!("| --- | --- | ---: | ---: | ---: | ---: | ---: |");
+    println!("| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |");
     for (load, phases) in LOADS {
         for (name, kind) in servers {
             let policies = if matches!(kind, Kind::Redis { .. }) { &REDIS_POLICIES[..] } else { &["allkeys-lrfu"] };
             for policy in policies {
                 eprintln!("values of {load}: {name}, {policy}");
                 let server = Contender::start(name, kind)?;
-                let Figures { reads, hits, used } = measure(&server, policy, phases)?;
+                let Figures { reads, hits, used, resident } = measure(&server, policy, phases)?;
                 let peak = server.peak_resident_bytes();
                 println!(
-                    "| {load} | {name}, {policy} | {} | {} | {:.2} | {:.2} | {:.1} |",
-                    (used.iter().sum::<u64>() / used.len() as u64) >> 20,
+                    "| {load} | {name}, {policy} | {} | {} | {} | {:.2} | {:.2} | {:.1} |",
+                    mean(&used) >> 20,
+                    mean(&resident) >> 20,
                     peak >> 20,
                     peak as f64 / LIMIT as f64,
                     100.0 * hits as f64 / reads as f64,
@@ -81,6 +83,10 @@ pub(super) fn run(servers: &[(&'static str, Kind)]) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+fn mean(samples: &[u64]) -> u64 {
+    samples.iter().sum::<u64>() / samples.len() as u64
 }
 
 fn measure(server: &Contender, policy: &str, phases: &[Phase]) -> Result<Figures, Failure> {
@@ -101,6 +107,7 @@ fn measure(server: &Contender, policy: &str, phases: &[Phase]) -> Result<Figures
             if sample >= SAMPLES / 2 {
                 (figures.reads, figures.hits) = (figures.reads + pipelines * PIPELINE, figures.hits + hits);
                 figures.used.push(server.memory_field("used_memory")?);
+                figures.resident.push(server.resident_bytes());
             }
         }
     }
