@@ -24,8 +24,10 @@ const STEP: usize = 128;
 const SHORTEST_PAUSE: UnixMillis = 50;
 const LONGEST_PAUSE: UnixMillis = 120_000;
 
-/// A compaction has found little to gain if it can free fewer bytes than this.
-const LITTLE: usize = 1 << 20;
+/// A compaction has found little to gain if it can free less than this fraction of the memory in
+/// use. A goal of the second fraction ends the pause.
+const LITTLE: u64 = 50;
+const MUCH: u64 = 16;
 
 /// The resident memory. Holes that no compaction can close count as a part of the program.
 pub fn resident(node: &Node) -> Resident {
@@ -63,7 +65,8 @@ pub async fn compact(node: &Node) -> Infallible {
 pub fn help(node: &Node, goal: u64, time: Duration) -> bool {
     let state = &node.compactions;
     let Some(mut present) = state.present.try_lock() else { return true };
-    if present.is_none() && goal > 0 && node.clock.unix_millis() >= state.rests_until.load(Relaxed) {
+    let is_due = || node.clock.unix_millis() >= state.rests_until.load(Relaxed) || goal >= memory::used() / MUCH;
+    if present.is_none() && goal > 0 && is_due() {
         let holes = Resident::now(node.telemetry.program_size).holes;
         *present = Some((Compaction::new(usize::try_from(goal).unwrap_or(usize::MAX)), holes));
     }
@@ -77,7 +80,7 @@ pub fn help(node: &Node, goal: u64, time: Duration) -> bool {
 
 fn rest_after(node: &Node, compaction: &Compaction) {
     let state = &node.compactions;
-    if compaction.freeable() >= LITTLE {
+    if compaction.freeable() as u64 >= memory::used() / LITTLE {
         return state.futile.store(0, Relaxed);
     }
     let doublings = state.futile.fetch_add(1, Relaxed).min(LONGEST_PAUSE.ilog2());

@@ -10,8 +10,9 @@ use crate::allocation::{SMALL_PAGE, page_size};
 const CLASSES: usize = 64;
 
 /// The blocks of a size stay where they are if their holes are less than this fraction of their
-/// pages. Moving them would cost more than it gains.
-const FEW_HOLES: usize = 64;
+/// pages. The allocator fills a page again only when a 32nd of it is free, so evictions would soon
+/// cause as many holes again.
+const FEW_HOLES: usize = 24;
 
 /// The pages are in this many maps. One map of a large store would take many milliseconds to grow.
 const MAPS: usize = 256;
