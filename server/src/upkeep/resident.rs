@@ -11,6 +11,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use forebay_store::EvictionPolicy;
+
 use crate::node::Node;
 use crate::node::memory::{self, Resident};
 use crate::upkeep::compaction;
@@ -103,6 +105,10 @@ pub fn after_eviction(node: &Node, bytes: u64) {
 }
 
 fn help(node: &Node, evicted: u64) {
+    // Counting the empty pages takes longer the more memory there is.
+    if memory::resident() <= Room::lowest_mark(node.settings.maxmemory.load(Relaxed)) {
+        return;
+    }
     let resident = compaction::resident(node);
     let Some(room) = Room::of(node, &resident) else { return };
     let excess = room.excess(&resident);
@@ -130,16 +136,18 @@ fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
 }
 
 impl Room {
-    /// `None` without a limit.
+    /// `None` without a limit. If nothing may be evicted, nothing is reserved, because the node
+    /// would refuse writes earlier.
     fn of(node: &Node, resident: &Resident) -> Option<Room> {
         let limit = node.settings.maxmemory.load(Relaxed);
-        (limit > 0).then(|| Room::new(limit, resident.program))
+        let evicts = node.store.settings().policy() != EvictionPolicy::NoEviction;
+        (limit > 0).then(|| Room::new(limit, resident.program, if evicts { MOST_RESERVED_PERCENT } else { 0 }))
     }
 
-    fn new(limit: u64, program: u64) -> Room {
+    fn new(limit: u64, program: u64, most_reserved_percent: u64) -> Room {
         let percent = |share| limit / 100 * share;
         let needed = program + percent(SLACK_PERCENT).max(LEAST_SLACK);
-        let reserved = needed.saturating_sub(percent(PERCENT_OVER)).min(percent(MOST_RESERVED_PERCENT));
+        let reserved = needed.saturating_sub(percent(PERCENT_OVER)).min(percent(most_reserved_percent));
         let beyond = needed.max(percent(PERCENT_OVER) + reserved);
         Room { limit, reserved, ceiling: (limit - reserved).saturating_add(beyond), slack: beyond - program }
     }
@@ -148,6 +156,11 @@ impl Room {
     /// slack, because a compaction frees pages only in its second walk.
     fn excess(&self, resident: &Resident) -> u64 {
         resident.total.saturating_sub(self.ceiling - self.slack / 4)
+    }
+
+    /// Up to this many resident bytes, [`Self::excess`] is 0 for a program of any size.
+    fn lowest_mark(limit: u64) -> u64 {
+        limit.saturating_add(limit / 100 * (PERCENT_OVER * 3 / 4))
     }
 
     /// The bytes that must stay unallocated. `before` is the result of the previous call.
@@ -177,23 +190,25 @@ mod tests {
     #[test]
     fn from_256_mib_on_a_tenth_above_the_limit_is_enough_for_nine_tenths_of_it() {
         for limit in [256 * MIB, 1024 * MIB, 64 << 30] {
-            let room = Room::new(limit, PROGRAM);
+            let room = Room::new(limit, PROGRAM, MOST_RESERVED_PERCENT);
             assert!(room.ceiling <= limit + limit / 10 && room.reserved <= limit / 10, "{room:?}");
             assert_eq!(limit - room.reserved + PROGRAM + room.slack, room.ceiling);
+            assert_eq!(room.excess(&resident(Room::lowest_mark(limit), 0)), 0);
         }
-        assert_eq!(Room::new(1024 * MIB, PROGRAM).reserved, 0);
+        assert_eq!(Room::new(1024 * MIB, PROGRAM, MOST_RESERVED_PERCENT).reserved, 0);
+        assert_eq!(Room::new(256 * MIB, PROGRAM, 0).reserved, 0);
     }
 
     #[test]
     fn the_program_does_not_use_up_a_small_limit() {
-        let room = Room::new(MIB, PROGRAM);
+        let room = Room::new(MIB, PROGRAM, MOST_RESERVED_PERCENT);
         assert!(room.withheld(&resident(PROGRAM + 2 * MIB, 0), 0) < MIB / 10);
         assert_eq!(room.excess(&resident(PROGRAM + 2 * MIB, 0)), 0);
     }
 
     #[test]
     fn withheld_bytes_follow_resident_memory_within_bounds() {
-        let room = Room::new(1024 * MIB, PROGRAM);
+        let room = Room::new(1024 * MIB, PROGRAM, MOST_RESERVED_PERCENT);
         let settled = |resident, start| (0..1000).fold(start, |before, _| room.withheld(&resident, before));
         assert_eq!(room.withheld(&resident(2048 * MIB, 0), 0), 16 * MIB);
         assert_eq!(settled(resident(2048 * MIB, 0), 0), 256 * MIB);
