@@ -50,8 +50,8 @@ enum Measurement {
     Large(large::Options),
     Endurance(endurance::Options),
     Experiment(experiment::Options),
-    /// Runs all measurements except `hit-ratio`, `endurance` and the experiments. `compare` runs twice:
-    /// with one worker and with two.
+    /// Runs all measurements except `hit-ratio`, `endurance` and the experiments. `compare` runs
+    /// twice: with one worker and with two.
     All,
     HitRatio(hit_ratio::Options),
     #[command(hide = true)]

@@ -332,8 +332,8 @@ impl Node {
                 Verdict::Removed => return Err("this node was removed from the cluster".to_owned()),
             }
             let is_alone = verdict == Verdict::Granted && self.lease.remaining(sent).is_none();
-            // A grant proves that the leader has a quorum. If the leader dies, a renewal fails before
-            // the earliest election, so a follower's timer runs again in time.
+            // A grant proves that the leader has a quorum. If the leader dies, a renewal fails
+            // before the earliest election, so a follower's timer runs again in time.
             timer.set_running(verdict != Verdict::Granted);
             if is_alone {
                 // If another node asks to join, this lease gets an end, and Raft's log changes.

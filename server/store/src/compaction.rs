@@ -85,8 +85,8 @@ impl Compaction {
         self.density.unused()
     }
 
-    /// The bytes that the compaction has allocated only to keep other blocks out of some pages. They
-    /// would be unused otherwise, and are freed at its end.
+    /// The bytes that the compaction has allocated only to keep other blocks out of some pages.
+    /// They would be unused otherwise, and are freed at its end.
     pub fn plugged(&self) -> usize {
         self.plugs.bytes()
     }

@@ -1,11 +1,11 @@
 //! Prefetching the keys of a batch of commands, so that the cache misses of different keys overlap
 //! instead of adding up.
 //!
-//! A lookup reads the table of the key's slot, then a bucket of the index, then the entry. In a large store
-//! most of these reads are cache misses. Each read gets its address from the previous one, so it
-//! must wait. But the misses of different keys can overlap: the first cache line of every key is
-//! requested, then the second one of every key. By the time all first lines have been requested,
-//! the earliest of them have arrived.
+//! A lookup reads the table of the key's slot, then a bucket of the index, then the entry. In a
+//! large store most of these reads are cache misses. Each read gets its address from the previous
+//! one, so it must wait. But the misses of different keys can overlap: the first cache line of
+//! every key is requested, then the second one of every key. By the time all first lines have been
+//! requested, the earliest of them have arrived.
 
 use smallvec::SmallVec;
 

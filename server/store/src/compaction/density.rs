@@ -58,8 +58,8 @@ impl Density {
         }
     }
 
-    /// Continues to choose the sparsest pages, about as many as have `goal` bytes. Their blocks must
-    /// fit into the holes of the other pages. Returns false when the choice is complete.
+    /// Continues to choose the sparsest pages, about as many as have `goal` bytes. Their blocks
+    /// must fit into the holes of the other pages. Returns false when the choice is complete.
     pub(super) fn choose_more(&mut self, goal: usize) -> bool {
         match self.steps {
             map if map < MAPS => self.count(map),

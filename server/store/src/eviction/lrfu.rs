@@ -121,9 +121,9 @@ pub(super) fn outranks_by(rule: Rule, newcomer: u64, lowest_scored: u64) -> bool
     rule == Rule::Recency || newcomer >> TIME_BITS > lowest_scored >> TIME_BITS
 }
 
-/// A use of an entry below twice [`SMALL_ENTRY`] bytes has the most weight. Each doubling of the size
-/// takes one from it. The weights differ far less than the sizes, because uses are counted only up
-/// to [`MOST_USES`], and a large entry that is used all the time must stay.
+/// A use of an entry below twice [`SMALL_ENTRY`] bytes has the most weight. Each doubling of the
+/// size takes one from it. The weights differ far less than the sizes, because uses are counted
+/// only up to [`MOST_USES`], and a large entry that is used all the time must stay.
 const SMALL_ENTRY: usize = 128;
 const MOST_WEIGHT: u64 = 8;
 const LEAST_WEIGHT: u64 = 2;
