@@ -37,7 +37,7 @@ async fn a_member_with_a_damaged_log_returns_under_a_new_number() {
     let others =
         [NodeSetup::new(2).await.join_through(&first).await, NodeSetup::new(3).await.join_through(&first).await];
     let all_vote = async {
-        while others.iter().any(|node| node.voters().len() < 3) {
+        while others.iter().any(|node| node.voters().len() < 3 || node.votes_are_changing()) {
             tokio::time::sleep(Timing::default().heartbeat).await;
         }
     };
