@@ -1,13 +1,15 @@
 //! Writes of lists, sets and sorted sets reach the database. The tables and groups are the examples
 //! of `docs/writes.md`.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use forebay_redis_tests::cluster::link_proxy::{LinkConditions, LinkProxy};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::Forebay;
+use forebay_redis_tests::server::{Forebay, ForebayOptions};
 use forebay_redis_tests::sizes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -51,6 +53,11 @@ fn start(strategy: &str) -> (Database, Forebay) {
     let database = Database::start(&format!("{}{ROWS}", example("sql")));
     let groups = example("toml").replace("\"through\"", &format!("\"{strategy}\""));
     let server = Forebay::with_database(&database, &groups, &[]);
+    await_feed(&database, &server);
+    (database, server)
+}
+
+fn await_feed(database: &Database, server: &Forebay) {
     server.await_feed("wal");
     // At its start, the feed invalidates all keys that were loaded before.
     let mut client = server.connect();
@@ -59,7 +66,6 @@ fn start(strategy: &str) -> (Database, Forebay) {
     client.await_reply("ZSCORE board:us joe", &Reply::bulk("2"));
     database.await_confirmation();
     database.sql("TRUNCATE log");
-    (database, server)
 }
 
 /// Checks the reply to a command, and the rows that it has written.
@@ -97,6 +103,40 @@ fn a_write_of_a_leaderboard_saves_the_changed_members() {
     check("EXISTS board:asia", Reply::Integer(0), &[]);
     check("DEL board:eu board:asia", Reply::Integer(1), &["DELETE (eu,ann,1600)"]);
     check("ZCARD board:eu", Reply::Integer(0), &[]);
+}
+
+#[test]
+fn a_board_stays_cached_if_the_feed_reports_a_write_before_the_database_replies() {
+    const SLOW: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+    let database = Database::start(&format!("{}{ROWS}", example("sql")));
+    let link = LinkProxy::between(SLOW, Ipv4Addr::LOCALHOST, &[database.port()], 0);
+    let slow_url = database.url().replace("127.0.0.1", &SLOW.to_string());
+    let mut options = ForebayOptions::in_front_of(&slow_url, &example("toml"));
+    options.args.extend(["--feed-origin", &database.url(), "--origin-load-timeout", "20s"].map(str::to_owned));
+    let server = Forebay::start(options).expect("the node starts");
+    await_feed(&database, &server);
+    let mut client = server.connect();
+    assert_eq!(client.command("ZCARD board:eu"), Reply::Integer(2));
+    link.set(LinkConditions { delay: Duration::from_millis(200), ..LinkConditions::default() });
+    database.reset_statistics();
+    let before = client.figure("forebay", "invalidated_entries");
+    let feed_was_first = || {
+        assert!(!client.command("ZINCRBY board:eu 1 ann").is_error(""));
+        client.figure("forebay", "invalidated_entries") > before
+    };
+    assert!(eventually(TIMEOUT, feed_was_first));
+    let points = database.sql("SELECT points FROM scores WHERE player = 'ann'");
+    assert_eq!(client.command("ZRANGE board:eu 0 -1 WITHSCORES"), texts(&["bob", "900", "ann", &points]));
+    assert_eq!(database.statement_count("SELECT player, points"), 0, "the board was loaded again");
+
+    // The entry that the write has kept aside lacks the commit of another writer.
+    std::thread::scope(|scope| {
+        let write = scope.spawn(|| server.connect().command("ZADD board:eu 1 ann"));
+        database.await_sql("SELECT points FROM scores WHERE player = 'ann'", "1");
+        database.sql("UPDATE scores SET points = 2 WHERE player = 'bob'");
+        assert_eq!(write.join().expect("the write ends"), Reply::Integer(0));
+    });
+    client.await_reply("ZRANGE board:eu 0 -1 WITHSCORES", &texts(&["ann", "1", "bob", "2"]));
 }
 
 #[test]

@@ -48,6 +48,7 @@ pub fn apply(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: Re
         keyspace.remove(key);
     }
     if is_there {
+        node.writes.turns.offer_entry(key.bytes(), || keyspace.discard_value(key));
         keyspace.discard(key);
         if let Some(member) = node.member() {
             member.replication.record_eviction(key.slot(), key.db(), key.bytes());

@@ -64,21 +64,24 @@ pub struct Settled {
     pub has_moved: bool,
 }
 
-/// Makes the change at the origin and then in the cache. `_turn` is the key's turn, which ends when
+/// Makes the change at the origin and then in the cache. `turn` is the key's turn, which ends when
 /// this function returns.
 ///
 /// # Errors
 /// When the database has not made the change: then the cache stays as it was. Also when it is
 /// unknown whether the database has made the change: then the cache removes the key.
-pub async fn settle(node: &Node, change: Change, _turn: Turn) -> Result<Settled, CommandError> {
+pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, CommandError> {
     let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
     let counts = &node.writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
+    if matches!(change.after, After::Changed { .. }) && !change.rules.group.invalidated_by.is_empty() {
+        turn.keep_entry();
+    }
     let written = origin.write_all(change.group, vec![write], &|| true).await.pop();
     match written.unwrap_or(Err(WriteError::NoStatement)) {
         Ok(written) => {
             counts.written.fetch_add(1, Relaxed);
-            Ok(store(node, &change, &written).await)
+            Ok(store(node, &change, &written, &turn).await)
         }
         Err(error) => {
             let (count, word) = match &error {
@@ -88,6 +91,7 @@ pub async fn settle(node: &Node, change: Change, _turn: Turn) -> Result<Settled,
                 WriteError::Unknown { .. } => (&counts.unsure, "ORIGINUNSURE"),
             };
             count.fetch_add(1, Relaxed);
+            drop(turn.kept_entry());
             give_up(node, &change, matches!(error, WriteError::Unknown { .. }));
             Err(CommandError::from(format!("{word} {error}").replace(['\r', '\n'], " ")))
         }
@@ -128,9 +132,9 @@ enum Standing {
 
 /// Stores the new value. Replicas remove the old value first. Otherwise a replica could be promoted
 /// and serve the old value after a client has seen the new one.
-async fn store(node: &Node, change: &Change, written: &Written) -> Settled {
+async fn store(node: &Node, change: &Change, written: &Written, turn: &Turn) -> Settled {
     let rows = written.rows;
-    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written) {
+    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, turn) {
         Standing::Moved => {
             return Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: true };
         }
@@ -174,9 +178,10 @@ async fn store(node: &Node, change: &Change, written: &Written) -> Settled {
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
-fn remove_old_value(node: &Node, change: &Change, written: &Written) -> Standing {
+fn remove_old_value(node: &Node, change: &Change, written: &Written, turn: &Turn) -> Standing {
     let key = key_of(node, change);
     let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+    let kept = turn.kept_entry();
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     // A slot that is being handed over still belongs to this node: the handover waits for the end
     // of this write.
@@ -188,7 +193,8 @@ fn remove_old_value(node: &Node, change: &Change, written: &Written) -> Standing
     }
     keyspace.void_loads(&key);
     let former = match change.after {
-        After::Changed { .. } => keyspace.take(&key),
+        // If the feed has removed the entry for another writer's commit, `rules_to_keep` refuses it.
+        After::Changed { .. } => keyspace.take(&key).or(kept),
         After::Whole(_) => None,
     };
     keyspace.discard(&key);

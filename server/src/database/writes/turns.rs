@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
+use forebay_store::OwnedEntry;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
@@ -38,6 +39,10 @@ struct Keys {
 struct Queue {
     turn: Arc<Semaphore>,
     waiting: usize,
+    /// True while the running write needs the key's entry ([`Turn::keep_entry`]).
+    keeps_entry: bool,
+    /// The entry, if the feed has removed it from the cache during that time.
+    kept: Option<OwnedEntry>,
 }
 
 /// The turn of a key. Dropping it passes the turn to the next write.
@@ -46,7 +51,7 @@ pub struct Turn {
     // semaphore. In the other order, the next write could create a new semaphore and run while this
     // write still has its permit.
     _permit: OwnedSemaphorePermit,
-    _place: Place,
+    place: Place,
 }
 
 /// A write that waits for its turn, or has it.
@@ -61,7 +66,7 @@ impl Turns {
     pub async fn take(&self, key: &[u8], limit: Duration) -> Option<Turn> {
         let (place, turn) = self.line_up(key)?;
         let permit = tokio::time::timeout(limit, turn.acquire_owned()).await.ok()?.ok()?;
-        Some(Turn { _permit: permit, _place: place })
+        Some(Turn { _permit: permit, place })
     }
 
     fn line_up(&self, key: &[u8]) -> Option<(Place, Arc<Semaphore>)> {
@@ -70,7 +75,7 @@ impl Turns {
             return None;
         }
         let key = Bytes::copy_from_slice(key);
-        let new = || Queue { turn: Arc::new(Semaphore::new(1)), waiting: 0 };
+        let new = || Queue { turn: Arc::new(Semaphore::new(1)), waiting: 0, keeps_entry: false, kept: None };
         let queue = keys.by_key.entry(key.clone()).or_insert_with(new);
         if queue.waiting >= MAX_OF_KEY {
             return None;
@@ -79,6 +84,15 @@ impl Turns {
         let turn = Arc::clone(&queue.turn);
         keys.waiting += 1;
         Some((Place { line: Arc::clone(&self.line), key }, turn))
+    }
+
+    /// Calls `take` and keeps the entry that it returns, if the running write of the key has asked
+    /// for this. Call it under the lock of the key's shard.
+    pub fn offer_entry(&self, key: &[u8], take: impl FnOnce() -> Option<OwnedEntry>) {
+        let mut keys = self.line.keys.lock();
+        if let Some(queue) = keys.by_key.get_mut(key).filter(|queue| queue.keeps_entry && queue.kept.is_none()) {
+            queue.kept = take();
+        }
     }
 
     /// Writes that have their turn or wait for it.
@@ -106,6 +120,27 @@ impl Turns {
             }
             emptied.await;
         }
+    }
+}
+
+impl Turn {
+    /// Asks for the key's entry if the feed removes it from the cache. The feed can report the
+    /// write's own commit before the database's reply arrives. Without the entry, a write of one
+    /// member would then cause a load of the whole collection.
+    pub fn keep_entry(&self) {
+        self.with_queue(|queue| queue.keeps_entry = true);
+    }
+
+    /// Ends the request of [`Self::keep_entry`], and returns the entry if the feed has removed it.
+    pub fn kept_entry(&self) -> Option<OwnedEntry> {
+        self.with_queue(|queue| {
+            queue.keeps_entry = false;
+            queue.kept.take()
+        })?
+    }
+
+    fn with_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+        self.place.line.keys.lock().by_key.get_mut(&self.place.key).map(change)
     }
 }
 

@@ -42,6 +42,16 @@ impl Keyspace<'_> {
         Some(OwnedEntry { entry })
     }
 
+    /// As [`Self::discard`], but returns the entry as [`Self::take`] does. Removes nothing unless
+    /// the key has a value that clients can read.
+    pub fn discard_value(&mut self, key: &Key<'_>) -> Option<OwnedEntry> {
+        let place = self.find_live(key)?;
+        let mut entry = self.shard_mut(key).remove(key, place);
+        entry.clear_fill();
+        self.announce(key);
+        Some(OwnedEntry { entry })
+    }
+
     /// Stores an entry under a key for a client, and replaces the key's old entry.
     pub fn put(&mut self, key: &Key<'_>, owned: OwnedEntry) {
         let found = self.lookup(key);
