@@ -318,8 +318,10 @@ impl<'c> Trial<'c> {
         }
         client.await_figure("groups_version", 1);
         let began = Instant::now();
-        // The value does not fit into the free part of the journal's last block.
-        let reply = client.command(&format!("SET item:-1 {}", "x".repeat(BLOCK)));
+        // The value fits neither into the journal's last block, nor into the blocks that the Raft
+        // log frees on a full disk when it shrinks.
+        let log_size = fs::metadata(self.crashed.data.path().join(LOG)).expect("the log").len() as usize;
+        let reply = client.command(&format!("SET item:-1 {}", "x".repeat(BLOCK + log_size)));
         let behaviour = match self.damage {
             _ if reply.is_error("ORIGINBEHIND") => "starts; refuses new writes until the repair".to_owned(),
             Removed if self.file == LOG => "starts as a new node, without its groups".to_owned(),
