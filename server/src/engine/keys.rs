@@ -56,8 +56,9 @@ impl Engine {
         Ok(positions.iter().filter_map(|&at| args.get(at as usize)).map(|bytes| self.key(db, bytes)).collect())
     }
 
+    /// A key with its slot and hash.
     #[inline]
-    pub(super) fn key<'a>(&self, db: u16, bytes: &'a [u8]) -> Key<'a> {
+    pub fn key<'a>(&self, db: u16, bytes: &'a [u8]) -> Key<'a> {
         self.node.store.key(db, forebay_cluster::slot_of(bytes), bytes)
     }
 

@@ -43,6 +43,13 @@ impl<'k> Key<'k> {
         Key { db, ..self }
     }
 
+    /// The key for [`Store::prefetch`](crate::Store::prefetch), which needs no name. No lookup finds
+    /// it.
+    #[inline]
+    pub fn without_name(self) -> Key<'static> {
+        Key { db: self.db, slot: self.slot, hash: self.hash, bytes: &[] }
+    }
+
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
         self.hash

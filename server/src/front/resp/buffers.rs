@@ -113,6 +113,12 @@ impl DecodedRequests {
         self.requests[self.next..self.decoded].iter().map(|request| request.frame.args(&input[request.bytes.clone()]))
     }
 
+    /// True if the input has at most `most` decoded requests, and none of them has begun to run.
+    #[inline]
+    pub(super) fn are_few(&self, most: usize) -> bool {
+        self.next == 0 && self.decoded <= most && self.large.is_none()
+    }
+
     /// Takes the input buffer, if it has one large request and nothing else. The store can then
     /// keep a value in this memory.
     pub(super) fn take_large(&mut self, input: &mut BytesMut) -> Option<Bytes> {

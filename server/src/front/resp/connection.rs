@@ -19,6 +19,7 @@ use tokio_util::io::poll_read_buf;
 use tracing::debug;
 
 use super::buffers::{Buffers, READ_BYTES};
+use super::gather;
 use super::pending::Pending;
 use super::pipeline::{Progress, after_request, prefetch, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
@@ -264,6 +265,10 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
             if let Some(missing) = self.decode()? {
                 return self.make_room(missing);
             }
+            if gather::may_pause() && self.announce_keys() {
+                gather::pause(&self.engine.node().store).await;
+                self.session.now = self.engine.node().clock.unix_millis();
+            }
             match self.run_decoded()? {
                 Progress::Done => {}
                 Progress::Flush => self.flush().await?,
@@ -291,6 +296,18 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         // client, so the one after it must be decoded with the new limits.
         let most = if limits.authenticated { BATCH_REQUESTS } else { 1 };
         requests.decode(&mut self.decoder, input, &limits, most).map_err(|error| self.refuse(error))
+    }
+
+    /// Announces the first argument of each decoded request, which is the key of most commands.
+    /// Returns false if a pause would gain nothing.
+    fn announce_keys(&self) -> bool {
+        let Some(buffers) = &self.buffers else { return false };
+        let Buffers { input, requests, .. } = &**buffers;
+        if !requests.are_few(gather::MAX_REQUESTS) || input.len() > READ_BYTES {
+            return false;
+        }
+        let keys = requests.remaining(input).filter_map(|args| args.get(1));
+        keys.map(|key| gather::announce(self.engine.key(self.session.db, key))).count() > 0
     }
 
     /// Runs decoded requests until one has to wait.

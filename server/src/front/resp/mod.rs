@@ -3,6 +3,7 @@
 
 mod buffers;
 mod connection;
+mod gather;
 mod pending;
 mod pipeline;
 mod scheduler;

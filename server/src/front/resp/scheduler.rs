@@ -34,6 +34,7 @@ use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
 use slab::{Slab, VacantEntry};
 
+use super::gather;
 use super::shared_socket::{SharedReadiness, SharedSocket};
 use super::socket::{Readiness, Socket};
 
@@ -149,7 +150,7 @@ impl Scheduler {
         let waker = TaskWaker::waker(MAIN, &self.woken);
         waker.wake_by_ref();
         let mut events = Events::with_capacity(EVENTS);
-        let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(QUIET_EVENTS));
+        let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(gather::CONNECTIONS));
         // Returns true when the main future is done.
         let mut poll_woken = |woken: &mut Vec<Arc<TaskWaker>>| {
             for _ in 0..POLLS_PER_ROUND {
@@ -190,6 +191,8 @@ impl Scheduler {
                 }
                 arrivals::end_round();
                 clients.drain(..).for_each(|key| tasks.poll_woken(key));
+            } else if count > QUIET_EVENTS {
+                tasks.poll_together(&events, &mut clients);
             } else {
                 tasks.handle(&events, |key, task| tasks.poll(key, task));
             }
@@ -316,6 +319,20 @@ impl Tasks {
                 None => {}
             }
         }
+    }
+
+    /// Polls the tasks of the events, and lets them pause until several have read their requests
+    /// ([`gather`]). `paused` is empty before and after.
+    fn poll_together(&self, events: &Events, paused: &mut Vec<usize>) {
+        self.handle(events, |key, task| {
+            if gather::allow_pause(|| self.poll(key, task)) {
+                paused.push(key);
+            }
+            if paused.len() == gather::CONNECTIONS {
+                paused.drain(..).for_each(|key| self.poll_woken(key));
+            }
+        });
+        paused.drain(..).for_each(|key| self.poll_woken(key));
     }
 
     /// Polls a woken task, if it still exists. If it has ended and its key belongs to another task

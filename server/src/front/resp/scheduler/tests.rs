@@ -1,9 +1,10 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc;
+use std::sync::{Barrier, mpsc};
 use std::thread::JoinHandle;
 
+use forebay_store::{Store, StoreConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
@@ -83,6 +84,53 @@ fn several_clients_are_served_until_they_close() {
     for _ in 0..3 {
         clients.iter_mut().for_each(assert_echo);
     }
+    drop(clients);
+    thread.end();
+}
+
+#[test]
+fn connections_of_a_busy_round_pause_in_groups_and_all_continue() {
+    const CLIENTS: usize = 2 * gather::CONNECTIONS + 5;
+    let store = Arc::new(Store::new(StoreConfig::default()));
+    let (holding, (notes, noted)) = (Arc::new(Barrier::new(2)), mpsc::channel());
+    let held = Arc::clone(&holding);
+    let thread = Thread::start(move |mut socket| {
+        let (store, held, notes) = (Arc::clone(&store), Arc::clone(&held), notes.clone());
+        async move {
+            let mut byte = [0];
+            while let Ok(1) = socket.read(&mut byte).await {
+                match &byte {
+                    b"h" => (0..2).for_each(|_| _ = held.wait()),
+                    b"p" if gather::may_pause() => {
+                        notes.send(1).expect("the test receives");
+                        gather::announce(store.key(0, 1, b"key"));
+                        gather::pause(&store).await;
+                        notes.send(-1).expect("the test receives");
+                    }
+                    _ => {}
+                }
+                socket.write_all(&byte).await.expect("written");
+            }
+        }
+    });
+    let mut clients: Vec<_> = (0..=CLIENTS).map(|_| thread.connect()).collect();
+    clients.iter_mut().for_each(assert_echo);
+    // The first client holds the thread, so that the requests of the others arrive in one round.
+    clients[0].write_all(b"h").expect("written");
+    holding.wait();
+    clients[1..].iter_mut().for_each(|client| client.write_all(b"p").expect("written"));
+    holding.wait();
+    clients.iter_mut().for_each(|client| client.read_exact(&mut [0]).expect("an answer"));
+    let mut paused = 0;
+    let most = noted.try_iter().fold(0, |most, change| {
+        paused += change;
+        most.max(paused)
+    });
+    assert_eq!((most, paused), (gather::CONNECTIONS as i32, 0));
+
+    clients[0].write_all(b"p").expect("written");
+    clients[0].read_exact(&mut [0]).expect("an answer");
+    assert_eq!(noted.try_iter().count(), 0, "a single client has paused");
     drop(clients);
     thread.end();
 }
