@@ -146,8 +146,10 @@ impl<'b> Batch<'_, 'b> {
     /// This node does not read the keys of requests that it has sent to other nodes.
     #[inline]
     pub fn prefetch(&self, session: &Session) {
-        match session.ahead {
+        match &session.ahead {
             None => self.prefetch_keys(self.keys),
+            // The batch is prepared again after the wait.
+            Some(ahead) if ahead.has_awaited() => {}
             Some(_) => {
                 self.prefetch_keys(
                     &self.keys.iter().filter(|key| self.topology.is_here(key.slot())).copied().collect::<Keys<'_>>(),

@@ -252,9 +252,8 @@ impl Engine {
         self.account(session, command, args, clock, failed);
     }
 
-    /// Waits for the answer to the bundle that the next request was sent in ([`Wait::Ahead`]).
-    /// After that, begin the request again: it takes its result from this answer, and does not run
-    /// twice.
+    /// Waits for the answers to the requests that were sent ahead ([`Wait::Ahead`]). After that,
+    /// begin the next request again: it takes its result from its answer, and does not run twice.
     pub async fn answered_ahead(&self, session: &mut Session) {
         if let Some(ahead) = &mut session.ahead {
             ahead.answered().await;

@@ -98,15 +98,21 @@ impl Ahead {
         self.bundles.iter().any(|bundle| bundle.sent.to == owner && matches!(bundle.state, BundleState::Waiting(_)))
     }
 
-    /// Waits until the owner has answered the next request's bundle.
+    /// True if any bundle is still unanswered.
+    pub(crate) fn has_awaited(&self) -> bool {
+        self.bundles.iter().any(|bundle| matches!(bundle.state, BundleState::Waiting(_)))
+    }
+
+    /// Waits until all owners have answered. After each wait, the remaining requests are prepared
+    /// again, so one wait for all bundles is cheaper than a wait for each.
     pub(crate) async fn answered(&mut self) {
-        let Some(RequestState::Sent(bundle)) = self.order.front() else { return };
-        let state = &mut self.bundles[*bundle].state;
-        if let BundleState::Waiting(call) = state {
-            *state = match call.await {
-                Ok(answers) => BundleState::Answered(answers),
-                Err(error) => BundleState::Failed(error),
-            };
+        for Bundle { state, .. } in &mut self.bundles {
+            if let BundleState::Waiting(call) = state {
+                *state = match call.await {
+                    Ok(answers) => BundleState::Answered(answers),
+                    Err(error) => BundleState::Failed(error),
+                };
+            }
         }
     }
 }
