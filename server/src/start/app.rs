@@ -133,7 +133,7 @@ impl App {
         background: &Handle,
     ) -> Result<App, StartError> {
         let engine = Arc::new(Engine::new(Arc::clone(&node), background.clone()));
-        let mut housekeeping = housekeeping::start(&node, background);
+        let mut housekeeping = housekeeping::start(&node, background)?;
         let (workers, threads) = resp::Workers::start(node.identity.worker_threads, &engine, tls.as_ref(), background)?;
         let workers = Arc::new(workers);
         if let Some(joining) = joining {

@@ -2,46 +2,63 @@
 //! connections. The other subscribes to changes of keys that this node's clients track (CLIENT
 //! TRACKING) and other nodes own.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
+use std::{io, thread};
 
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::client::clients::Order;
-use crate::client::tracking::listen;
+use crate::client::tracking::{self, listen};
 use crate::node::Node;
 use crate::node::memory;
-use crate::upkeep::{beat, eviction, expiry, resident};
+use crate::upkeep::{eviction, expiry, resident};
 
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the tasks. They end when the returned set is shut down.
-pub fn start(node: &Arc<Node>, background: &Handle) -> JoinSet<()> {
+///
+/// # Errors
+/// If the system cannot create a thread.
+pub fn start(node: &Arc<Node>, background: &Handle) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
-    tasks.spawn_on(check_periodically(Arc::clone(node)), background);
+    let (running, stopped) = mpsc::channel();
+    let checked = Arc::clone(node);
+    // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
+    thread::Builder::new().name("housekeeping".to_owned()).spawn(move || check_periodically(&checked, &stopped))?;
     let listening = listen::listen(Arc::clone(node));
-    tasks.spawn_on(async move { match listening.await {} }, background);
-    tasks
+    let listening = async move {
+        let _running: Sender<Infallible> = running;
+        match listening.await {}
+    };
+    tasks.spawn_on(listening, background);
+    Ok(tasks)
 }
 
-async fn check_periodically(node: Arc<Node>) {
-    let (mut interval, mut resident) = (beat::every(INTERVAL), resident::Check::default());
+/// Runs until the sender of `stopped` is dropped.
+fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
+    let mut resident = resident::Check::default();
     memory::keep_empty_pages();
     loop {
-        interval.tick().await;
         if !node.is_upkeep_paused(node.clock.unix_millis()) {
-            resident.run(&node);
-            expiry::notify_if_due(&node, INTERVAL);
-            eviction::notify_if_short(&node);
-            node.tracking.shrink_table(&node);
-            close_idle(&node);
-            close_stalled(&node);
+            resident.run(node);
+            expiry::notify_if_due(node, INTERVAL);
+            eviction::notify_if_short(node);
+            node.tracking.shrink_table(node);
+            close_idle(node);
+            close_stalled(node);
         }
+        tracking::clear_up(node);
         node.telemetry.sample_rates(node.clock.unix_millis());
+        if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
     }
 }
 

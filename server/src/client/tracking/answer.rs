@@ -34,7 +34,7 @@ pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
 
 /// Removes the subscribers whose tokens have ended. If no subscriber is left and no client tracks,
 /// the store stops its reports of changes.
-pub(super) fn clear_up(node: &Node) {
+pub fn clear_up(node: &Node) {
     let subscribers = &node.tracking.subscribers;
     if !subscribers.is_empty() && subscribers.clear_up(Instant::now()) {
         node.tracking.decide(node);

@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::message::{self, Change, ChangedKeys, SubscriptionRequest};
 use super::subscribers::SIGN_OF_LIFE;
-use super::{Reader, Writer, answer};
+use super::{Reader, Writer};
 use crate::cluster::Cluster;
 use crate::node::Node;
 
@@ -66,8 +66,7 @@ enum OwnerAnswer {
 
 type PendingAnswer = Pin<Box<dyn Future<Output = Answered> + Send>>;
 
-/// Listens to all owners while clients of this node track keys. Also ends the subscriptions of
-/// other nodes that no longer send requests. Never returns.
+/// Listens to all owners while clients of this node track keys. Never returns.
 pub async fn listen(node: Arc<Node>) -> Infallible {
     let mut checks = crate::upkeep::beat::every(CHECK_INTERVAL);
     let Some(cluster) = &node.cluster else {
@@ -84,12 +83,14 @@ pub async fn listen(node: Arc<Node>) -> Infallible {
         is_out_of_touch: false,
     };
     loop {
+        // Read before `follow`, so that one more check stops the listening after the last client.
+        let has_clients = node.tracking.has_clients();
         listener.follow();
         tokio::select! {
             Some(answered) = listener.pending.next(), if !listener.pending.is_empty() => listener.take(answered),
             _ = changes.changed() => {}
             () = node.tracking.subscriptions.wants_more.notified() => {}
-            _ = checks.tick() => answer::clear_up(&node),
+            _ = checks.tick(), if has_clients || node.tracking.has_clients() => {}
         }
     }
 }

@@ -78,7 +78,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::client::clients::id::ClientId;
-pub use answer::answer_listener;
+pub use answer::{answer_listener, clear_up};
 use broadcast::Prefixes;
 pub use notify::{Burst, watch};
 use subscribers::Subscribers;
