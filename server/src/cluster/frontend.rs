@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::follow::publish;
-use super::{Cluster, Participant, PeerThread};
+use super::{Cluster, Participant, RuntimeThread};
 use crate::config::FrontendConfig;
 use crate::node::Node;
 use crate::start::app::StartError;
@@ -36,7 +36,7 @@ use crate::start::app::StartError;
 pub fn as_frontend(config: &FrontendConfig, workers: usize, access: &Access) -> Result<Cluster, StartError> {
     let FrontendConfig { join, discover, peer_port, dns_server } = config;
     let seeds = Seeds::new(join.clone(), discover.as_ref(), *peer_port, *dns_server)?;
-    let thread = PeerThread::start()?;
+    let thread = RuntimeThread::start("peers")?;
     let watcher = Arc::new(Watcher::new(seeds, access.clone()));
     let watched = Arc::clone(&watcher);
     let peers = Peers::new(thread.handle().clone(), workers, access.clone(), move || watched.is_in_touch());

@@ -31,7 +31,7 @@ pub use formats::Formats;
 pub use former::FormerSlots;
 pub use frontend::{as_frontend, follow_as_frontend};
 pub use start::{JoiningMember, join};
-pub use thread::PeerThread;
+pub use thread::RuntimeThread;
 
 /// The state that only a process in a cluster has.
 pub struct Cluster {
@@ -39,7 +39,7 @@ pub struct Cluster {
     pub peers: Peers,
     /// The thread for connections outside the worker threads, such as those for HTTP requests and
     /// for replication. Each worker thread has its own connections to other nodes.
-    pub thread: PeerThread,
+    pub thread: RuntimeThread,
     /// The number of requests that were forwarded to other nodes.
     pub forwarded: AtomicU64,
     pub former_slots: FormerSlots,
@@ -64,6 +64,8 @@ pub struct Member {
     /// `--min-acks`: the number of nodes, including the owner, that must have a write before it is
     /// acknowledged.
     pub min_acks: u8,
+    /// Runs Raft and renews the lease.
+    _raft_thread: RuntimeThread,
 }
 
 impl Cluster {

@@ -16,7 +16,7 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 
 use super::replication::{self, FeedOpener, ReplicationHost};
-use super::{Cluster, Member, Participant, PeerThread, duties, follow};
+use super::{Cluster, Member, Participant, RuntimeThread, duties, follow};
 use crate::config::{ClusterConfig, Config};
 use crate::database::groups::GroupsService;
 use crate::engine::Engine;
@@ -89,7 +89,9 @@ pub async fn join(
         access: access.clone(),
         timing: Timing::default(),
     };
-    let membership = Arc::new(Membership::start(membership, listeners.raft).await?);
+    let raft_thread = RuntimeThread::start("raft")?;
+    let started = raft_thread.handle().spawn(Membership::start(membership, listeners.raft)).await;
+    let membership = Arc::new(started.map_err(std::io::Error::other)??);
     let hot = Hot::default();
     let member = Member {
         replication: Arc::new(Replication::new(Arc::clone(&hot.grants))),
@@ -98,8 +100,9 @@ pub async fn join(
         lease: membership.lease(),
         membership: Arc::clone(&membership),
         min_acks: cluster.min_acks,
+        _raft_thread: raft_thread,
     };
-    let (thread, lease) = (PeerThread::start()?, membership.lease());
+    let (thread, lease) = (RuntimeThread::start("peers")?, membership.lease());
     let has_lease = move || lease.holds(Instant::now());
     let parts = Cluster {
         participant: Participant::Member(member),

@@ -1,9 +1,6 @@
-//! A thread for connections to other nodes. Each worker thread has its own connections. This thread
-//! has all others, such as those for requests over HTTP and for replication.
-//!
-//! There is only one such thread. A forwarded request and its reply pass through four gRPC tasks. A
-//! runtime with several threads would wake each task on another thread, which takes more time than
-//! the rest of the request.
+//! A thread with a runtime of its own. A gRPC call and its reply pass through four tasks. A runtime
+//! with several threads would wake each task on another thread, which takes more time than the rest
+//! of the call.
 
 use std::io;
 use std::thread;
@@ -11,21 +8,21 @@ use std::thread;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
-/// The thread. It ends when this is dropped, or earlier by [`PeerThread::stop`].
-pub struct PeerThread {
+/// The thread. It ends when this is dropped, or earlier by [`RuntimeThread::stop`].
+pub struct RuntimeThread {
     handle: Handle,
     stop: CancellationToken,
 }
 
-impl PeerThread {
+impl RuntimeThread {
     /// # Errors
     /// When the system cannot start a thread.
-    pub fn start() -> io::Result<PeerThread> {
+    pub fn start(name: &str) -> io::Result<RuntimeThread> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (handle, stop) = (runtime.handle().clone(), CancellationToken::new());
         let stopped = stop.clone();
-        thread::Builder::new().name("peers".to_owned()).spawn(move || runtime.block_on(stopped.cancelled()))?;
-        Ok(PeerThread { handle, stop })
+        thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(stopped.cancelled()))?;
+        Ok(RuntimeThread { handle, stop })
     }
 
     /// The handle for running tasks on the thread.
@@ -39,7 +36,7 @@ impl PeerThread {
     }
 }
 
-impl Drop for PeerThread {
+impl Drop for RuntimeThread {
     fn drop(&mut self) {
         self.stop();
     }
