@@ -41,6 +41,11 @@ const MOST_WITHHELD: u64 = 4;
 /// Requests check the resident memory whenever they have evicted this many bytes.
 const CHECKED_EVERY: u64 = 128 << 10;
 
+/// If resident memory exceeds its ceiling by this fraction of the limit, a request compacts for
+/// this many turns. That slows the writers down, but a container's memory limit may be near.
+const FAR_ABOVE: u64 = 32;
+const URGENT_TURNS: u32 = 6;
+
 /// The most bytes that a request returns to the system, which takes about half a millisecond.
 const RETURNED_BY_REQUEST: u64 = 2 << 20;
 
@@ -118,13 +123,8 @@ fn help(node: &Node, evicted: u64) {
     let returned = memory::give_back(excess.min(RETURNED_BY_REQUEST));
     if returned < excess.min(RETURNED_BY_REQUEST) {
         let goal = compaction::goal(node, &resident, Some(room.slack / 2));
-        compaction::help(node, goal, time_to_help(evicted));
+        compaction::help(node, goal, room.time_to_help(&resident, evicted));
     }
-}
-
-/// Closing the holes of evicted bytes moves several times as many bytes, and visits all entries.
-fn time_to_help(evicted: u64) -> Duration {
-    TURN * (evicted / CHECKED_EVERY).clamp(1, 2) as u32
 }
 
 /// Adjusts the part of `maxmemory` that may not be allocated.
@@ -156,6 +156,14 @@ impl Room {
     /// slack, because a compaction frees pages only in its second walk.
     fn excess(&self, resident: &Resident) -> u64 {
         resident.total.saturating_sub(self.ceiling - self.slack / 4)
+    }
+
+    /// Closing the holes of evicted bytes moves several times as many bytes, and visits all entries.
+    fn time_to_help(&self, resident: &Resident, evicted: u64) -> Duration {
+        match resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE) {
+            true => TURN * URGENT_TURNS,
+            false => TURN * (evicted / CHECKED_EVERY).clamp(1, 2) as u32,
+        }
     }
 
     /// Up to this many resident bytes, [`Self::excess`] is 0 for a program of any size.
@@ -204,6 +212,14 @@ mod tests {
         let room = Room::new(MIB, PROGRAM, MOST_RESERVED_PERCENT);
         assert!(room.withheld(&resident(PROGRAM + 2 * MIB, 0), 0) < MIB / 10);
         assert_eq!(room.excess(&resident(PROGRAM + 2 * MIB, 0)), 0);
+    }
+
+    #[test]
+    fn requests_compact_longer_when_resident_memory_is_far_above_its_ceiling() {
+        let room = Room::new(256 * MIB, PROGRAM, MOST_RESERVED_PERCENT);
+        let time = |above, evicted| room.time_to_help(&resident(room.ceiling + above, 0), evicted);
+        assert_eq!([time(MIB, CHECKED_EVERY), time(8 * MIB, 64 * MIB)], [TURN, 2 * TURN]);
+        assert_eq!(time(9 * MIB, CHECKED_EVERY), Duration::from_millis(3));
     }
 
     #[test]
