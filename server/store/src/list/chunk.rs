@@ -12,6 +12,10 @@ use crate::prefetch::fetch_line;
 /// without moving the others.
 const GROWTH_SHARE: usize = 4;
 
+/// The same for room in front. It is larger, because each such growth copies the buffer, and leaves
+/// a hole in the allocator's memory.
+const FRONT_GROWTH_SHARE: usize = 2;
+
 #[derive(Clone, Default)]
 pub(super) struct Chunk {
     /// The packed elements, behind `start` unused bytes. These make room for elements that are
@@ -111,7 +115,7 @@ impl Chunk {
         self.start += removed;
         if self.start < added {
             let kept = self.packed();
-            let start = added.max(kept.len() / GROWTH_SHARE);
+            let start = added.max(kept.len() / FRONT_GROWTH_SHARE);
             let mut buffer = Vec::with_capacity(start + kept.len());
             buffer.resize(start, 0);
             buffer.extend_from_slice(kept);
