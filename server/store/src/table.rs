@@ -105,7 +105,7 @@ impl<R> Table<R> {
 
     /// First step of a lookup: prefetches the first cache line that it will read. `None` if the
     /// table is empty.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) -> Option<PrefetchedBucket<'_, R>> {
         let (_, bucket) = self.buckets.addressed(hash)?;
         fetch_line(bucket);
