@@ -169,18 +169,22 @@ impl Replication {
     /// returns true. Sends this change to the replicas. `serves` is called for every slot, under
     /// its shard's lock. Returns the records that replicas must process, as [`Self::record`] does.
     pub fn flush(&self, store: &Store, db: Option<u16>, serves: &mut dyn FnMut(u16) -> bool) -> (Garbage, Recorded) {
-        let mut flushed = SlotSet::new();
+        let mut replicated = SlotSet::new();
         let garbage = store.flush_slots(db, &mut |slot| {
+            // The cache misses of 16,384 logs would take several milliseconds.
+            forebay_store::prefetch_value(self.log(store.flushed_soon_after(slot)));
             let mut log = self.log(slot).lock();
             let is_flushed = serves(slot) && log.is_owner();
             if is_flushed {
                 self.grants.changed_slot(slot, db);
                 log.send_effect(slot, Effect::Flush { db }, |_, _| ());
-                flushed.insert(slot);
+                if !log.replicas.is_empty() {
+                    replicated.insert(slot);
+                }
             }
             is_flushed
         });
-        (garbage, self.seen_in(&flushed))
+        (garbage, self.seen_in(&replicated))
     }
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {

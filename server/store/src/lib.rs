@@ -83,7 +83,7 @@ pub use list::{Elements, ListMut, ListRef};
 pub use loads::Fence;
 pub use object_type::{Encoding, ObjectType};
 pub use placement::SLOTS;
-pub use prefetch::MAX_PREFETCHED;
+pub use prefetch::{MAX_PREFETCHED, prefetch_value};
 pub use set::{Member, Members, SetMut, SetRef};
 pub use settings::Settings;
 pub use sorted_set::{Ranked, SortedSetMut, SortedSetRef};

@@ -79,7 +79,7 @@ impl Store {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn prefetch_unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, PrefetchedBucket<'_, Entry>)) {
         self.unless_locked(key, |shard, table| {
             if let Some(bucket) = table.prefetch(key.hash()) {
@@ -88,7 +88,7 @@ impl Store {
         });
     }
 
-    #[inline]
+    #[inline(always)]
     fn unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, &Table<Entry>)) {
         if let Some(shard) = self.cell_of(key.slot()).try_lock() {
             if let Some(table) = shard.table(key) {
@@ -103,6 +103,13 @@ impl Store {
 #[inline]
 pub(crate) fn fetch_for_scan(bytes: &[u8]) {
     bytes[..bytes.len().min(MAX_SCAN_PREFETCHED)].iter().step_by(CACHE_LINE).for_each(|byte| fetch_line(byte));
+}
+
+/// Prefetches all cache lines of a value.
+#[inline]
+pub fn prefetch_value<T>(value: &T) {
+    let start = std::ptr::from_ref(value).cast::<u8>();
+    (0..size_of::<T>() + CACHE_LINE).step_by(CACHE_LINE).for_each(|offset| fetch_line(start.wrapping_add(offset)));
 }
 
 /// Prefetches the cache line at this address, which need not be valid.

@@ -9,7 +9,7 @@ use crate::garbage::Garbage;
 use crate::key::{HashSeed, Key};
 use crate::keyspace::Keyspace;
 use crate::locking::{LockedShard, LockedShards, ShardCell};
-use crate::placement::Placement;
+use crate::placement::{Placement, SLOTS};
 use crate::settings::Settings;
 use crate::shard::Shard;
 use crate::watch::{Watch, Watcher};
@@ -178,6 +178,13 @@ impl Store {
             shard.void_loads(db);
         }
         garbage
+    }
+
+    /// A slot that [`Self::flush_slots`] reaches a few calls after `slot`. The caller can prefetch
+    /// its own data of that slot.
+    pub fn flushed_soon_after(&self, slot: u16) -> u16 {
+        const CALLS: usize = 4;
+        ((usize::from(slot) + CALLS * self.cells.len()) % usize::from(SLOTS)) as u16
     }
 
     /// Exchanges two databases atomically. Their loads in progress become invalid.
