@@ -11,6 +11,7 @@ use forebay_origin::{
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
 use smallvec::SmallVec;
 
+use super::turns::Keeper;
 use super::{Turn, fields};
 use crate::command::error::CommandError;
 use crate::engine::fill;
@@ -74,14 +75,13 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
     let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
     let counts = &node.writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
-    if matches!(change.after, After::Changed { .. }) && !change.rules.group.invalidated_by.is_empty() {
-        turn.keep_entry();
-    }
+    let needs_entry = matches!(change.after, After::Changed { .. }) && !change.rules.group.invalidated_by.is_empty();
+    let keeper = needs_entry.then(|| turn.keeper());
     let written = origin.write_all(change.group, vec![write], &|| true).await.pop();
     match written.unwrap_or(Err(WriteError::NoStatement)) {
         Ok(written) => {
             counts.written.fetch_add(1, Relaxed);
-            Ok(store(node, &change, &written, &turn).await)
+            Ok(store(node, &change, &written, keeper.as_ref()).await)
         }
         Err(error) => {
             let (count, word) = match &error {
@@ -91,7 +91,7 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
                 WriteError::Unknown { .. } => (&counts.unsure, "ORIGINUNSURE"),
             };
             count.fetch_add(1, Relaxed);
-            drop(turn.kept_entry());
+            free(node, keeper.as_ref().and_then(Keeper::take));
             give_up(node, &change, matches!(error, WriteError::Unknown { .. }));
             Err(CommandError::from(format!("{word} {error}").replace(['\r', '\n'], " ")))
         }
@@ -132,15 +132,18 @@ enum Standing {
 
 /// Stores the new value. Replicas remove the old value first. Otherwise a replica could be promoted
 /// and serve the old value after a client has seen the new one.
-async fn store(node: &Node, change: &Change, written: &Written, turn: &Turn) -> Settled {
+async fn store(node: &Node, change: &Change, written: &Written, keeper: Option<&Keeper<'_>>) -> Settled {
     let rows = written.rows;
-    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, turn) {
+    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, keeper) {
         Standing::Moved => {
             return Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: true };
         }
         Standing::Owned { recorded, fence, former, revocations } => (recorded, fence, former, revocations),
     };
-    let Some(fence) = fence else { return Settled { rows, recorded, revocations, has_moved: false } };
+    let Some(fence) = fence else {
+        free(node, former);
+        return Settled { rows, recorded, revocations, has_moved: false };
+    };
     if let (Some(member), false) = (node.member(), recorded.is_empty()) {
         let limit = node.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
         let gone = tokio::time::timeout(limit, member.replication.held_by_all(&recorded)).await;
@@ -174,18 +177,20 @@ async fn store(node: &Node, change: &Change, written: &Written, turn: &Turn) -> 
     let mut garbage = std::mem::take(keyspace.garbage());
     drop(keyspace);
     node.reclaimer.take_over(&mut garbage);
+    free(node, former);
     Settled { rows, recorded, revocations, has_moved: false }
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
-fn remove_old_value(node: &Node, change: &Change, written: &Written, turn: &Turn) -> Standing {
+fn remove_old_value(node: &Node, change: &Change, written: &Written, keeper: Option<&Keeper<'_>>) -> Standing {
     let key = key_of(node, change);
     let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-    let kept = turn.kept_entry();
+    let mut kept = keeper.and_then(Keeper::take);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     // A slot that is being handed over still belongs to this node: the handover waits for the end
     // of this write.
     if !node.roles.get(key.slot()).owns() {
+        free(node, kept);
         return Standing::Moved;
     }
     if let Some(xid) = written.xid {
@@ -193,10 +198,11 @@ fn remove_old_value(node: &Node, change: &Change, written: &Written, turn: &Turn
     }
     keyspace.void_loads(&key);
     let former = match change.after {
-        // If the feed has removed the entry for another writer's commit, `rules_to_keep` refuses it.
-        After::Changed { .. } => keyspace.take(&key).or(kept),
+        // If the kept entry lacks another writer's commit, `rules_to_keep` refuses it.
+        After::Changed { .. } => keyspace.take(&key).or_else(|| kept.take()),
         After::Whole(_) => None,
     };
+    free(node, kept);
     keyspace.discard(&key);
     let recorded = node.member().map(|member| member.replication.record_entry(&mut keyspace, &key)).unwrap_or_default();
     let grants = node.member().map(|member| &member.hot.grants);
@@ -280,6 +286,13 @@ fn snapshot_with_change(change: &Change, written: &Written) -> Option<Arc<Snapsh
         }
         (WriteChange::Save(NewValue::Fields(_)), None) => None,
         _ => written.snapshot.clone(),
+    }
+}
+
+/// Frees an entry on another thread if it is large.
+fn free(node: &Node, entry: Option<OwnedEntry>) {
+    if let Some(entry) = entry {
+        node.reclaimer.take_over(&mut entry.into_garbage());
     }
 }
 

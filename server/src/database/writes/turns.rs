@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,8 @@ struct Line {
     keys: Mutex<Keys>,
     /// Notified when a key has no more writes waiting or running.
     emptied: Notify,
+    /// The number of [`Keeper`]s, so that the feed rarely needs the lock.
+    keepers: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -39,7 +42,7 @@ struct Keys {
 struct Queue {
     turn: Arc<Semaphore>,
     waiting: usize,
-    /// True while the running write needs the key's entry ([`Turn::keep_entry`]).
+    /// True while the running write has a [`Keeper`].
     keeps_entry: bool,
     /// The entry, if the feed has removed it from the cache during that time.
     kept: Option<OwnedEntry>,
@@ -53,6 +56,11 @@ pub struct Turn {
     _permit: OwnedSemaphorePermit,
     place: Place,
 }
+
+/// Receives the entry of a write's key, if the feed removes it from the cache. The feed can report
+/// the write's own commit before the database's reply arrives. Without the entry, a write of one
+/// member would then cause a load of the whole collection.
+pub struct Keeper<'t>(&'t Place);
 
 /// A write that waits for its turn, or has it.
 struct Place {
@@ -86,9 +94,12 @@ impl Turns {
         Some((Place { line: Arc::clone(&self.line), key }, turn))
     }
 
-    /// Calls `take` and keeps the entry that it returns, if the running write of the key has asked
-    /// for this. Call it under the lock of the key's shard.
+    /// Calls `take` and keeps the entry that it returns, if the running write of the key has a
+    /// [`Keeper`]. Call it under the lock of the key's shard.
     pub fn offer_entry(&self, key: &[u8], take: impl FnOnce() -> Option<OwnedEntry>) {
+        if self.line.keepers.load(Relaxed) == 0 {
+            return;
+        }
         let mut keys = self.line.keys.lock();
         if let Some(queue) = keys.by_key.get_mut(key).filter(|queue| queue.keeps_entry && queue.kept.is_none()) {
             queue.kept = take();
@@ -124,23 +135,35 @@ impl Turns {
 }
 
 impl Turn {
-    /// Asks for the key's entry if the feed removes it from the cache. The feed can report the
-    /// write's own commit before the database's reply arrives. Without the entry, a write of one
-    /// member would then cause a load of the whole collection.
-    pub fn keep_entry(&self) {
-        self.with_queue(|queue| queue.keeps_entry = true);
+    /// Creates the write's only keeper.
+    pub fn keeper(&self) -> Keeper<'_> {
+        self.place.line.keepers.fetch_add(1, Relaxed);
+        self.place.with_queue(|queue| queue.keeps_entry = true);
+        Keeper(&self.place)
     }
+}
 
-    /// Ends the request of [`Self::keep_entry`], and returns the entry if the feed has removed it.
-    pub fn kept_entry(&self) -> Option<OwnedEntry> {
-        self.with_queue(|queue| {
+impl Keeper<'_> {
+    /// The entry that the feed has removed. The keeper receives no further one.
+    pub fn take(&self) -> Option<OwnedEntry> {
+        self.0.with_queue(|queue| {
             queue.keeps_entry = false;
             queue.kept.take()
         })?
     }
+}
 
+impl Drop for Keeper<'_> {
+    fn drop(&mut self) {
+        // The next write of the key must not get this entry, because it may lack a later change.
+        drop(self.take());
+        self.0.line.keepers.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Place {
     fn with_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
-        self.place.line.keys.lock().by_key.get_mut(&self.place.key).map(change)
+        self.line.keys.lock().by_key.get_mut(&self.key).map(change)
     }
 }
 
@@ -159,6 +182,8 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
+    use forebay_store::{Expiry, Store, StoreConfig};
+
     use super::*;
 
     const LONG: Duration = Duration::from_secs(60);
@@ -200,6 +225,25 @@ mod tests {
         drop(places);
         drop(turn);
         assert!(turns.take(b"a", LONG).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn an_entry_is_kept_only_for_the_write_that_has_asked_for_it() {
+        let (turns, store) = (Turns::default(), Store::new(StoreConfig::default()));
+        let key = store.key(0, 0, b"a");
+        store.lock(0, 0).set_string(&key, b"value", Expiry::At(1));
+        let offer = || turns.offer_entry(b"a", || store.lock(0, 0).copy_of(&key));
+        let (turn, _next) = (turns.take(b"a", LONG).await.unwrap(), turns.line_up(b"a"));
+        offer();
+        assert!(turn.keeper().take().is_none());
+        let keeper = turn.keeper();
+        offer();
+        assert!(keeper.take().is_some());
+        drop(keeper);
+        let abandoned = turn.keeper();
+        offer();
+        drop(abandoned);
+        assert!(turn.keeper().take().is_none());
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use super::Keyspace;
 use crate::UnixMillis;
 use crate::entry::{Entry, Meta};
 use crate::entry_ref::ValueRef;
+use crate::garbage::Garbage;
 use crate::key::Key;
 use crate::object_type::ObjectType;
 
@@ -17,6 +18,13 @@ impl OwnedEntry {
     /// The time at which the value expires.
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.entry.deadline()
+    }
+
+    /// Frees a small entry at once, and returns a large one for later.
+    pub fn into_garbage(self) -> Garbage {
+        let mut garbage = Garbage::default();
+        garbage.add(self.entry);
+        garbage
     }
 
     /// The value's type.
