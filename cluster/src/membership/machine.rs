@@ -68,15 +68,15 @@ impl Machine {
         }
     }
 
-    fn apply_one(&mut self, entry: Entry) -> Applied {
+    async fn apply_one(&mut self, entry: Entry) -> io::Result<Applied> {
         self.applied = Some(entry.log_id());
         match entry.payload {
-            EntryPayload::Blank => Applied::Unchanged,
+            EntryPayload::Blank => Ok(Applied::Unchanged),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(self.applied, membership);
-                Applied::Unchanged
+                Ok(Applied::Unchanged)
             }
-            EntryPayload::Normal(command) => self.content.run(command),
+            EntryPayload::Normal(command) => self.content.run(command).await,
         }
     }
 
@@ -97,8 +97,8 @@ impl Machine {
 }
 
 impl Content {
-    fn run(&mut self, command: Command) -> Applied {
-        match command {
+    async fn run(&mut self, command: Command) -> io::Result<Applied> {
+        Ok(match command {
             Command::Form { cluster, copies } if self.state.epoch() == 0 => {
                 self.state = ClusterState::new(cluster, copies);
                 Applied::Unchanged
@@ -108,16 +108,20 @@ impl Content {
             Command::Form { .. } => Applied::Unchanged,
             Command::Change { id, change } => {
                 if let Some((_, applied)) = self.answered.iter().rev().find(|(earlier, _)| *earlier == id) {
-                    return applied.clone();
+                    return Ok(applied.clone());
                 }
-                let applied = self.state.apply(change);
+                // Placing the slots of a large cluster would delay the heartbeats on this thread.
+                let mut state = self.state.clone();
+                let applying = tokio::task::spawn_blocking(move || (state.apply(change), state));
+                let (applied, state) = applying.await.map_err(io::Error::other)?;
+                self.state = state;
                 if self.answered.len() == MAX_ANSWERED {
                     self.answered.pop_front();
                 }
                 self.answered.push_back((id, applied.clone()));
                 applied
             }
-        }
+        })
     }
 }
 
@@ -135,7 +139,7 @@ impl RaftStateMachine<Types> for Machine {
     {
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
-            let answer = self.apply_one(entry);
+            let answer = self.apply_one(entry).await?;
             // Publishes first, so that a proposer that receives the answer finds its change in the
             // state.
             self.publish().await;
