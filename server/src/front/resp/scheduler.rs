@@ -17,6 +17,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
 use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use forebay_cluster::peer::{arrivals, inline};
 use mio::net::TcpStream;
+use mio::unix::SourceFd;
 use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
 use slab::{Slab, VacantEntry};
@@ -268,6 +270,13 @@ impl Drop for DropAllTasks {
 pub(super) struct Registered {
     key: usize,
     tasks: Rc<Tasks>,
+}
+
+impl Registered {
+    /// Ends the events of the socket. Closing it is not enough while a duplicate is open.
+    pub(super) fn deregister(&self, socket: BorrowedFd<'_>) {
+        let _closing = self.tasks.registry.deregister(&mut SourceFd(&socket.as_raw_fd()));
+    }
 }
 
 impl Drop for Registered {

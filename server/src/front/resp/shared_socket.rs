@@ -21,7 +21,7 @@ use super::socket::{Readiness, Socket};
 pub(super) struct SharedSocket {
     socket: Socket,
     readiness: Rc<SharedReadiness>,
-    _registered: Registered,
+    registered: Registered,
 }
 
 /// The state of a shared socket, and the wakers of the tasks that wait for it.
@@ -50,11 +50,17 @@ impl SharedReadiness {
 impl SharedSocket {
     pub(super) fn new(stream: TcpStream, readiness: Rc<SharedReadiness>, registered: Registered) -> SharedSocket {
         let socket = Socket::new(stream, Rc::clone(&readiness.state));
-        SharedSocket { socket, readiness, _registered: registered }
+        SharedSocket { socket, readiness, registered }
     }
 
     fn socket(&mut self) -> Pin<&mut Socket> {
         Pin::new(&mut self.socket)
+    }
+}
+
+impl Drop for SharedSocket {
+    fn drop(&mut self) {
+        self.registered.deregister(self.socket.as_fd());
     }
 }
 
