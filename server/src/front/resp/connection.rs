@@ -267,6 +267,9 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
             }
             if gather::may_pause() && self.announce_keys() {
                 gather::pause(&self.engine.node().store).await;
+                if self.session.client.ordered() == Order::Kill {
+                    return Err(End::AtOnce);
+                }
                 self.session.now = self.engine.node().clock.unix_millis();
             }
             match self.run_decoded()? {
