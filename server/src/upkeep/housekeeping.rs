@@ -1,6 +1,6 @@
-//! Background tasks of a node. One keeps memory below its limit, and closes idle or stalled
-//! connections. The other subscribes to changes of keys that this node's clients track (CLIENT
-//! TRACKING) and other nodes own.
+//! Background work of a node. A thread keeps memory below its limit, wakes the workers for expiry,
+//! and closes idle or stalled connections. A task subscribes to changes of keys that this node's
+//! clients track (CLIENT TRACKING) and other nodes own.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::upkeep::{eviction, expiry, resident};
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the tasks. They end when the returned set is shut down.
+/// Starts the thread and the task. They end when the returned set is shut down.
 ///
 /// # Errors
 /// If the system cannot create a thread.
@@ -32,12 +32,13 @@ pub fn start(node: &Arc<Node>, background: &Handle) -> io::Result<JoinSet<()>> {
     let checked = Arc::clone(node);
     // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
     thread::Builder::new().name("housekeeping".to_owned()).spawn(move || check_periodically(&checked, &stopped))?;
-    let listening = listen::listen(Arc::clone(node));
-    let listening = async move {
+    let keeping_thread = async move {
         let _running: Sender<Infallible> = running;
-        match listening.await {}
+        std::future::pending().await
     };
-    tasks.spawn_on(listening, background);
+    tasks.spawn_on(keeping_thread, background);
+    let listening = listen::listen(Arc::clone(node));
+    tasks.spawn_on(async move { match listening.await {} }, background);
     Ok(tasks)
 }
 
