@@ -1,7 +1,7 @@
 //! Active compaction. When much more memory is resident than in use, it moves values out of the
 //! allocator's sparse pages, so that these pages become empty.
 //!
-//! The housekeeping task decides when a compaction is needed. The first worker runs it between
+//! The housekeeping thread decides when a compaction is needed. The first worker runs it between
 //! requests, and requests that evict entries may help ([`super::resident`]). All of them continue
 //! the same compaction. A page can have blocks from all shards of this node's store, and to empty
 //! the page, one compaction must know all of its blocks.
@@ -29,10 +29,11 @@ const LONGEST_PAUSE: UnixMillis = 120_000;
 const LITTLE: u64 = 50;
 const MUCH: u64 = 16;
 
-/// The resident memory. Holes that no compaction can close count as a part of the program.
+/// The resident memory. Holes that no compaction can close count as a part of the program, until
+/// they have gone by themselves.
 pub fn resident(node: &Node) -> Resident {
     let now = Resident::now(node.telemetry.program_size);
-    let lasting = node.compactions.lasting_holes.load(Relaxed).min(now.holes);
+    let lasting = node.compactions.lasting_holes.fetch_min(now.holes, Relaxed).min(now.holes);
     Resident { program: now.program + lasting, holes: now.holes - lasting, ..now }
 }
 
