@@ -41,7 +41,7 @@ unsafe extern "C" {
     /// The bytes of the pages that have become empty, and have not been returned to the system.
     #[link_name = "forebay_empty_size"]
     pub safe fn empty_size() -> usize;
-    /// Returns empty pages to the system, until they have `wanted` bytes. Returns their size.
+    /// Returns empty pages to the system, and stops after about `wanted` bytes. Returns their size.
     #[link_name = "forebay_return_empty"]
     pub safe fn return_empty(wanted: usize) -> usize;
 }

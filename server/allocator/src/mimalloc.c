@@ -53,7 +53,7 @@ void forebay_begin_with_small_pages(void) {
 // That thread may be serving requests. After this call, only `forebay_return_empty` returns pages.
 void forebay_keep_empty(void) { mi_option_set(mi_option_purge_delay, LONG_MAX / 1024); }
 
-// Of 64 slices, the smallest pages, those that are empty and may still be resident.
+// Returns a bit for each of 64 slices (the smallest pages) that is empty and may be resident.
 static mi_bfield_t empty_slices(mi_arena_t* arena, size_t field) {
   const size_t chunk = field / MI_BCHUNK_FIELDS, at = field % MI_BCHUNK_FIELDS;
   const mi_bfield_t freed = mi_atomic_load_relaxed(&arena->slices_purge->chunks[chunk].bfields[at]);

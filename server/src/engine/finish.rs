@@ -32,7 +32,7 @@ pub enum Wait {
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
     Forward { call: Call, sent: Sent },
-    /// The reply to a bundle of requests that were sent ahead; this request is one of them.
+    /// The replies to all requests that were sent ahead; this request is one of them.
     Ahead,
     /// The owners of its keys: each runs the part with its own keys.
     Split(Merge),

@@ -38,8 +38,8 @@ pub fn used() -> u64 {
     (TOTAL.load(Relaxed) + mine).max(0) as u64
 }
 
-/// Leaves allocated bytes out of [`used`], because they only fill holes. Before or after they are
-/// freed, the negative number must follow.
+/// Leaves allocated bytes out of [`used`], because they only fill holes. Call it again with
+/// `-bytes` when they are freed.
 pub fn discount(bytes: i64) {
     count(-bytes);
 }
@@ -101,7 +101,7 @@ pub fn keep_empty_pages() {
     mimalloc::keep_empty();
 }
 
-/// Returns empty pages to the system, until they have `bytes` bytes. Returns their size.
+/// Returns empty pages to the system, and stops after about `bytes` bytes. Returns their size.
 pub fn give_back(bytes: u64) -> u64 {
     mimalloc::return_empty(usize::try_from(bytes).unwrap_or(usize::MAX)) as u64
 }

@@ -5,7 +5,7 @@
 //! exceeds `maxmemory`, because entries may then use only a part of `maxmemory`
 //! ([`resident`](super::resident)).
 //!
-//! The housekeeping task notices that memory is short. The first worker evicts entries between
+//! The housekeeping thread notices that memory is short. The first worker evicts entries between
 //! requests. Requests that need memory evict entries themselves (`engine/gates.rs`).
 
 use std::convert::Infallible;

@@ -18,8 +18,8 @@ use crate::node::memory::{self, Resident};
 use crate::upkeep::compaction;
 use crate::upkeep::turns::TURN;
 
-/// Resident memory may exceed the limit by this percentage. One point remains below 10 % for the
-/// time until the next check.
+/// Resident memory may exceed the limit by this percentage. The target is 10 %, and the last
+/// percent covers the growth until the next check.
 const PERCENT_OVER: u64 = 9;
 
 /// The least room for holes and empty pages: this percentage of the limit, or [`LEAST_SLACK`].
@@ -136,8 +136,8 @@ fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
 }
 
 impl Room {
-    /// `None` without a limit. If nothing may be evicted, nothing is reserved, because the node
-    /// would refuse writes earlier.
+    /// `None` without a limit. If nothing may be evicted, no room is reserved for the program,
+    /// because the node would always refuse writes before the limit.
     fn of(node: &Node, resident: &Resident) -> Option<Room> {
         let limit = node.settings.maxmemory.load(Relaxed);
         let evicts = node.store.settings().policy() != EvictionPolicy::NoEviction;
@@ -158,7 +158,7 @@ impl Room {
         resident.total.saturating_sub(self.ceiling - self.slack / 4)
     }
 
-    /// Closing the holes of evicted bytes moves several times as many bytes, and visits all entries.
+    /// Closing the holes of evicted bytes moves several times as many, and visits all entries.
     fn time_to_help(&self, resident: &Resident, evicted: u64) -> Duration {
         match resident.total > self.ceiling.saturating_add(self.limit / FAR_ABOVE) {
             true => TURN * URGENT_TURNS,
@@ -173,9 +173,9 @@ impl Room {
 
     /// The bytes that must stay unallocated. `before` is the result of the previous call.
     ///
-    /// Holes that exceed the slack are withheld, too. The result approaches this number by one step
-    /// in each call, and steps down are a quarter as large as steps up. Holes do not count beyond
-    /// the memory above the ceiling, because an eviction itself causes holes.
+    /// The resident bytes above the ceiling are withheld, too, under any policy. The result
+    /// approaches this number by one step in each call, and steps down are a quarter as large as
+    /// steps up. Holes below the ceiling do not count, because an eviction itself causes holes.
     fn withheld(&self, resident: &Resident, before: u64) -> u64 {
         let above = (resident.total.saturating_sub(resident.empty)).saturating_sub(self.ceiling);
         let wanted = (self.reserved + above).min(self.limit / MOST_WITHHELD);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn from_256_mib_on_a_tenth_above_the_limit_is_enough_for_nine_tenths_of_it() {
+    fn ceiling_and_reserve_stay_within_a_tenth_of_large_limits() {
         for limit in [256 * MIB, 1024 * MIB, 64 << 30] {
             let room = Room::new(limit, PROGRAM, MOST_RESERVED_PERCENT);
             assert!(room.ceiling <= limit + limit / 10 && room.reserved <= limit / 10, "{room:?}");

@@ -43,8 +43,8 @@ impl<'k> Key<'k> {
         Key { db, ..self }
     }
 
-    /// The key for [`Store::prefetch`](crate::Store::prefetch), which needs no name. No lookup finds
-    /// it.
+    /// The key for [`Store::prefetch`](crate::Store::prefetch), which needs no name. Use it for
+    /// nothing else.
     #[inline]
     pub fn without_name(self) -> Key<'static> {
         Key { db: self.db, slot: self.slot, hash: self.hash, bytes: &[] }

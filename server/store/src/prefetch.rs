@@ -35,8 +35,7 @@ impl Store {
     /// covered. The function never waits for a lock: it skips the keys of locked shards. These
     /// include shards that the caller itself has locked by a [`Keyspace`](crate::Keyspace).
     ///
-    /// It takes about 150 instructions per key. This pays off for two or more keys, right before
-    /// they are used.
+    /// It pays off for two or more keys, right before they are used.
     pub fn prefetch(&self, keys: &[Key<'_>]) {
         let keys = &keys[..keys.len().min(MAX_PREFETCHED)];
         for key in keys {

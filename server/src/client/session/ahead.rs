@@ -104,7 +104,8 @@ impl Ahead {
     }
 
     /// Waits until all owners have answered. After each wait, the remaining requests are prepared
-    /// again, so one wait for all bundles is cheaper than a wait for each.
+    /// again, so one wait for all bundles is cheaper than a wait for each. A slow owner therefore
+    /// also delays the local requests before its own ones, whose replies would wait anyway.
     pub(crate) async fn answered(&mut self) {
         for Bundle { state, .. } in &mut self.bundles {
             if let BundleState::Waiting(call) = state {

@@ -1,9 +1,9 @@
 //! Prefetches the keys of several connections together.
 //!
-//! A client without a pipeline has one key in a request, and its lookup waits for three cache misses
-//! in a row. So in a busy round, a connection pauses after it has decoded its request, and the
-//! scheduler lets the next connections read theirs. The first connection that continues prefetches
-//! the keys of all of them, so that their cache misses overlap.
+//! Without a pipeline, a request has one key, and its lookup waits for three cache misses in a row.
+//! So in a busy round, a connection pauses after it has decoded its request, and the next
+//! connections read theirs. The first connection that continues prefetches the keys of all of them,
+//! so that their cache misses overlap.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -52,7 +52,7 @@ pub(super) fn announce(key: Key<'_>) {
     let _full = KEYS.with_borrow_mut(|keys| keys.try_push(key.without_name()));
 }
 
-/// Waits for the next poll, and prefetches the announced keys unless another connection has done so.
+/// Waits for the next poll. Then prefetches the announced keys, unless another connection has.
 #[inline]
 pub(super) fn pause(store: &Store) -> impl Future<Output = ()> {
     std::future::poll_fn(move |_| {
