@@ -105,7 +105,10 @@ impl Chunk {
 
     pub(super) fn compact(&mut self, visit: &mut Visit<'_>) {
         if visit.must_move(self.buffer.as_ptr(), self.allocated()) {
-            *self = Chunk::new(self.packed().to_vec(), self.len);
+            // The room stays. Without it, the next element would copy the buffer again.
+            let mut moved = Vec::with_capacity(self.buffer.capacity());
+            moved.extend_from_slice(&self.buffer);
+            self.buffer = moved;
         }
     }
 
