@@ -11,7 +11,7 @@ use forebay_origin::{
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
 use smallvec::SmallVec;
 
-use super::turns::Keeper;
+use super::turns::EntryReceiver;
 use super::{Turn, fields};
 use crate::command::error::CommandError;
 use crate::engine::fill;
@@ -76,12 +76,12 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
     let counts = &node.writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
     let needs_entry = matches!(change.after, After::Changed { .. }) && !change.rules.group.invalidated_by.is_empty();
-    let keeper = needs_entry.then(|| turn.keeper());
+    let receiver = needs_entry.then(|| turn.receiver());
     let written = origin.write_all(change.group, vec![write], &|| true).await.pop();
     match written.unwrap_or(Err(WriteError::NoStatement)) {
         Ok(written) => {
             counts.written.fetch_add(1, Relaxed);
-            Ok(store(node, &change, &written, keeper.as_ref()).await)
+            Ok(store(node, &change, &written, receiver.as_ref()).await)
         }
         Err(error) => {
             let (count, word) = match &error {
@@ -91,7 +91,7 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
                 WriteError::Unknown { .. } => (&counts.unsure, "ORIGINUNSURE"),
             };
             count.fetch_add(1, Relaxed);
-            free(node, keeper.as_ref().and_then(Keeper::take));
+            free(node, receiver.as_ref().and_then(EntryReceiver::take));
             give_up(node, &change, matches!(error, WriteError::Unknown { .. }));
             Err(CommandError::from(format!("{word} {error}").replace(['\r', '\n'], " ")))
         }
@@ -132,9 +132,9 @@ enum Standing {
 
 /// Stores the new value. Replicas remove the old value first. Otherwise a replica could be promoted
 /// and serve the old value after a client has seen the new one.
-async fn store(node: &Node, change: &Change, written: &Written, keeper: Option<&Keeper<'_>>) -> Settled {
+async fn store(node: &Node, change: &Change, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Settled {
     let rows = written.rows;
-    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, keeper) {
+    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, receiver) {
         Standing::Moved => {
             return Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: true };
         }
@@ -182,10 +182,10 @@ async fn store(node: &Node, change: &Change, written: &Written, keeper: Option<&
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
-fn remove_old_value(node: &Node, change: &Change, written: &Written, keeper: Option<&Keeper<'_>>) -> Standing {
+fn remove_old_value(node: &Node, change: &Change, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Standing {
     let key = key_of(node, change);
     let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-    let mut kept = keeper.and_then(Keeper::take);
+    let mut kept = receiver.and_then(EntryReceiver::take);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     // A slot that is being handed over still belongs to this node: the handover waits for the end
     // of this write.

@@ -28,8 +28,8 @@ struct Line {
     keys: Mutex<Keys>,
     /// Notified when a key has no more writes waiting or running.
     emptied: Notify,
-    /// The number of [`Keeper`]s, so that the feed rarely needs the lock.
-    keepers: AtomicUsize,
+    /// The number of [`EntryReceiver`]s, so that the feed rarely needs the lock.
+    receivers: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -42,8 +42,8 @@ struct Keys {
 struct Queue {
     turn: Arc<Semaphore>,
     waiting: usize,
-    /// True while the running write has a [`Keeper`].
-    keeps_entry: bool,
+    /// True while the running write has an [`EntryReceiver`].
+    has_receiver: bool,
     /// The entry, if the feed has removed it from the cache during that time.
     kept: Option<OwnedEntry>,
 }
@@ -60,7 +60,7 @@ pub struct Turn {
 /// Receives the entry of a write's key, if the feed removes it from the cache. The feed can report
 /// the write's own commit before the database's reply arrives. Without the entry, a write of one
 /// member would then cause a load of the whole collection.
-pub struct Keeper<'t>(&'t Place);
+pub struct EntryReceiver<'t>(&'t Place);
 
 /// A write that waits for its turn, or has it.
 struct Place {
@@ -83,7 +83,7 @@ impl Turns {
             return None;
         }
         let key = Bytes::copy_from_slice(key);
-        let new = || Queue { turn: Arc::new(Semaphore::new(1)), waiting: 0, keeps_entry: false, kept: None };
+        let new = || Queue { turn: Arc::new(Semaphore::new(1)), waiting: 0, has_receiver: false, kept: None };
         let queue = keys.by_key.entry(key.clone()).or_insert_with(new);
         if queue.waiting >= MAX_OF_KEY {
             return None;
@@ -94,14 +94,14 @@ impl Turns {
         Some((Place { line: Arc::clone(&self.line), key }, turn))
     }
 
-    /// Calls `take` and keeps the entry that it returns, if the running write of the key has a
-    /// [`Keeper`]. Call it under the lock of the key's shard.
+    /// Calls `take` and keeps the entry that it returns, if the running write of the key has an
+    /// [`EntryReceiver`]. Call it under the lock of the key's shard.
     pub fn offer_entry(&self, key: &[u8], take: impl FnOnce() -> Option<OwnedEntry>) {
-        if self.line.keepers.load(Relaxed) == 0 {
+        if self.line.receivers.load(Relaxed) == 0 {
             return;
         }
         let mut keys = self.line.keys.lock();
-        if let Some(queue) = keys.by_key.get_mut(key).filter(|queue| queue.keeps_entry && queue.kept.is_none()) {
+        if let Some(queue) = keys.by_key.get_mut(key).filter(|queue| queue.has_receiver && queue.kept.is_none()) {
             queue.kept = take();
         }
     }
@@ -135,29 +135,29 @@ impl Turns {
 }
 
 impl Turn {
-    /// Creates the write's only keeper.
-    pub fn keeper(&self) -> Keeper<'_> {
-        self.place.line.keepers.fetch_add(1, Relaxed);
-        self.place.with_queue(|queue| queue.keeps_entry = true);
-        Keeper(&self.place)
+    /// Creates the write's only receiver.
+    pub fn receiver(&self) -> EntryReceiver<'_> {
+        self.place.line.receivers.fetch_add(1, Relaxed);
+        self.place.with_queue(|queue| queue.has_receiver = true);
+        EntryReceiver(&self.place)
     }
 }
 
-impl Keeper<'_> {
-    /// The entry that the feed has removed. The keeper receives no further one.
+impl EntryReceiver<'_> {
+    /// The entry that the feed has removed. The receiver gets no further one.
     pub fn take(&self) -> Option<OwnedEntry> {
         self.0.with_queue(|queue| {
-            queue.keeps_entry = false;
+            queue.has_receiver = false;
             queue.kept.take()
         })?
     }
 }
 
-impl Drop for Keeper<'_> {
+impl Drop for EntryReceiver<'_> {
     fn drop(&mut self) {
         // The next write of the key must not get this entry, because it may lack a later change.
         drop(self.take());
-        self.0.line.keepers.fetch_sub(1, Relaxed);
+        self.0.line.receivers.fetch_sub(1, Relaxed);
     }
 }
 
@@ -235,15 +235,15 @@ mod tests {
         let offer = || turns.offer_entry(b"a", || store.lock(0, 0).copy_of(&key));
         let (turn, _next) = (turns.take(b"a", LONG).await.unwrap(), turns.line_up(b"a"));
         offer();
-        assert!(turn.keeper().take().is_none());
-        let keeper = turn.keeper();
+        assert!(turn.receiver().take().is_none());
+        let receiver = turn.receiver();
         offer();
-        assert!(keeper.take().is_some());
-        drop(keeper);
-        let abandoned = turn.keeper();
+        assert!(receiver.take().is_some());
+        drop(receiver);
+        let abandoned = turn.receiver();
         offer();
         drop(abandoned);
-        assert!(turn.keeper().take().is_none());
+        assert!(turn.receiver().take().is_none());
     }
 
     #[tokio::test]
