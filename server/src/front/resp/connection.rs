@@ -19,7 +19,7 @@ use tokio_util::io::poll_read_buf;
 use tracing::debug;
 
 use super::buffers::{Buffers, READ_BYTES};
-use super::gather;
+use super::joint_prefetch;
 use super::pending::Pending;
 use super::pipeline::{Progress, after_request, prefetch, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
@@ -265,8 +265,8 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
             if let Some(missing) = self.decode()? {
                 return self.make_room(missing);
             }
-            if gather::may_pause() && self.announce_keys() {
-                gather::pause(&self.engine.node().store).await;
+            if joint_prefetch::may_pause() && self.announce_keys() {
+                joint_prefetch::pause(&self.engine.node().store).await;
                 if self.session.client.ordered() == Order::Kill {
                     return Err(End::AtOnce);
                 }
@@ -306,11 +306,11 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     fn announce_keys(&self) -> bool {
         let Some(buffers) = &self.buffers else { return false };
         let Buffers { input, requests, .. } = &**buffers;
-        if !requests.are_few(gather::MAX_REQUESTS) || input.len() > READ_BYTES {
+        if !requests.are_few(joint_prefetch::MAX_REQUESTS) || input.len() > READ_BYTES {
             return false;
         }
         let keys = requests.remaining(input).filter_map(|args| args.get(1));
-        keys.map(|key| gather::announce(self.engine.key(self.session.db, key))).count() > 0
+        keys.map(|key| joint_prefetch::announce(self.engine.key(self.session.db, key))).count() > 0
     }
 
     /// Runs decoded requests until one has to wait.

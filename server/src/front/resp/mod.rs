@@ -3,7 +3,7 @@
 
 mod buffers;
 mod connection;
-mod gather;
+mod joint_prefetch;
 mod pending;
 mod pipeline;
 mod scheduler;

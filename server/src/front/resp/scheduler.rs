@@ -36,7 +36,7 @@ use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
 use slab::{Slab, VacantEntry};
 
-use super::gather;
+use super::joint_prefetch;
 use super::shared_socket::{SharedReadiness, SharedSocket};
 use super::socket::{Readiness, Socket};
 
@@ -152,7 +152,7 @@ impl Scheduler {
         let waker = TaskWaker::waker(MAIN, &self.woken);
         waker.wake_by_ref();
         let mut events = Events::with_capacity(EVENTS);
-        let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(gather::CONNECTIONS));
+        let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(joint_prefetch::CONNECTIONS));
         // Returns true when the main future is done.
         let mut poll_woken = |woken: &mut Vec<Arc<TaskWaker>>| {
             for _ in 0..POLLS_PER_ROUND {
@@ -331,13 +331,13 @@ impl Tasks {
     }
 
     /// Polls the tasks of the events, and lets them pause until several have read their requests
-    /// ([`gather`]). `paused` is empty before and after.
+    /// ([`joint_prefetch`]). `paused` is empty before and after.
     fn poll_together(&self, events: &Events, paused: &mut Vec<usize>) {
         self.handle(events, |key, task| {
-            if gather::allow_pause(|| self.poll(key, task)) {
+            if joint_prefetch::allow_pause(|| self.poll(key, task)) {
                 paused.push(key);
             }
-            if paused.len() == gather::CONNECTIONS {
+            if paused.len() == joint_prefetch::CONNECTIONS {
                 paused.drain(..).for_each(|key| self.poll_woken(key));
             }
         });

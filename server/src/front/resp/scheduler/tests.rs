@@ -90,7 +90,7 @@ fn several_clients_are_served_until_they_close() {
 
 #[test]
 fn connections_of_a_busy_round_pause_in_groups_and_all_continue() {
-    const CLIENTS: usize = 2 * gather::CONNECTIONS + 5;
+    const CLIENTS: usize = 2 * joint_prefetch::CONNECTIONS + 5;
     let store = Arc::new(Store::new(StoreConfig::default()));
     let (holding, (notes, noted)) = (Arc::new(Barrier::new(2)), mpsc::channel());
     let held = Arc::clone(&holding);
@@ -101,10 +101,10 @@ fn connections_of_a_busy_round_pause_in_groups_and_all_continue() {
             while let Ok(1) = socket.read(&mut byte).await {
                 match &byte {
                     b"h" => (0..2).for_each(|_| _ = held.wait()),
-                    b"p" if gather::may_pause() => {
+                    b"p" if joint_prefetch::may_pause() => {
                         notes.send(1).expect("the test receives");
-                        gather::announce(store.key(0, 1, b"key"));
-                        gather::pause(&store).await;
+                        joint_prefetch::announce(store.key(0, 1, b"key"));
+                        joint_prefetch::pause(&store).await;
                         notes.send(-1).expect("the test receives");
                     }
                     _ => {}
@@ -126,7 +126,7 @@ fn connections_of_a_busy_round_pause_in_groups_and_all_continue() {
         paused += change;
         most.max(paused)
     });
-    assert_eq!((most, paused), (gather::CONNECTIONS as i32, 0));
+    assert_eq!((most, paused), (joint_prefetch::CONNECTIONS as i32, 0));
 
     clients[0].write_all(b"p").expect("written");
     clients[0].read_exact(&mut [0]).expect("an answer");
