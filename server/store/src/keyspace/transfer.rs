@@ -43,20 +43,19 @@ impl Keyspace<'_> {
     /// [`FillInfo`](crate::FillInfo). The origin was queried for this key only, so under another
     /// key the value does not count as loaded.
     pub fn take(&mut self, key: &Key<'_>) -> Option<OwnedEntry> {
-        let place = self.find_live(key)?;
-        let mut entry = self.shard_mut(key).remove(key, place);
-        entry.clear_fill();
-        self.changed(key, 1);
-        Some(OwnedEntry { entry })
+        self.remove_live(key).inspect(|_| self.changed(key, 1))
     }
 
     /// As [`Self::discard`], but returns the entry as [`Self::take`] does. Removes nothing unless
     /// the key has a value that clients can read.
     pub fn discard_value(&mut self, key: &Key<'_>) -> Option<OwnedEntry> {
+        self.remove_live(key).inspect(|_| self.announce(key))
+    }
+
+    fn remove_live(&mut self, key: &Key<'_>) -> Option<OwnedEntry> {
         let place = self.find_live(key)?;
         let mut entry = self.shard_mut(key).remove(key, place);
         entry.clear_fill();
-        self.announce(key);
         Some(OwnedEntry { entry })
     }
 
