@@ -20,6 +20,12 @@ pub(crate) enum Failure {
     Statistics(std::io::Error),
     #[error("a client has not got its value: {0}")]
     Client(std::io::Error),
+    #[error("Postgres has refused a statement: {0}")]
+    Sql(String),
+    #[error("the node's change feed does not run, or is far behind. The node's log:\n{0}")]
+    NoFeed(String),
+    #[error("the turn is invalid, because `{field}` in the node's INFO has grown by {counted} instead of {expected}")]
+    Miscounted { field: &'static str, counted: usize, expected: usize },
     #[error("the floor cannot serve: {0}")]
     Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]

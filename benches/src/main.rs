@@ -19,6 +19,7 @@ mod interrupt;
 mod large;
 mod load;
 mod memory;
+mod miss;
 mod nodes;
 mod option_values;
 mod processor;
@@ -47,6 +48,7 @@ enum Measurement {
     Instructions(instructions::Options),
     Contention(contention::Options),
     Forwarded(forwarded::Options),
+    Miss(miss::Options),
     Large(large::Options),
     Endurance(endurance::Options),
     Experiment(experiment::Options),
@@ -67,6 +69,7 @@ const ALL: &[(&str, &str)] = &[
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
     ("Forwarded requests", "forwarded"),
+    ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
 ];
 
@@ -93,6 +96,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
         Measurement::Forwarded(options) => forwarded::run(options),
+        Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Experiment(options) => experiment::run(options),
         Measurement::Endurance(options) => endurance::run(options),
@@ -153,6 +157,7 @@ mod tests {
             ("compare --pipelines 1,0", "0 is not in 1.."),
             ("experiment scale --nodes 3", "3 is not in 4..=32"),
             ("experiment faults --only flood", "possible values: follower, leader, zone, partition"),
+            ("miss --rows 100", "100 is not in 10000..=100000000"),
             ("hit-ratio --capacity 0", "0 is not in 1.."),
         ] {
             let words = std::iter::once("forebay-benches").chain(line.split(' '));

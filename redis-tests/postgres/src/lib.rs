@@ -251,7 +251,7 @@ impl TestPostgres {
     }
 
     /// The pids of the server's main process and its children.
-    fn processes(&self) -> Vec<u32> {
+    pub fn processes(&self) -> Vec<u32> {
         let Some(server) = &self.server else {
             return Vec::new();
         };

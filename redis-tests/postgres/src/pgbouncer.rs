@@ -73,6 +73,11 @@ impl TestPgBouncer {
     pub fn port(&self) -> u16 {
         self.port
     }
+
+    /// The process id.
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
 }
 
 impl Drop for TestPgBouncer {
