@@ -50,10 +50,13 @@ pub use worker::{Entered, WorkerSocket, WorkerThread, enter};
 /// the replies to all of them. The length must fit into 32 bits.
 pub const MAX_CALL: usize = (1024 + 128) << 20;
 
-/// The largest content of one message. Larger requests and replies are split over several
-/// messages, but a frame of a [`Feed`] must fit into one. The limit equals the flow-control window.
-/// Larger messages would not speed up large requests, and assembling one would keep its thread busy
-/// for more than 1 ms.
+/// Larger requests, replies and replicated records are sent in pieces of this many bytes, one in
+/// each message. At both ends of a stream, tonic's buffer keeps the size of the largest message for
+/// as long as the stream is open. A node has two streams for each peer and worker thread.
+pub const MAX_PIECE: usize = 128 << 10;
+
+/// The largest content of a message that a node accepts. A frame of a [`Feed`] must fit into it.
+/// Earlier releases send pieces of this size, so the limit must not be lowered.
 pub const MAX_CONTENT: usize = WINDOW as usize;
 
 /// The largest message that is accepted from a peer: the content, and room for the epoch and

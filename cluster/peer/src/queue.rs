@@ -13,7 +13,7 @@ use futures_util::Stream;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use super::MAX_CONTENT;
+use super::MAX_PIECE;
 use super::batch::{self, HEADER};
 
 /// A queue with this many bytes refuses further requests. It still takes replies.
@@ -92,13 +92,13 @@ impl Waiting {
 
     #[inline]
     fn add(&mut self, number: u64, content: &[u8]) {
-        let is_full = self.batch.len() + HEADER + content.len() > MAX_CONTENT;
+        let is_full = self.batch.len() + HEADER + content.len() > MAX_PIECE;
         if is_full {
             self.set_aside();
         }
         batch::put(&mut self.batch, number, content);
         self.last = number;
-        if is_full && self.batch.len() > MAX_CONTENT {
+        if is_full && self.batch.len() > MAX_PIECE {
             self.set_aside();
         }
     }
@@ -116,7 +116,7 @@ impl Waiting {
                 self.full_bytes += part.len();
                 self.full.push_back(Full { rest: part, last: number });
             }
-            if self.batch.len() > MAX_CONTENT - COPIED {
+            if self.batch.len() > MAX_PIECE - COPIED {
                 self.set_aside();
             }
         }
@@ -149,7 +149,7 @@ impl Waiting {
     #[cold]
     fn take_full(&mut self) -> Option<Bytes> {
         let Full { rest, last } = self.full.front_mut()?;
-        let content = rest.split_to(rest.len().min(MAX_CONTENT));
+        let content = rest.split_to(rest.len().min(MAX_PIECE));
         self.last_taken = *last;
         self.full_bytes -= content.len();
         if rest.is_empty() {
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn a_large_call_is_sent_in_parts_and_small_ones_together() {
         let queue = Arc::new(Queue::default());
-        let sizes = [10, MAX_CONTENT - HEADER, MAX_CONTENT / 2, MAX_CONTENT / 2, 10, 2 * MAX_CONTENT, 10, 10];
+        let sizes = [10, MAX_PIECE - HEADER, MAX_PIECE / 2, MAX_PIECE / 2, 10, 2 * MAX_PIECE, 10, 10];
         let pushed: Vec<Vec<u8>> = (1..).zip(sizes).map(|(number, size)| vec![number; size]).collect();
         for (number, content) in (1..).zip(&pushed) {
             assert!(queue.push(number, content));
@@ -316,7 +316,7 @@ mod tests {
         let mut batches = Batches::new(Arc::clone(&queue), |batch| batch);
         let (mut calls, mut found, mut ends) = (batch::Calls::default(), Vec::new(), Vec::new());
         while let Some(mut batch) = next(&mut batches) {
-            assert!(batch.len() <= MAX_CONTENT);
+            assert!(batch.len() <= MAX_PIECE);
             let is_right = |waiting: &Waiting| waiting.is_announced == (waiting.len() > 0);
             assert!(is_right(&queue.waiting.lock()));
             while let Some((number, content)) = calls.next(&mut batch).expect("calls") {
@@ -333,15 +333,24 @@ mod tests {
     }
 
     #[test]
+    fn a_large_call_makes_no_large_message() {
+        let (queue, large) = (Arc::new(Queue::default()), Bytes::from(vec![7; 12 << 20]));
+        assert!(queue.push(1, &large) && queue.push_parts(2, vec![large]));
+        let mut batches = Batches::new(queue, |batch| batch);
+        let largest = std::iter::from_fn(|| next(&mut batches)).map(|batch| batch.len()).max();
+        assert!(largest.is_some_and(|largest| largest <= 128 << 10), "tonic would keep {largest:?} bytes");
+    }
+
+    #[test]
     fn a_large_reply_is_sent_without_a_copy() {
         let queue = Arc::new(Queue::default());
-        let large = Bytes::from(vec![2; MAX_CONTENT + 1]);
+        let large = Bytes::from(vec![2; MAX_PIECE + 1]);
         let parts = vec![Bytes::from_static(b"head"), large.clone(), Bytes::from_static(b"tail")];
         assert!(queue.push(1, b"one") && queue.push_parts_anyway(2, parts) && queue.push(3, b"three"));
         let mut batches = Batches::new(Arc::clone(&queue), |batch| batch);
         let (mut calls, mut found) = (batch::Calls::default(), Vec::new());
         while let Some(mut batch) = next(&mut batches) {
-            assert!(batch.len() < MAX_CONTENT || batch.as_ptr() == large.as_ptr());
+            assert!(batch.len() < MAX_PIECE || batch.as_ptr() == large.as_ptr());
             while let Some(call) = calls.next(&mut batch).expect("calls") {
                 found.push(call);
             }
@@ -353,8 +362,8 @@ mod tests {
     #[test]
     fn the_queue_has_a_limit_for_any_size_of_calls() {
         let queue = Arc::new(Queue::default());
-        let taken = (1..).take_while(|number| queue.push(*number, &[0; MAX_CONTENT / 2])).count();
-        assert_eq!(taken, (MAX_QUEUED).div_ceil(HEADER + MAX_CONTENT / 2));
+        let taken = (1..).take_while(|number| queue.push(*number, &[0; MAX_PIECE / 2])).count();
+        assert_eq!(taken, (MAX_QUEUED).div_ceil(HEADER + MAX_PIECE / 2));
         assert!(!queue.has_room());
         assert!(queue.push_anyway(taken as u64 + 1, b"a reply"));
         let mut batches = Batches::new(Arc::clone(&queue), |batch| batch);
