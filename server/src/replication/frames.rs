@@ -28,7 +28,8 @@ impl Assembler {
         loop {
             let wanted = record_length(&self.begun)?.unwrap_or(LENGTH) - self.begun.len();
             if wanted == 0 {
-                let mut record = self.begun.split().freeze();
+                // After `split`, the empty rest would keep the record's memory allocated.
+                let mut record = std::mem::take(&mut self.begun).freeze();
                 record.advance(LENGTH);
                 return Ok(Some(record));
             }
@@ -84,6 +85,15 @@ mod tests {
             }
             prop_assert_eq!(seen, records);
         }
+    }
+
+    #[test]
+    fn the_assembler_does_not_keep_the_memory_of_a_returned_record() {
+        let mut second = Bytes::from([&1000u32.to_le_bytes()[..], &[7; 1000]].concat());
+        let (mut first, mut assembler) = (second.split_to(500), Assembler::default());
+        assert_eq!(assembler.next(&mut first), Ok(None));
+        let record = assembler.next(&mut second).unwrap().expect("the record is complete");
+        assert!(record.is_unique());
     }
 
     #[test]

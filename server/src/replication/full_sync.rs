@@ -111,7 +111,10 @@ impl<'p> FullSyncs<'p> {
             let before = buffer.len();
             let large = Writer::entry(buffer, slot, (stored.db(), stored.key()), |out| stored.encode_parts(out));
             match buffer.len() - before + large.as_ref().map_or(0, Bytes::len) > LENGTH + MAX_RECORD {
-                true => buffer.truncate(before),
+                true => {
+                    buffer.truncate(before);
+                    buffer.shrink_to(BYTES);
+                }
                 false => {
                     entries += 1;
                     if let Some(large) = large {

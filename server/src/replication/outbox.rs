@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use forebay_cluster::peer::inline;
+use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -30,13 +30,13 @@ const FRAME: usize = 64 * 1024;
 /// Smaller records are copied into each outbox.
 const SHARED_FROM: usize = 16 * 1024;
 
-/// A longer record is cut into frames of at most this many bytes.
-const LARGEST_FRAME: usize = 1024 * 1024;
+/// The largest waiting record does not count towards [`LIMIT`] if it has at least this many bytes.
+const LARGE_RECORD: usize = 1024 * 1024;
 
 // A replica sends its replies to all records of a frame as one frame, which must also fit into one
 // message. A reply can be a few bytes longer than its record, so a message must have room for more
 // than the largest frame of records.
-const _: () = assert!(4 * LARGEST_FRAME <= forebay_cluster::peer::MAX_CONTENT);
+const _: () = assert!(4 * MAX_PIECE <= MAX_CONTENT);
 
 /// The records for one peer.
 pub(super) struct Outbox {
@@ -59,7 +59,7 @@ struct State {
     queued: usize,
     /// The number of bytes that have ever been taken.
     taken: u64,
-    /// The records of at least [`LARGEST_FRAME`] bytes that are not taken completely, the oldest
+    /// The records of at least [`LARGE_RECORD`] bytes that are not taken completely, the oldest
     /// first.
     large: VecDeque<LargeRecord>,
     is_cut: bool,
@@ -228,7 +228,7 @@ impl State {
     fn add(&mut self, record: &Shared<'_>) {
         self.pushed += record.records;
         self.queued += record.len();
-        if record.len() >= LARGEST_FRAME {
+        if record.len() >= LARGE_RECORD {
             self.large.push_back(LargeRecord { len: record.len(), end: self.taken + self.queued as u64 });
         }
         for part in &record.parts {
@@ -239,7 +239,7 @@ impl State {
             self.close();
             let mut rest = part.clone();
             while !rest.is_empty() {
-                self.closed.push_back(rest.split_to(rest.len().min(LARGEST_FRAME)));
+                self.closed.push_back(rest.split_to(rest.len().min(MAX_PIECE)));
             }
         }
         self.open.extend_from_slice(record.bytes);
@@ -307,6 +307,13 @@ mod tests {
         assert_eq!(outbox.queued(), sent.len());
         assert!(drain(&outbox) == sent);
         assert_eq!((outbox.queued(), outbox.take()), (0, None));
+    }
+
+    #[test]
+    fn a_large_record_makes_no_large_frame() {
+        let outbox = Outbox::new();
+        assert_eq!(push(&outbox, 0, &vec![7; 12 << 20]), Some(1));
+        assert_eq!(std::iter::from_fn(|| outbox.take()).map(|frame| frame.len()).max(), Some(MAX_PIECE));
     }
 
     #[test]
