@@ -66,7 +66,7 @@ struct Request {
 }
 
 /// Buffers are not reused if the answers took more bytes than `KEPT`, or if the positions of a
-/// request's arguments take more than `KEPT_FRAME`.
+/// request's arguments take more than `KEPT_FRAME`. The buffer of a reply shrinks to `KEPT`.
 const KEPT: usize = 64 << 10;
 const KEPT_FRAME: usize = 8 << 10;
 
@@ -201,6 +201,9 @@ impl Buffers {
         if is_large || self.answers.as_bytes().len() > KEPT || self.reply.has_remaining() {
             return;
         }
+        if self.reply.allocated() > KEPT {
+            self.reply.shrink_to(KEPT);
+        }
         self.answers.clear();
         SPARE.set(Some(self));
     }
@@ -317,11 +320,7 @@ impl Bundle {
         }
         match self.buffers.answers.take_large() {
             None => answer.send(self.buffers.answers.as_bytes()),
-            Some(parts) => {
-                // Free the reply's memory as well, because the next bundle may reuse these buffers.
-                self.buffers.reply.shrink_to(0);
-                answer.send_parts(parts);
-            }
+            Some(parts) => answer.send_parts(parts),
         }
     }
 
@@ -339,5 +338,20 @@ impl Bundle {
         }
         self.next = self.next.wrapping_add(1);
         self.received.requests.advance(end);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node that has lost its lease drops the answers in this way.
+    #[test]
+    fn a_large_reply_that_is_never_sent_leaves_no_large_buffer() {
+        let mut buffers = Box::<Buffers>::default();
+        buffers.reply.bulk(&vec![7; 16 * KEPT]);
+        buffers.answers.reply(&mut buffers.reply, None);
+        buffers.recycle();
+        assert!(SPARE.take().is_some_and(|spare| spare.reply.allocated() <= KEPT));
     }
 }
