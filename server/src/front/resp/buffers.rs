@@ -182,6 +182,21 @@ impl DecodedRequests {
         self.clear();
     }
 
+    /// The position in the input behind the requests that are done.
+    fn done_bytes(&self) -> usize {
+        self.requests[..self.next].last().map_or(0, |request| request.bytes.end)
+    }
+
+    /// Forgets the requests that are done, after their bytes were removed from the input.
+    fn forget_done(&mut self) {
+        let removed = self.done_bytes();
+        self.requests.drain(..self.next);
+        (self.next, self.decoded) = (0, self.decoded - self.next);
+        for DecodedRequest { bytes, .. } in &mut self.requests[..self.decoded] {
+            *bytes = bytes.start - removed..bytes.end - removed;
+        }
+    }
+
     /// Forgets all requests, after they were removed from the input. Frees the large frames.
     fn clear(&mut self) {
         let used = self.requests.len().min(self.decoded + 1);
@@ -240,6 +255,24 @@ impl Buffers {
         let mut grown = BytesMut::with_capacity(len + room);
         grown.extend_from_slice(&self.input);
         self.input = grown;
+    }
+
+    /// Frees the memory that earlier large requests and replies have left. Call it before a wait
+    /// that has no time limit, if the connection cannot return its buffers.
+    #[cold]
+    pub(super) fn trim(&mut self) {
+        self.reply.shrink_to(LARGEST_KEPT_REPLY);
+        let done = self.requests.done_bytes();
+        // [`Self::make_room`] leaves less room than this, so a request that is still arriving keeps
+        // its buffer.
+        let too_much = 2 * (GROWTH * (self.input.len() - done)).max(LARGEST_KEPT_INPUT);
+        // Unlike `capacity`, `try_reclaim` also counts the consumed part of the allocation.
+        if done >= too_much || self.input.try_reclaim(too_much) {
+            let mut rest = BytesMut::with_capacity(self.input.len() - done + READ_BYTES);
+            rest.extend_from_slice(&self.input[done..]);
+            self.input = rest;
+            self.requests.forget_done();
+        }
     }
 
     /// Returns the buffers to the thread's pool.
@@ -315,11 +348,50 @@ mod tests {
             buffers.make_room(missing.expect("the request is incomplete"));
             assert!(buffers.input.capacity() - buffers.input.len() >= piece.len(), "there is no room");
             buffers.input.extend_from_slice(piece);
+            buffers.trim();
             moves += usize::from(std::mem::replace(&mut at, buffers.input.as_ptr()) != at);
         }
         assert!(moves <= 4, "the request was moved {moves} times");
         assert_eq!(buffers.requests.decode(&mut decoder, &mut buffers.input, &limits, 1), Ok(None));
         assert!(buffers.requests.take_large(&mut buffers.input).is_some(), "the buffer has room left");
+    }
+
+    /// Buffers in which a large request is done and answered. `behind` has arrived with it.
+    fn after_a_large_request(behind: &[u8]) -> Box<Buffers> {
+        let (mut buffers, large) = (Buffers::new(), vec![b'x'; 1_000_000]);
+        let Buffers { input, requests, reply } = &mut *buffers;
+        input.extend_from_slice(&[b"*2\r\n$4\r\nECHO\r\n$1000000\r\n", &large[..], b"\r\n", behind].concat());
+        assert_eq!(requests.decode(&mut Decoder::new(), input, &Limits::default(), 64), Ok(None));
+        requests.done(1, input);
+        reply.bulk(&large);
+        reply.clear();
+        buffers
+    }
+
+    fn is_small(buffers: &mut Buffers) -> bool {
+        let has_small_input = buffers.input.len() < READ_BYTES && !buffers.input.try_reclaim(LARGEST_KEPT_INPUT);
+        has_small_input && buffers.reply.allocated() <= LARGEST_KEPT_REPLY
+    }
+
+    #[test]
+    fn an_unfinished_request_does_not_keep_the_memory_of_a_large_one() {
+        let unfinished = [&b"*2\r\n$4\r\nECHO\r\n$5000\r\n"[..], &[b'y'; 3000]].concat();
+        let mut buffers = after_a_large_request(&unfinished);
+        buffers.trim();
+        assert!(is_small(&mut buffers));
+        assert_eq!(buffers.input, unfinished);
+    }
+
+    #[test]
+    fn a_blocked_request_does_not_keep_the_memory_of_a_large_one() {
+        let mut buffers = after_a_large_request(b"BLPOP jobs 0\r\nGET next\r\nPI");
+        buffers.trim();
+        assert!(is_small(&mut buffers));
+        let Buffers { input, requests, .. } = &mut *buffers;
+        let keys: Vec<_> = requests.remaining(input).filter_map(|args| args.get(1)).collect();
+        assert_eq!(keys, [b"jobs", b"next"]);
+        requests.done(2, input);
+        assert_eq!(&input[..], b"PI");
     }
 
     #[test]

@@ -225,7 +225,8 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
                     client.query_bytes.store(unfinished.len(), Relaxed);
                     client.query_capacity.store(unfinished.capacity(), Relaxed);
                 }
-                _ => *buffers = Some(taken),
+                Poll::Pending => buffers.insert(taken).trim(),
+                Poll::Ready(_) => *buffers = Some(taken),
             }
             match read {
                 Poll::Ready(Ok(0)) => Poll::Ready(Err(End::ByPeer)),
@@ -368,12 +369,16 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         // Earlier replies are sent before the first wait for loads, and before a wait for the end
         // of a pause or for an element. They are not sent before `DEBUG SLEEP` sleeps, because its
         // own reply is already written behind them.
-        if begins_loads || matches!(wait, Wait::Gate | Wait::Element) {
+        let may_last = matches!(wait, Wait::Gate | Wait::Element);
+        if begins_loads || may_last {
             self.flush().await?;
         }
         let Connection { stream, session, engine, buffers: Some(buffers), has_waker, .. } = self else {
             return Ok(());
         };
+        if may_last {
+            buffers.trim();
+        }
         let Buffers { input, requests, reply } = &mut **buffers;
         let Some((args, _)) = requests.next(input) else {
             return Ok(());
