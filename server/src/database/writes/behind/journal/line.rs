@@ -65,11 +65,12 @@ impl Fields {
         Some(self.at + HEAD..self.end).filter(|body| has_key && body.end <= file_length && body.len() <= MAX_LENGTH)
     }
 
-    /// The line. It must have a [`Fields::body`].
-    pub(super) fn line(&self, content: &Bytes) -> Line {
-        let key = content.slice(self.key.clone());
+    /// The line. It must have a [`Fields::body`]. Key and record are copied, because a slice would
+    /// keep the whole file in memory for as long as the key has a pending write.
+    pub(super) fn line(&self, content: &[u8]) -> Line {
+        let key = Bytes::copy_from_slice(&content[self.key.clone()]);
         match self.kind {
-            APPENDED => Line::Append(key, self.version, content.slice(self.key.end..self.end)),
+            APPENDED => Line::Append(key, self.version, Bytes::copy_from_slice(&content[self.key.end..self.end])),
             _ => Line::Confirm(key, self.version),
         }
     }

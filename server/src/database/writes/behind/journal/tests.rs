@@ -283,3 +283,10 @@ proptest! {
         let _read = Pages::open(directory.path().join(FILE)).unwrap();
     }
 }
+
+#[test]
+fn a_record_that_is_read_does_not_keep_the_file_in_memory() {
+    let (content, mut lines) = (Bytes::from(line_of("key", b"value")), Vec::new());
+    assert!(reading::read(&content, |line| lines.push(line)).is_empty());
+    assert!(lines.len() == 1 && content.is_unique());
+}
