@@ -9,6 +9,7 @@ mod cluster_all_keys;
 mod cluster_applications;
 mod cluster_bad_input;
 mod cluster_blocking;
+mod cluster_buffers;
 mod cluster_checker;
 mod cluster_clients;
 mod cluster_cloudmap;
