@@ -454,7 +454,7 @@ impl Link {
             .initial_connection_window_size(4 * WINDOW)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .executor(crate::inline::Executor);
+            .executor(crate::worker::InlineExecutor);
         let channel = endpoint.connect_with_connector(connector).await?;
         self.calls.lock().channel = Some((channel.clone(), version));
         Ok(channel)

@@ -84,3 +84,13 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for WorkerExecutor
         self.0.spawn(Box::pin(task));
     }
 }
+
+/// Starts the tasks of a gRPC connection as [inline](crate::inline) tasks.
+#[derive(Clone)]
+pub(crate) struct InlineExecutor;
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineExecutor {
+    fn execute(&self, future: F) {
+        tokio::spawn(crate::inline::task(future));
+    }
+}

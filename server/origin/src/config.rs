@@ -10,6 +10,12 @@ use crate::feed::KafkaConfig;
 /// The name of [`OriginConfig::feed_origin`] in faults.
 pub(crate) const FEED_ORIGIN: &str = "feed origin";
 
+/// By default, a value may have this share of `maxmemory`. While it is read, it displaces other keys.
+const SHARE_OF_VALUE: u64 = 16;
+
+/// The lowest default for the bytes of a value.
+const LEAST_MAX_VALUE: u64 = 1 << 20;
+
 /// Where the origin is, and the limits on querying it.
 #[derive(Debug, Clone)]
 pub struct OriginConfig {
@@ -26,10 +32,13 @@ pub struct OriginConfig {
     /// The longest time that a caller waits for a load, and the time limit of a transaction with
     /// writes. Postgres gets it as `statement_timeout`, too.
     pub load_timeout: Duration,
-    /// How long the first miss of a batch waits for others to join it.
+    /// How long the first miss of a batch waits for others to join it, even if the group has no
+    /// query under way.
     pub batch_window: Duration,
     /// The most keys of one query.
     pub batch_max: usize,
+    /// The most bytes in the rows of one key. `None` for a share of the cache's memory limit.
+    pub max_value: Option<u64>,
     /// The most loads that wait at the same time, in all groups together.
     pub max_waiting_loads: usize,
     /// The limits that decide when a database counts as down, and how fast the number of concurrent
@@ -63,8 +72,9 @@ impl OriginConfig {
             replicas: Vec::new(),
             max_connections: 16,
             load_timeout: Duration::from_secs(2),
-            batch_window: Duration::from_micros(500),
+            batch_window: Duration::ZERO,
             batch_max: 512,
+            max_value: None,
             max_waiting_loads: 100_000,
             breaker: BreakerConfig::default(),
             idle_timeout: Duration::from_secs(300),
@@ -75,6 +85,12 @@ impl OriginConfig {
             is_feed_required: false,
             kafka: KafkaConfig::default(),
         }
+    }
+
+    /// The most bytes in the rows of one key, with this `maxmemory`. `usize::MAX` for no limit.
+    pub(crate) fn max_value_with(&self, maxmemory: u64) -> usize {
+        let default = (maxmemory > 0).then(|| (maxmemory / SHARE_OF_VALUE).max(LEAST_MAX_VALUE));
+        self.max_value.or(default).and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// The URL of every database, the primary first.
@@ -120,7 +136,7 @@ impl OriginConfig {
             self.batch_window < self.load_timeout,
             "origin.batch_window",
             "it is not shorter than the load timeout",
-            "the default is 500us",
+            "the default is 0s",
         );
         faults.extend(self.feed_origin_fault());
         faults

@@ -8,7 +8,7 @@ use sqlx::Row;
 use crate::config::{FEED_ORIGIN, OriginConfig};
 use crate::connect::{Database, Purpose};
 use crate::fault::Fault;
-use crate::postgres::PostgresSession;
+use crate::postgres::Catalog;
 
 /// The time limit for each of the two databases. A serverless one needs some seconds to wake up.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ pub(crate) async fn warn(config: OriginConfig) {
 impl Identity {
     async fn of(url: &str) -> Option<Self> {
         let login = Database::parse(url).ok()?.log_in(Purpose::primary(TIME_LIMIT)).await.ok()?;
-        let mut session = PostgresSession::of(login, TIME_LIMIT).await.ok()?;
+        let mut session = Catalog::of(login, TIME_LIMIT).await.ok()?;
         let rows = session.rows(IDENTITY).await;
         session.close().await;
         let row = rows.ok()?.pop()?;

@@ -6,18 +6,29 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use crate::group::GroupConfig;
 use crate::group_errors::GroupErrors;
 use crate::group_text::Quoted;
 use crate::load::LoadError;
+use crate::load_memory::LoadMemory;
+use crate::log_text::shortened;
 use crate::placeholder::{Query, QueryError};
-use crate::session::{KeyProblem, LoadQuery, LoadedColumn, ManyQuery, MatchedKey, Plan, Session, SessionError};
+use crate::results::{KeyProblem, QueryLimits, largest_batch};
+use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, Plan, Session, SessionError};
 use crate::status::{BATCH_SIZE_BOUNDS, GroupStatus};
+use crate::targets::Share;
 
-/// The age at which a plan is renewed. Loads notice most changes of the schema at once, but not a
-/// column that only `load` has gained, as long as `load_many` answers.
+/// The age at which a plan is renewed. Loads notice changes of their tables at once, but not a new
+/// function or operator that fits the query better.
 const PLAN_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The values of one group that may be larger than a batch at the same time, while they are read.
+const LARGE_VALUES: usize = 2;
+
+/// Above this many bytes, a key's reply may not fit into its client's socket.
+const LARGE_ROWS: usize = 64 << 10;
 
 /// The longest query, in bytes, that an error message repeats.
 const LONGEST_EXAMPLE: usize = 500;
@@ -30,6 +41,12 @@ pub(crate) struct GroupLoad {
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
     /// True if the log already has the warning that each key needs a query of its own.
     warned_of_single_queries: AtomicBool,
+    pub(crate) memory: Arc<LoadMemory>,
+    /// The bytes that the rows of a key have had lately.
+    bytes_per_key: AtomicUsize,
+    large_values: Semaphore,
+    /// The connections that the group's loads and writes hold.
+    pub(crate) share: Arc<Share>,
     pub(crate) waiting: Arc<AtomicUsize>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) errors: Arc<GroupErrors>,
@@ -37,37 +54,44 @@ pub(crate) struct GroupLoad {
 
 impl GroupLoad {
     /// Continues the counters of `former`, the previous group with the same name.
-    pub(crate) fn new(group: &GroupConfig, former: Option<&GroupLoad>) -> Result<Self, QueryError> {
+    pub(crate) fn new(
+        group: &GroupConfig,
+        former: Option<&GroupLoad>,
+        memory: Arc<LoadMemory>,
+    ) -> Result<Self, QueryError> {
         Ok(GroupLoad {
             name: group.name.as_str().into(),
             load: load_query(group)?,
             plan: Mutex::new(None),
             warned_of_single_queries: AtomicBool::new(false),
+            memory,
+            bytes_per_key: AtomicUsize::new(0),
+            large_values: Semaphore::new(LARGE_VALUES),
+            share: former.map(|former| Arc::clone(&former.share)).unwrap_or_default(),
             waiting: former.map(|former| Arc::clone(&former.waiting)).unwrap_or_default(),
             counters: former.map(|former| Arc::clone(&former.counters)).unwrap_or_default(),
             errors: former.map(|former| Arc::clone(&former.errors)).unwrap_or_default(),
         })
     }
 
-    /// A plan that refuses only those of `keys` that no row can have now, and true if it is new. A
-    /// key that an older plan refuses may fit after a change of its column's type.
+    /// A plan that refuses only those of `keys` that no row can have now. A key that an older plan
+    /// refuses may fit after a change of its column's type.
     pub(crate) async fn plan_for(
         &self,
         session: &mut Session,
-        keys: &[MatchedKey],
-    ) -> Result<(Arc<Plan>, bool), SessionError> {
-        let (plan, is_new) = self.plan(session).await?;
-        if is_new || keys.iter().all(|key| plan.accepts(key)) || session.is_current(&plan).await? {
-            return Ok((plan, is_new));
+        keys: &[&MatchedKey],
+    ) -> Result<Arc<Plan>, SessionError> {
+        match self.known_plan() {
+            Some(plan) if keys.iter().all(|key| plan.accepts(key)) => Ok(plan),
+            _ => Box::pin(self.current_plan(session)).await,
         }
-        self.new_plan(session).await.map(|plan| (plan, true))
     }
 
-    /// The plan, and true if it is new.
-    pub(crate) async fn plan(&self, session: &mut Session) -> Result<(Arc<Plan>, bool), SessionError> {
+    /// A plan for the schema that the database has now.
+    pub(crate) async fn current_plan(&self, session: &mut Session) -> Result<Arc<Plan>, SessionError> {
         match self.known_plan() {
-            Some(plan) => Ok((plan, false)),
-            None => self.new_plan(session).await.map(|plan| (plan, true)),
+            Some(plan) if session.is_current(&plan).await? => Ok(plan),
+            _ => self.new_plan(session).await,
         }
     }
 
@@ -99,12 +123,29 @@ impl GroupLoad {
         session: &mut Session,
     ) -> Result<Vec<LoadedColumn>, (&'static str, SessionError)> {
         let plan = session.plan(&self.load).await?;
-        self.columns(session, &plan).await.map_err(|error| ("load", error))
+        session.try_plan(&plan).await?;
+        session.columns(&plan).await.map_err(|error| ("load", error))
     }
 
-    /// The columns that `load` has now.
-    pub(crate) async fn columns(&self, session: &mut Session, plan: &Plan) -> Result<Vec<LoadedColumn>, SessionError> {
-        session.columns(&self.load, plan).await
+    /// The limits of a query that may take this long.
+    pub(crate) fn limits(&self, time: Duration) -> QueryLimits<'_> {
+        QueryLimits { time, value_bytes: self.memory.max_value(), large_values: &self.large_values }
+    }
+
+    /// The number of keys whose rows probably fill half of the largest batch.
+    pub(crate) fn keys_that_fit(&self) -> usize {
+        let half = largest_batch(self.memory.max_value()) / 2;
+        (half / self.bytes_per_key.load(Ordering::Relaxed).max(1)).max(1)
+    }
+
+    pub(crate) fn has_large_rows(&self) -> bool {
+        self.bytes_per_key.load(Ordering::Relaxed) > LARGE_ROWS
+    }
+
+    /// Notes the size of a result. The estimate rises at once, and falls by half with each query.
+    pub(crate) fn note_size(&self, bytes: usize, keys: usize) {
+        let former = self.bytes_per_key.load(Ordering::Relaxed);
+        self.bytes_per_key.store((bytes / keys.max(1)).max(former / 2), Ordering::Relaxed);
     }
 
     fn known_plan(&self) -> Option<Arc<Plan>> {
@@ -112,21 +153,27 @@ impl GroupLoad {
         plan.as_ref().filter(|(made, _)| made.elapsed() < PLAN_LIFETIME).map(|(_, plan)| Arc::clone(plan))
     }
 
+    /// Counts an error that a caller gets.
+    pub(crate) fn note_error(&self, error: &LoadError) {
+        self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        self.errors.remember(error);
+    }
+
     pub(crate) fn load_error(&self, error: &SessionError) -> LoadError {
         let group = Arc::clone(&self.name);
         match error {
             SessionError::Unreachable(reason) => LoadError::Down { reason: reason.as_str().into() },
-            SessionError::Unfit { problem, .. } => LoadError::Shape { group, problem: problem.as_str().into() },
-            other => LoadError::Query { group, message: other.to_string().into() },
+            SessionError::Unfit { problem, .. } => LoadError::Shape { group, problem: shortened(problem).into() },
+            other => LoadError::Query { group, message: shortened(&other.to_string()).into() },
         }
     }
 
     pub(crate) fn key_error(&self, problem: KeyProblem) -> LoadError {
         let group = Arc::clone(&self.name);
         match problem {
-            KeyProblem::Shape(problem) => LoadError::Shape { group, problem },
+            KeyProblem::Shape(problem) => LoadError::Shape { group, problem: shortened(&problem).into() },
             KeyProblem::SeveralRows(list) => LoadError::Shape { group, problem: self.several_rows(&list).into() },
-            KeyProblem::Query(message) => LoadError::Query { group, message },
+            KeyProblem::Query(message) => LoadError::Query { group, message: shortened(&message).into() },
         }
     }
 
@@ -197,9 +244,5 @@ impl Counters {
         self.batch_sizes[size].fetch_add(1, Ordering::Relaxed);
         self.queries.fetch_add(statements as u64, Ordering::Relaxed);
         self.keys.fetch_add(keys as u64, Ordering::Relaxed);
-    }
-
-    pub(crate) fn count_error(&self) {
-        self.errors.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -11,7 +11,7 @@ use crate::group::{GroupConfig, Shape};
 use crate::group_load::GroupLoad;
 use crate::placeholder::{Query, QueryError};
 use crate::session::{MatchedKey, Session, SessionError};
-use crate::targets::Targets;
+use crate::targets::{AllowedTargets, Targets};
 use crate::vanishing::{KnownFields, refuse_unsaved};
 use crate::write::{Write, WriteChange, WriteError, Written};
 use crate::write_plan::{Failure, PreparedWrite, WritePlan, WriteQueries};
@@ -23,7 +23,7 @@ const MAX_WRITES_OF_STATEMENT: usize = 500;
 const MAX_BYTES_OF_STATEMENT: usize = 4 << 20;
 
 /// The age at which a plan is renewed. Writes notice most changes of the schema at once, but not a
-/// dropped column of a hash, or new types of a procedure's parameters.
+/// dropped column of a hash.
 const PLAN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// How long this node waits for a write after the database's statement timeout. So the database can
@@ -146,7 +146,7 @@ impl GroupWrites {
 
     async fn write_part(&self, sending: Sending<'_>, part: &[PreparedWrite]) -> Sent {
         let Sending { targets, limit, load, may_begin } = sending;
-        let leasing = tokio::time::timeout(limit, targets.lease_of_primary());
+        let leasing = tokio::time::timeout(limit, targets.lease(&load.share, AllowedTargets::Primary));
         let leased = leasing.await.unwrap_or_else(|_| Err(format!("the primary was busy for {limit:?}").into()));
         let mut lease = match leased {
             Ok(lease) => lease,

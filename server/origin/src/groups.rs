@@ -10,20 +10,21 @@
 //!    value still belongs to the key's group.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::batch::LoadRequest;
 use crate::dispatch::{Dispatch, GroupMatch};
 use crate::group::{Group, GroupConfig, GroupId, WriteStrategy};
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
 use crate::pattern::Misfit;
+use crate::request::LoadRequest;
 use crate::status::GroupStatus;
+use crate::targets::AllowedTargets;
 
 /// All groups at one moment.
 #[derive(Debug)]
@@ -75,9 +76,11 @@ impl Queue {
     /// end with [`crate::LoadError::Closed`]. The queue is never full, because its capacity is the
     /// limit on waiting loads.
     pub(crate) fn send(&self, message: Vec<LoadRequest>) {
-        if let Some(sender) = &*self.0.lock() {
-            let _closed = sender.try_send(message);
-        }
+        // A refused message is dropped after the lock is released, because that answers its loads.
+        let _refused = match &*self.0.lock() {
+            Some(sender) => sender.try_send(message).map_err(mpsc::error::TrySendError::into_inner),
+            None => Err(message),
+        };
     }
 
     pub(crate) fn close(&self) {
@@ -113,6 +116,13 @@ impl Served {
         let (load, writes) = (Arc::clone(&self.load), self.writes.clone());
         let (queue, primary_queue) = (Arc::clone(&self.queue), Arc::clone(&self.primary_queue));
         Served { id, first_id: self.first_id, rules, load, writes, queue, primary_queue }
+    }
+
+    pub(crate) fn queue_for(&self, allowed: AllowedTargets) -> &Queue {
+        match allowed {
+            AllowedTargets::All => &self.queue,
+            AllowedTargets::Primary => &self.primary_queue,
+        }
     }
 
     /// Ends the batchers after the loads that were already sent.

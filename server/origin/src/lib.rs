@@ -12,14 +12,15 @@
 //! | `fault`, `group_faults`, `lines`, `look_alike` | the faults of a configuration, and their places |
 //! | `group`, `invalidation`, `pattern` | the settings of a group |
 //! | `groups`, `dispatch` | the served groups, and finding the group of a key |
-//! | `origin`, `group_load`, `batch`, `window`, `waiting`, `pending`, `load`, `placeholder` | loads, and their batches |
+//! | `origin`, `group_load`, `batch`, `window`, `waiting`, `request`, `load`, `placeholder` | loads, and their batches |
+//! | `results`, `load_memory` | the limits on the bytes of loads |
 //! | `write`, `group_writes`, `write_plan` | writes to the primary |
 //! | `vanishing`, `saved_fields` | refusing writes whose value no load would return |
 //! | `targets`, `breaker`, `latency` | the databases, their health, their connections |
 //! | `snapshot` | the transactions that a load has seen |
 //! | `feed` | changes of rows in the database |
 //! | `connect` | Postgres' URLs, TLS and login |
-//! | `session`, `postgres`, `sqlite` | connections: loads and writes by sqlx |
+//! | `session`, `postgres`, `sqlite` | connections for loads and writes |
 //! | `tables` | groups for the tables of a database, without a groups file |
 //! | `check` | checking a configuration with the databases |
 //! | `key_columns` | checking that `invalidated_by` spells the keys that `load` reads |
@@ -53,13 +54,15 @@ mod key_columns;
 mod latency;
 mod lines;
 mod load;
+mod load_memory;
 mod log_text;
 mod look_alike;
 mod origin;
 mod pattern;
-mod pending;
 mod placeholder;
 mod postgres;
+mod request;
+mod results;
 mod saved_fields;
 mod session;
 mod snapshot;
@@ -96,10 +99,11 @@ pub use groups::{Groups, Rules};
 pub use invalidation::{Invalidation, InvalidationError, TableName};
 pub use lines::{Lines, Span};
 pub use load::{LoadError, Loaded, TargetId, Value};
+pub use load_memory::UnsentReply;
 pub use log_text::shown_key;
 pub use origin::Origin;
 pub use pattern::{Captures, KeyPattern, MAX_CAPTURES, Misfit, PatternError};
-pub use pending::PendingLoad;
+pub use request::Recipient;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, Role, TargetStatus};
 pub use tables::{Following, SelectionError, ServedTables, TableSelection, TablesError, UNFOLLOWED_TTL, serve_tables};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::group::Shape;
-use crate::session::KeyProblem;
+use crate::results::KeyProblem;
 use crate::snapshot::Snapshot;
 
 /// The number of a database: 0 is the primary, 1 the first read replica.
@@ -82,6 +82,16 @@ impl Value {
         })
     }
 
+    /// The bytes of its texts and scores.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Value::String(bytes) => bytes.len(),
+            Value::Hash(fields) => fields.iter().map(|(name, value)| name.len() + value.len()).sum(),
+            Value::List(elements) | Value::Set(elements) => elements.iter().map(Bytes::len).sum(),
+            Value::SortedSet(members) => members.iter().map(|(member, score)| member.len() + size_of_val(score)).sum(),
+        }
+    }
+
     /// Appends the elements of a later row of the same key.
     pub(crate) fn append(&mut self, row: Value) {
         match (self, row) {
@@ -125,6 +135,16 @@ pub enum LoadError {
         group: Arc<str>,
         problem: Arc<str>,
     },
+    /// The key's rows have more bytes than a value may have.
+    #[error("group '{group}': the value has more than {limit} bytes: select less, or raise --origin-max-value")]
+    TooLarge {
+        /// The group's name.
+        group: Arc<str>,
+        limit: usize,
+    },
+    /// The values that one request has loaded have too many bytes together.
+    #[error("the missing keys of this request have more than {limit} bytes together: ask for fewer keys at once")]
+    RequestTooLarge { limit: usize },
     /// The group was changed or removed before the load began.
     #[error("the group has been replaced")]
     Replaced,
@@ -156,6 +176,12 @@ impl LoadError {
     /// loads wait for it. False if the origin answered with an error. `stale_if_error` applies only
     /// to loads without an answer.
     pub fn is_unanswered(&self) -> bool {
-        !matches!(self, LoadError::Query { .. } | LoadError::Shape { .. })
+        !matches!(
+            self,
+            LoadError::Query { .. }
+                | LoadError::Shape { .. }
+                | LoadError::TooLarge { .. }
+                | LoadError::RequestTooLarge { .. }
+        )
     }
 }

@@ -17,7 +17,6 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::batch::LoadRequest;
 use crate::check::{self, Checked};
 use crate::config::OriginConfig;
 use crate::fault::Fault;
@@ -25,13 +24,14 @@ use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Left
 use crate::feed_origin;
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
 use crate::group_writes::{Sending, with_captures};
-use crate::groups::{Groups, Queue, Rules};
+use crate::groups::{Groups, Queue, Rules, Served};
 use crate::key_columns;
 use crate::load::{LoadError, Loaded, TargetId};
-use crate::pending::{PendingLoad, Progress};
+use crate::load_memory::{LoadMemory, UnsentReply};
+use crate::request::{LoadRequest, Recipient, Waiter};
 use crate::session::{MatchedKey, SessionError};
 use crate::status::OriginStatus;
-use crate::targets::Targets;
+use crate::targets::{AllowedTargets, Targets};
 use crate::waiting::WaitingLoads;
 use crate::window::WindowClock;
 use crate::write::{NewValue, Write, WriteChange, WriteError, Written};
@@ -53,7 +53,9 @@ pub struct Origin {
     writes: AtomicBool,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
-    clock: Arc<WindowClock>,
+    /// `None` without a batch window.
+    window: Option<Arc<WindowClock>>,
+    memory: Arc<LoadMemory>,
     batchers: tokio::sync::Mutex<Batchers>,
     /// The tasks that probe the databases, close idle connections, and warn of keys that stay old.
     maintenance: tokio::sync::Mutex<JoinSet<()>>,
@@ -70,7 +72,9 @@ impl Origin {
         async move {
             let ParsedConfig { targets, .. } = ParsedConfig::parse(&config, &groups)?;
             config.url_warnings().iter().for_each(|warning| tracing::warn!("{}", warning.as_log_line()));
-            let clock = WindowClock::start()
+            let window = (!config.batch_window.is_zero())
+                .then(|| WindowClock::start(config.batch_window))
+                .transpose()
                 .map_err(|error| vec![Fault::unplaced("origin", format!("no thread can be started: {error}"), "")])?;
             let targets = Arc::new(targets);
             let mut maintenance = JoinSet::new();
@@ -84,7 +88,8 @@ impl Origin {
                 has_groups: AtomicBool::new(false),
                 writes: AtomicBool::new(false),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
-                clock: Arc::new(clock),
+                window: window.map(Arc::new),
+                memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
                 batchers: tokio::sync::Mutex::new(Batchers::default()),
                 maintenance: tokio::sync::Mutex::new(maintenance),
                 config,
@@ -204,6 +209,18 @@ impl Origin {
         self.config.load_timeout
     }
 
+    /// Sets the cache's memory limit, or 0 for none. The default of [`OriginConfig::max_value`]
+    /// follows it.
+    pub fn set_maxmemory(&self, bytes: u64) {
+        self.memory.set_max_value(self.config.max_value_with(bytes));
+    }
+
+    /// Counts a large reply with loaded values while it is being sent. Loads of large rows wait while
+    /// there are many such bytes, because the database can deliver them faster than clients read.
+    pub fn count_unsent(&self, bytes: usize) -> UnsentReply {
+        self.memory.count_unsent(bytes)
+    }
+
     /// True if there are no groups, so that no key can be loaded.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -228,57 +245,70 @@ impl Origin {
     /// key that does not match the group's pattern is absent.
     ///
     /// # Errors
-    /// As for [`PendingLoad::result`].
+    /// When no database answered within the load timeout, too many loads were waiting, the group's
+    /// query or its result is wrong, the group was replaced, or the origin was closed.
     pub async fn load(&self, group: GroupId, key: Bytes) -> Result<Loaded, LoadError> {
-        let mut messages = Messages::new();
-        let load = self.prepare(&self.groups.load(), group, key, &mut messages);
-        send(messages);
-        load.result().await
+        self.load_from(AllowedTargets::All, group, key).await
     }
 
-    /// Begins the loads of one command, such as MGET, and returns them in the order of the keys.
-    /// Keys of one group share a query, up to [`OriginConfig::batch_max`] keys.
-    pub fn begin(&self, keys: impl IntoIterator<Item = (GroupId, Bytes)>) -> Vec<PendingLoad> {
-        let mut messages = Messages::new();
-        let groups = self.groups.load();
-        let loads = keys.into_iter().map(|(group, key)| self.prepare(&groups, group, key, &mut messages)).collect();
-        send(messages);
-        loads
+    /// As [`Origin::load`], but only the primary may answer.
+    pub async fn load_at_primary(&self, group: GroupId, key: Bytes) -> Result<Loaded, LoadError> {
+        self.load_from(AllowedTargets::Primary, group, key).await
     }
 
-    /// Begins a load that only the primary may answer.
-    pub fn begin_at_primary(&self, group: GroupId, key: Bytes) -> PendingLoad {
-        let mut messages = Messages::new();
-        let groups = self.groups.load();
-        let load = self.prepare(&groups, group, key, &mut messages);
-        let queue = groups.served(group).map(|served| Arc::clone(&served.primary_queue));
-        for ((_, message), queue) in messages.into_values().zip(queue) {
-            queue.send(message);
+    /// Begins loads together, such as those of an MGET. Keys of one group share a query, up to
+    /// [`OriginConfig::batch_max`] keys.
+    ///
+    /// A recipient may be called before this function returns. A load can wait for its query until
+    /// the load timeout, and the query can take as long again. So a caller needs its own timer.
+    pub fn begin(&self, loads: impl IntoIterator<Item = (GroupId, Bytes, Recipient)>) {
+        self.send(AllowedTargets::All, loads);
+    }
+
+    async fn load_from(&self, allowed: AllowedTargets, group: GroupId, key: Bytes) -> Result<Loaded, LoadError> {
+        let (reply, answer) = oneshot::channel();
+        // Sending fails if the caller has given up.
+        self.send(allowed, [(group, key, Box::new(|result| drop(reply.send(result))) as Recipient)]);
+        let limit = self.config.load_timeout;
+        let answer = tokio::time::timeout(limit, answer).await.map_err(|_| LoadError::Timeout { limit })?;
+        answer.unwrap_or(Err(LoadError::Closed))
+    }
+
+    /// Sends each group's batcher one message. A worker with time runs the batchers itself.
+    fn send(&self, allowed: AllowedTargets, loads: impl IntoIterator<Item = (GroupId, Bytes, Recipient)>) {
+        let (groups, deadline) = (self.groups.load(), Instant::now() + self.config.load_timeout);
+        let mut messages: BTreeMap<GroupId, (&Queue, Vec<LoadRequest>)> = BTreeMap::new();
+        for (group, key, recipient) in loads {
+            let Some(served) = groups.served(group) else {
+                recipient(Err(LoadError::Replaced));
+                continue;
+            };
+            if let Some(request) = self.request(served, key, recipient, deadline) {
+                messages.entry(group).or_insert_with(|| (served.queue_for(allowed), Vec::new())).1.push(request);
+            }
         }
-        load
+        forebay_inline::collect(|| {
+            for (queue, message) in messages.into_values() {
+                queue.send(message);
+            }
+        });
     }
 
-    /// Adds a load to the message for its group's batcher, unless its result is already known.
-    fn prepare(&self, groups: &Groups, group: GroupId, key: Bytes, messages: &mut Messages) -> PendingLoad {
-        let Some(served) = groups.served(group) else {
-            return PendingLoad { group: None, progress: Progress::Known(Err(LoadError::Replaced)) };
-        };
+    /// `None` if the result is known without a query. Then the recipient has got it.
+    fn request(&self, served: &Served, key: Bytes, recipient: Recipient, deadline: Instant) -> Option<LoadRequest> {
         let load = &served.load;
         load.counters.count_load();
-        let progress = match served.rules.group.key.matches(&key).map(|captures| MatchedKey { key, captures }) {
-            None => Progress::Known(Ok(Loaded::absent_without_query())),
-            Some(matched) => match self.waiting.enter(&load.waiting) {
-                None => Progress::Known(Err(LoadError::TooManyWaiting { limit: self.waiting.cap() })),
-                Some(waiting) => {
-                    let (reply, answer) = oneshot::channel();
-                    let message = messages.entry(group).or_insert_with(|| (Arc::clone(&served.queue), Vec::new()));
-                    message.1.push(LoadRequest { matched, reply, _waiting: waiting });
-                    let limit = self.config.load_timeout;
-                    Progress::UnderWay { answer, deadline: Instant::now() + limit, late: LoadError::Timeout { limit } }
-                }
-            },
+        let Some(captures) = served.rules.group.key.matches(&key) else {
+            recipient(Ok(Loaded::absent_without_query()));
+            return None;
         };
-        PendingLoad { group: Some(Arc::clone(load)), progress }
+        let Some(waiting) = self.waiting.enter(&load.waiting) else {
+            let error = LoadError::TooManyWaiting { limit: self.waiting.cap() };
+            load.note_error(&error);
+            recipient(Err(error));
+            return None;
+        };
+        Some(LoadRequest { matched: MatchedKey { key, captures }, waiter: Waiter::new(recipient, waiting, deadline) })
     }
 
     /// Saves a value in the primary, and waits for the commit.
@@ -353,14 +383,5 @@ impl Origin {
             self.targets.close().await;
         }
         .boxed()
-    }
-}
-
-/// A message for the batcher of each group.
-type Messages = BTreeMap<GroupId, (Arc<Queue>, Vec<LoadRequest>)>;
-
-fn send(messages: Messages) {
-    for (queue, message) in messages.into_values() {
-        queue.send(message);
     }
 }

@@ -54,10 +54,6 @@ impl Query {
         Ok(Query { text: text[..end].to_owned(), placeholders })
     }
 
-    pub(crate) fn text(&self) -> &str {
-        &self.text
-    }
-
     /// The names, strings and placeholders of the query, and each other character, without blanks
     /// and comments.
     pub(crate) fn tokens(&self) -> Vec<&str> {

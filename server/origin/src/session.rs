@@ -1,7 +1,5 @@
 //! A connection to Postgres or SQLite, and its errors.
 
-use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -9,11 +7,10 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::connect::{Database, Purpose};
 use crate::group::Shape;
-use crate::load::Value;
 use crate::pattern::Captures;
 use crate::placeholder::Query;
-use crate::postgres::{PostgresConnector, PostgresPlan, PostgresSession};
-use crate::snapshot::Snapshot;
+use crate::postgres::{Catalog, PostgresConnector, PostgresPlan, PostgresSession};
+use crate::results::{Oversize, Results};
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
 use crate::write::{WriteError, Written};
 use crate::write_plan::{Failure, PreparedWrite, WritePlan, WriteQueries};
@@ -28,7 +25,7 @@ pub(crate) enum Connector {
 /// An open connection.
 #[derive(Debug)]
 pub(crate) enum Session {
-    Postgres(PostgresSession),
+    Postgres(Box<PostgresSession>),
     Sqlite(SqliteSession),
 }
 
@@ -86,41 +83,6 @@ impl MatchedKey {
     }
 }
 
-/// The database's answer for one key.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Found {
-    /// `None` when the key is absent.
-    pub(crate) value: Option<Value>,
-    /// The snapshot of the statement. `None` from SQLite.
-    pub(crate) snapshot: Option<Arc<Snapshot>>,
-}
-
-/// Adds a row to the result for its key, whose value consists of many rows.
-pub(crate) fn add_row(result: &mut KeyResult, row: Result<Option<Value>, KeyProblem>) {
-    match (result, row) {
-        (Err(_), _) | (_, Ok(None)) => {}
-        (Ok(Found { value: Some(value), .. }), Ok(Some(row))) => value.append(row),
-        (Ok(found), Ok(row)) => found.value = row,
-        (result, Err(problem)) => *result = Err(problem),
-    }
-}
-
-/// The result for one key of a batch.
-pub(crate) type KeyResult = Result<Found, KeyProblem>;
-
-/// The error of one key of a batch. Other keys may have succeeded.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum KeyProblem {
-    /// The row does not fit the group's shape.
-    Shape(Arc<str>),
-    /// The query returned several rows. Contains SQL that aggregates the rows of a subquery
-    /// `each_row` to a JSON list, such as `jsonb_agg(each_row)`. The error message proposes a query
-    /// with this SQL.
-    SeveralRows(Cow<'static, str>),
-    /// The database refused the query for this key.
-    Query(Arc<str>),
-}
-
 /// The error of a connection or a statement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionError {
@@ -132,6 +94,9 @@ pub(crate) enum SessionError {
     /// lock that took too long.
     #[error("the query took too long")]
     TooSlow,
+    /// The result was given up because of its size.
+    #[error("the result is too large")]
+    TooLarge(Oversize),
     /// The database refused the statement.
     #[error("{message}")]
     Statement { code: String, message: String, hint: String },
@@ -226,9 +191,17 @@ impl Connector {
         }
     }
 
+    /// A connection for questions about the catalog. `None` for SQLite.
+    pub(crate) async fn catalog(&self, purpose: Purpose<'_>) -> Result<Option<Catalog>, SessionError> {
+        let Connector::Postgres(connector) = self else { return Ok(None) };
+        Catalog::of(connector.database.log_in(purpose).await?, connector.timeout).await.map(Some)
+    }
+
     pub(crate) async fn connect(&self, purpose: Purpose<'_>) -> Result<Session, SessionError> {
         match self {
-            Connector::Postgres(connector) => PostgresSession::connect(connector, purpose).await.map(Session::Postgres),
+            Connector::Postgres(connector) => {
+                PostgresSession::connect(connector, purpose).await.map(Box::new).map(Session::Postgres)
+            }
             Connector::Sqlite(options) => SqliteSession::connect(options).await.map(Session::Sqlite),
         }
     }
@@ -238,6 +211,11 @@ impl Session {
     /// True if the server was a standby when the connection was opened.
     pub(crate) fn is_of_standby(&self) -> bool {
         matches!(self, Session::Postgres(session) if session.of_standby)
+    }
+
+    /// False if a query was given up before its end. Then the connection must be closed.
+    pub(crate) fn is_ready(&self) -> bool {
+        !matches!(self, Session::Postgres(session) if !session.is_ready())
     }
 
     /// Checks that the database answers.
@@ -259,7 +237,7 @@ impl Session {
         }
     }
 
-    /// True if the plan accepts the same keys as a new plan would.
+    /// True if a new plan would be the same.
     pub(crate) async fn is_current(&mut self, plan: &Plan) -> Result<bool, SessionError> {
         match (self, plan) {
             (Session::Postgres(session), Plan::Postgres(plan)) => session.is_plan_current(plan).await,
@@ -267,13 +245,21 @@ impl Session {
         }
     }
 
-    /// The columns that `load` has now.
-    ///
-    /// # Errors
-    /// When they do not fit the group's shape.
-    pub(crate) async fn columns(&mut self, load: &LoadQuery, plan: &Plan) -> Result<Vec<LoadedColumn>, SessionError> {
+    /// Starts the group's queries for no key. They fail if they would fail for every key.
+    pub(crate) async fn try_plan(&mut self, plan: &Plan) -> Result<(), (&'static str, SessionError)> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.loaded_columns(load, plan).await,
+            (Session::Postgres(session), Plan::Postgres(plan)) => session.try_plan(plan).await,
+            (Session::Sqlite(session), Plan::Sqlite(plan)) => {
+                session.try_plan(plan).await.map_err(|error| ("load", error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The columns of `load`. The plan must be current.
+    pub(crate) async fn columns(&mut self, plan: &Plan) -> Result<Vec<LoadedColumn>, SessionError> {
+        match (self, plan) {
+            (_, Plan::Postgres(plan)) => Ok(plan.columns()),
             (Session::Sqlite(session), Plan::Sqlite(plan)) => session.loaded_columns(plan).await,
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
@@ -287,17 +273,16 @@ impl Session {
         }
     }
 
-    /// Loads keys, and returns a result for each in their order. The plan must accept all of them.
-    /// Only SQLite needs the deadline `until`, because Postgres has a statement timeout.
+    /// Loads keys into `results`, in their order. The plan must accept all of them.
     pub(crate) async fn load(
         &mut self,
         plan: &Plan,
-        keys: &[MatchedKey],
-        until: Instant,
-    ) -> Result<Vec<KeyResult>, SessionError> {
+        keys: &[&MatchedKey],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.load(plan, keys).await,
-            (Session::Sqlite(session), Plan::Sqlite(plan)) => session.load(plan, keys, until).await,
+            (Session::Postgres(session), Plan::Postgres(plan)) => session.load(plan, keys, results).await,
+            (Session::Sqlite(session), Plan::Sqlite(plan)) => Box::pin(session.load(plan, keys, results)).await,
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
     }
@@ -377,65 +362,6 @@ impl Plan {
         match self {
             Plan::Postgres(plan) => plan.statements_for(keys),
             Plan::Sqlite(_) => keys,
-        }
-    }
-}
-
-/// The URL without its password, for messages. The password may contain `/` and `?`, although they
-/// should be percent-encoded.
-pub(crate) fn without_password(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else {
-        return url.to_owned();
-    };
-    let first_end = rest.find(['/', '?']).unwrap_or(rest.len());
-    let has_port =
-        |host: &str| host.split_once(':').is_none_or(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
-    let path_end = rest.find('?').unwrap_or(rest.len());
-    let has_path_with_at = rest[first_end..path_end].contains('@');
-    let is_port = rest[..first_end].split(',').all(has_port) && !has_path_with_at;
-    let authority_end = match rest.rfind('@') {
-        Some(at) if !is_port => first_end.max(at + rest[at..].find(['/', '?']).unwrap_or(rest.len() - at)),
-        _ => first_end,
-    };
-    let (authority, tail) = rest.split_at(authority_end);
-    let authority = match authority.rsplit_once('@') {
-        Some((user, host)) => format!("{}@{host}", user.split(':').next().unwrap_or_default()),
-        None => authority.to_owned(),
-    };
-    let (path, query) = match tail.split_once('?') {
-        Some((path, query)) => (path, query),
-        None => (tail, ""),
-    };
-    let shown: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty() && !is_secret(pair)).collect();
-    let mark = if shown.is_empty() { "" } else { "?" };
-    format!("{scheme}://{authority}{path}{mark}{}", shown.join("&"))
-}
-
-/// True for a parameter with a password, or with a key in place of a file's name.
-fn is_secret(pair: &str) -> bool {
-    pair.split('=').next().is_some_and(|name| name.ends_with("password")) || pair.contains("PRIVATE")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn passwords_are_not_shown() {
-        for (url, shown) in [
-            ("postgres://ann:secret@db:5432/shop?sslmode=require", "postgres://ann@db:5432/shop?sslmode=require"),
-            ("postgres://ann:s@e:c@db/shop", "postgres://ann@db/shop"),
-            ("postgres://ann:s/e?c@db:5432/shop?sslmode=require", "postgres://ann@db:5432/shop?sslmode=require"),
-            ("postgres://ann:123/abc@db:5432/shop", "postgres://ann@db:5432/shop"),
-            ("postgres://db:5432/shop?user=a@b", "postgres://db:5432/shop?user=a@b"),
-            ("postgres://db/shop?user=ann&password=secret", "postgres://db/shop?user=ann"),
-            ("postgres://db/shop?password=secret", "postgres://db/shop"),
-            ("postgres://ann:secret@a:1,b:2/shop?sslpassword=secret", "postgres://ann@a:1,b:2/shop"),
-            ("postgres://a:1,b:2/shop?user=a@b&password=secret", "postgres://a:1,b:2/shop?user=a@b"),
-            ("sqlite:///var/lib/shop.db", "sqlite:///var/lib/shop.db"),
-            ("nonsense", "nonsense"),
-        ] {
-            assert_eq!(without_password(url), shown);
         }
     }
 }

@@ -28,9 +28,8 @@ use sqlx::{
 
 use crate::group::Shape;
 use crate::load::Value;
-use crate::session::{
-    Found, KeyProblem, KeyResult, LoadQuery, LoadedColumn, MatchedKey, SessionError, add_row, refuse_other_count,
-};
+use crate::results::{KeyProblem, Results, add_row};
+use crate::session::{LoadQuery, LoadedColumn, MatchedKey, SessionError, refuse_other_count};
 
 /// The number of instructions that SQLite's virtual machine runs between two checks of the
 /// deadline. These instructions take some tens of microseconds.
@@ -140,29 +139,45 @@ impl SqliteSession {
         Ok(())
     }
 
+    /// Fails if the query names a table or a column that is gone.
+    pub(crate) async fn try_plan(&mut self, plan: &SqlitePlan) -> Result<(), SessionError> {
+        self.loaded_columns(plan).await.map(drop)
+    }
+
     /// Loads keys that the plan accepts.
     pub(crate) async fn load(
         &mut self,
         plan: &SqlitePlan,
-        keys: &[MatchedKey],
-        until: Instant,
-    ) -> Result<Vec<KeyResult>, SessionError> {
-        self.clock.set(Some(until));
-        let answers = self.load_each(plan, keys).await;
+        keys: &[&MatchedKey],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
+        self.clock.set(Some(Instant::now() + results.time_limit()));
+        let loaded = self.load_each(plan, keys, results).await;
         self.clock.set(None);
-        answers
+        loaded
     }
 
-    async fn load_each(&mut self, plan: &SqlitePlan, keys: &[MatchedKey]) -> Result<Vec<KeyResult>, SessionError> {
+    async fn load_each(
+        &mut self,
+        plan: &SqlitePlan,
+        keys: &[&MatchedKey],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
         self.follow_schema().await?;
-        let mut answers = Vec::with_capacity(keys.len());
-        for key in keys {
-            answers.push(self.load_one(plan, key).await?);
+        for (index, key) in keys.iter().enumerate() {
+            self.load_one(plan, key, index, results).await?;
         }
-        Ok(answers)
+        Ok(())
     }
 
-    async fn load_one(&mut self, plan: &SqlitePlan, key: &MatchedKey) -> Result<KeyResult, SessionError> {
+    /// SQLite hands over whole rows, so a row is counted after it was read.
+    async fn load_one(
+        &mut self,
+        plan: &SqlitePlan,
+        key: &MatchedKey,
+        index: usize,
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
         let mut query = sqlx::query(plan.sql.clone());
         for number in &plan.parameters {
             let text = std::str::from_utf8(key.parameter(*number)).unwrap_or_default();
@@ -172,20 +187,17 @@ impl SqliteSession {
             };
         }
         let mut rows = query.fetch(&mut self.connection);
-        if plan.shape.has_many_rows() {
-            let mut result = Ok(Found::default());
-            while let Some(row) = rows.try_next().await.map_err(session_error)? {
-                add_row(&mut result, plan.value(&row));
+        let mut has_row = false;
+        while let Some(row) = rows.try_next().await.map_err(session_error)? {
+            if std::mem::replace(&mut has_row, true) && !plan.shape.has_many_rows() {
+                results.keys[index] = Err(KeyProblem::SeveralRows(list_of(&row).into()));
+                break;
             }
-            return Ok(result);
+            let value = plan.value(&row);
+            results.count(index, value.iter().flatten().map(Value::bytes).sum()).await?;
+            add_row(&mut results.keys[index], value);
         }
-        let Some(row) = rows.try_next().await.map_err(session_error)? else {
-            return Ok(Ok(Found::default()));
-        };
-        if rows.try_next().await.map_err(session_error)?.is_some() {
-            return Ok(Err(KeyProblem::SeveralRows(list_of(&row).into())));
-        }
-        Ok(plan.value(&row).map(|value| Found { value, snapshot: None }))
+        Ok(())
     }
 }
 

@@ -1,10 +1,13 @@
 //! The databases: chooses one for a query, and probes those that fail.
 
 mod lease;
+mod opening;
+mod share;
 mod target;
 
 pub(crate) use lease::Lease;
-pub(crate) use target::{Connection, Target};
+pub(crate) use share::Share;
+pub(crate) use target::Target;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,11 +18,12 @@ use tokio::sync::Notify;
 
 use crate::breaker::{Admission, Breaker, BreakerState};
 use crate::config::OriginConfig;
-use crate::connect::Database;
+use crate::connect::{Database, without_password};
 use crate::failures::Failures;
 use crate::load::TargetId;
-use crate::session::{Connector, without_password};
+use crate::session::Connector;
 use crate::status::TargetStatus;
+use share::Turns;
 use target::{Limits, State, close_all, within};
 
 /// The time between two searches for idle connections to close.
@@ -31,19 +35,23 @@ pub(crate) struct Targets {
     all: Vec<Target>,
     /// Signals that a lease ended or that a database is usable again.
     freed: Notify,
-    /// The batch that holds this lock gets the next free lease. The other batches wait for the lock
-    /// in the order of their arrival. Without the lock, the newest batch would get most of the free
-    /// leases, and older batches would time out.
-    turn: tokio::sync::Mutex<()>,
-    /// The same lock for leases on the primary.
-    turn_of_primary: tokio::sync::Mutex<()>,
+    /// The groups without a lease, in the order of their arrival.
+    turns: Turns,
     /// Loads that failed since the last report, because no database could be queried.
     failed_loads: AtomicU64,
 }
 
+/// The databases that may take a query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AllowedTargets {
+    All,
+    /// For writes, and for loads that must see a recent change. Read replicas may not have it yet.
+    Primary,
+}
+
 /// The result of [`Targets::choose`].
 #[derive(Debug)]
-pub(crate) enum Choice {
+enum Choice {
     Granted(Lease),
     /// The databases that may take the query have reached their limit on concurrent queries.
     Busy,
@@ -70,15 +78,10 @@ impl Targets {
                 opened: Notify::new(),
                 outages: Failures::default(),
                 places: Arc::default(),
+                established: Arc::default(),
             }
         });
-        Targets {
-            all: all.collect(),
-            freed: Notify::new(),
-            turn: tokio::sync::Mutex::new(()),
-            turn_of_primary: tokio::sync::Mutex::new(()),
-            failed_loads: AtomicU64::new(0),
-        }
+        Targets { all: all.collect(), freed: Notify::new(), turns: Turns::default(), failed_loads: AtomicU64::new(0) }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -100,39 +103,51 @@ impl Targets {
         Some(self.failed_loads.swap(0, Ordering::Relaxed)).filter(|loads| *loads > 0)
     }
 
-    /// Resolves when a database may have become free. Create and enable it before
+    /// Resolves when a database may have become free. Create it before
     /// [`Targets::choose`], so that no signal after that call is missed.
-    pub(crate) fn freed(&self) -> tokio::sync::futures::Notified<'_> {
+    fn freed(&self) -> tokio::sync::futures::Notified<'_> {
         self.freed.notified()
     }
 
-    /// Waits for a lease on any database, in the order of the callers.
+    /// Waits for a lease, in the order of the callers, as far as the group's [`Share`] allows it.
     ///
     /// # Errors
-    /// When no database is usable. Returns the latest error of a database.
-    pub(crate) async fn lease(self: &Arc<Self>) -> Result<Lease, Arc<str>> {
-        let _turn = self.turn.lock().await;
-        self.lease_except(&[]).await
-    }
-
-    /// Waits for a lease on the primary.
-    ///
-    /// # Errors
-    /// When the primary is not usable. Returns its latest error.
-    pub(crate) async fn lease_of_primary(self: &Arc<Self>) -> Result<Lease, Arc<str>> {
-        let _turn = self.turn_of_primary.lock().await;
-        let replicas: Vec<TargetId> = self.all.iter().skip(1).map(|target| target.id).collect();
-        let mut lease = self.lease_except(&replicas).await?;
-        lease.needs_primary = true;
+    /// When no allowed database is usable. Returns the latest error of a database.
+    pub(crate) async fn lease(
+        self: &Arc<Self>,
+        share: &Arc<Share>,
+        allowed: AllowedTargets,
+    ) -> Result<Lease, Arc<str>> {
+        let excluded: Vec<TargetId> = match allowed {
+            AllowedTargets::All => Vec::new(),
+            AllowedTargets::Primary => self.all.iter().skip(1).map(|target| target.id).collect(),
+        };
+        let _turn_in_group = share.turns.take(allowed).await;
+        let mut lease = loop {
+            let freed = self.freed();
+            if share.is_empty() {
+                let _turn = self.turns.take(allowed).await;
+                break self.lease_except(share, &excluded).await?;
+            }
+            match self.choose(share, &excluded) {
+                Choice::Granted(lease) => break lease,
+                Choice::Refused(reason) => return Err(reason),
+                Choice::Busy => freed.await,
+            }
+        };
+        lease.needs_primary = allowed == AllowedTargets::Primary;
         Ok(lease)
     }
 
-    async fn lease_except(self: &Arc<Self>, excluded: &[TargetId]) -> Result<Lease, Arc<str>> {
+    /// Waits for a lease on a database that is not in `excluded`, out of turn.
+    pub(crate) async fn lease_except(
+        self: &Arc<Self>,
+        share: &Arc<Share>,
+        excluded: &[TargetId],
+    ) -> Result<Lease, Arc<str>> {
         loop {
             let freed = self.freed();
-            tokio::pin!(freed);
-            freed.as_mut().enable();
-            match self.choose(excluded) {
+            match self.choose(share, excluded) {
                 Choice::Granted(lease) => return Ok(lease),
                 Choice::Refused(reason) => return Err(reason),
                 Choice::Busy => freed.await,
@@ -144,7 +159,7 @@ impl Targets {
     /// first, then the other replicas, and then the primary. If a healthy replica (its breaker is
     /// closed) is busy, and no other replica is free, the result is [`Choice::Busy`] and not the
     /// primary.
-    pub(crate) fn choose(self: &Arc<Self>, tried: &[TargetId]) -> Choice {
+    fn choose(self: &Arc<Self>, share: &Arc<Share>, tried: &[TargetId]) -> Choice {
         let now = Instant::now();
         let untried = |index: &usize| !tried.contains(&self.all[*index].id);
         let mut replicas: Vec<usize> = (1..self.all.len()).filter(untried).collect();
@@ -156,11 +171,11 @@ impl Targets {
                 break;
             }
             let mut state = self.all[index].state.lock();
-            match self.all[index].admit(&mut state, now) {
+            match self.all[index].admit(&mut state, share, now) {
                 Admission::Granted(pass) => {
                     let idle = state.idle.pop();
                     drop(state);
-                    return Choice::Granted(self.grant(index, pass, idle));
+                    return Choice::Granted(self.grant(index, pass, idle, Some(share.enter())));
                 }
                 // A recovering replica admits only a few queries. While it is busy, another
                 // database is used.
@@ -235,7 +250,7 @@ impl Targets {
     async fn probe(self: &Arc<Self>, id: TargetId) {
         let index = usize::from(id.0);
         let Some(pass) = self.all[index].state.lock().admit_probe() else { return };
-        let mut lease = self.grant(index, pass, None);
+        let mut lease = self.grant(index, pass, None, None);
         if let Ok(mut connection) = lease.connect().await {
             match within(self.all[index].limits.timeout, connection.session.ping()).await {
                 Ok(()) => lease.answered(connection),
@@ -247,7 +262,7 @@ impl Targets {
     /// Closes the idle connections of all targets.
     pub(crate) async fn close(&self) {
         for target in &self.all {
-            let idle = std::mem::take(&mut target.state.lock().idle);
+            let idle = target.state.lock().close();
             close_all(idle).await;
         }
     }

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 
 use crate::group::Shape;
 use crate::group_load::GroupLoad;
+use crate::results::{Found, Results};
 use crate::saved_fields::SavedFields;
-use crate::session::{Found, MatchedKey, Session, SessionError};
+use crate::session::{MatchedKey, Session, SessionError};
 use crate::write::{WriteError, Written};
 use crate::write_plan::{Failure, PreparedWrite, WriteQueries};
 
@@ -40,8 +41,8 @@ impl KnownFields {
         writes: &[PreparedWrite],
     ) -> Result<Vec<Option<WriteError>>, SessionError> {
         if let Some(saved) = self.saved.as_ref().filter(|_| writes.iter().any(|write| self.refusal(write).is_some())) {
-            let (plan, _) = load.plan(session).await?;
-            let loaded = load.columns(session, &plan).await?;
+            let plan = load.current_plan(session).await?;
+            let loaded = session.columns(&plan).await?;
             let mut columns: HashSet<String> = loaded.into_iter().map(|column| column.name).collect();
             if saved.has_row_type {
                 columns.extend(session.columns_of_tables(&saved.names).await?);
@@ -113,10 +114,11 @@ async fn absent<'k>(
     keys: &'k [MatchedKey],
     until: Instant,
 ) -> Result<HashSet<&'k [u8]>, SessionError> {
-    let (plan, _) = load.plan_for(session, keys).await?;
+    let plan = load.current_plan(session).await?;
     let (fit, unfit): (Vec<&MatchedKey>, Vec<&MatchedKey>) = keys.iter().partition(|key| plan.accepts(key));
-    let asked: Vec<MatchedKey> = fit.iter().copied().cloned().collect();
-    let loaded = session.load(&plan, &asked, until).await?;
-    let without_row = fit.into_iter().zip(loaded).filter(|(_, found)| matches!(found, Ok(Found { value: None, .. })));
+    let mut results = Results::new(fit.len(), load.limits(until.saturating_duration_since(Instant::now())));
+    session.load(&plan, &fit, &mut results).await?;
+    let without_row =
+        fit.into_iter().zip(results.keys).filter(|(_, found)| matches!(found, Ok(Found { value: None, .. })));
     Ok(without_row.map(|(key, _)| key).chain(unfit).map(|key| &key.key[..]).collect())
 }

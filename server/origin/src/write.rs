@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::group::Shape;
+use crate::log_text::shortened;
 use crate::snapshot::{Snapshot, Xid};
 
 /// A change of one key in the primary.
@@ -84,12 +85,12 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    pub(crate) fn refused(code: &str, message: impl Into<Arc<str>>) -> Self {
-        WriteError::Refused { code: code.into(), message: message.into() }
+    pub(crate) fn refused(code: &str, message: impl AsRef<str>) -> Self {
+        WriteError::Refused { code: code.into(), message: shortened(message.as_ref()).into() }
     }
 
-    pub(crate) fn try_again(reason: impl Into<Arc<str>>) -> Self {
-        WriteError::TryAgain { reason: reason.into() }
+    pub(crate) fn try_again(reason: &str) -> Self {
+        WriteError::TryAgain { reason: shortened(reason).into() }
     }
 }
 

@@ -68,6 +68,8 @@ pub struct Client {
     unblocked: AtomicU8,
     /// True if the client has given the password, or has connected while there was none.
     pub has_logged_in: AtomicBool,
+    /// True if a request has waited for loads since the last large reply was sent.
+    pub has_loaded: AtomicBool,
     pub no_evict: AtomicBool,
     pub no_touch: AtomicBool,
     pub labels: Mutex<Labels>,
@@ -237,6 +239,7 @@ impl Client {
             blocked: AtomicBool::new(false),
             unblocked: AtomicU8::new(0),
             has_logged_in: AtomicBool::new(false),
+            has_loaded: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             reader: Mutex::default(),
             no_touch: AtomicBool::new(false),

@@ -33,6 +33,7 @@ pub(super) fn read_origin(reader: &mut Reader<'_>) -> Option<OriginConfig> {
     origin.load_timeout = reader.value("origin-load-timeout", parse::time_above_zero);
     origin.batch_window = reader.value("origin-batch-window", parse::time);
     origin.batch_max = reader.value("origin-batch-max", parse::at_least_one);
+    origin.max_value = reader.optional("origin-max-value", parse::size_above_zero);
     origin.max_waiting_loads = reader.value("origin-max-waiting", parse::at_least_one);
     origin.idle_timeout = reader.value("origin-idle-timeout", parse::time_above_zero);
     origin.max_lifetime = reader.value("origin-max-lifetime", parse::time_above_zero);
@@ -44,7 +45,7 @@ pub(super) fn read_origin(reader: &mut Reader<'_>) -> Option<OriginConfig> {
     if origin.batch_window >= origin.load_timeout {
         reader.refuse(
             "origin-batch-window",
-            Complaint::new("it is not shorter than --origin-load-timeout", "the defaults are 500us and 2s"),
+            Complaint::new("it is not shorter than --origin-load-timeout", "the defaults are 0s and 2s"),
         );
     }
     (!origin.url.is_empty()).then_some(origin)

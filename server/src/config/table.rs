@@ -322,12 +322,22 @@ pub(super) static SETTINGS: &[Setting] = &[
         Topic::Origin,
         "origin-batch-window",
         "TIME",
-        "500us",
-        "How long a missing key waits for other missing keys, so that one query loads them all",
+        "0s",
+        "How long a missing key waits for other missing keys, so that one query loads them all. With 0s, it waits \
+         only while another query of its group is under way",
     )
     .of_nodes(NO_LOADS),
     Setting::new(Topic::Origin, "origin-batch-max", "COUNT", "512", "The most keys that one query loads")
         .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "origin-max-value",
+        "SIZE",
+        "",
+        "The most bytes that a load may return for one key. By default a sixteenth of --maxmemory, at least 1mb, \
+         and no limit without --maxmemory",
+    )
+    .of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
         "origin-max-waiting",

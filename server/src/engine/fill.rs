@@ -60,6 +60,18 @@ pub enum LoadOutcome {
     Failed(Arc<LoadError>),
 }
 
+impl LoadOutcome {
+    /// The bytes of the value that the outcome holds.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            LoadOutcome::Loaded { loaded, .. } | LoadOutcome::OfReplica { loaded, .. } => {
+                loaded.value.as_ref().map_or(0, Value::bytes)
+            }
+            LoadOutcome::Present | LoadOutcome::Replaced | LoadOutcome::Failed(_) => 0,
+        }
+    }
+}
+
 /// The keys whose loaded values are used once, by one run.
 #[derive(Default)]
 pub(super) struct UsedOnce<'k> {

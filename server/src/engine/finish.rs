@@ -117,6 +117,7 @@ impl Engine {
                     return Step::Done;
                 }
                 Wait::Loads(loads) => {
+                    session.client.has_loaded.store(true, Relaxed);
                     load_results.extend(self.flights.wait_for(loads.flights).await);
                     session.now = self.node.clock.unix_millis();
                     self.run_again(session, args, reply, &load_results)

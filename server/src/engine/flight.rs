@@ -36,26 +36,30 @@
 //!   value. If it does not, the key's present group repeats the load. A value that is used once is
 //!   checked again, under the locks of the run ([`fill::use_once`]).
 
+mod admission;
 mod rounds;
+mod sending;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
-use forebay_origin::{GroupId, LoadError, Origin, PendingLoad};
+use foldhash::fast::RandomState;
+use forebay_origin::{GroupId, LoadError, Origin};
 use forebay_store::{Fence, Key, Presence, UnixMillis};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use super::fill::{self, LoadOutcome, LoadResult};
 use crate::command::error::CommandError;
 use crate::node::Node;
 use crate::replication::Recorded;
+use admission::Admission;
 
 /// The most flights at the same time. A request that needs another one is refused.
 const MAX_FLIGHTS: usize = 100_000;
@@ -63,25 +67,34 @@ const MAX_FLIGHTS: usize = 100_000;
 /// The most requests that may wait for flights at the same time.
 const MAX_WAITING: u64 = 200_000;
 
+/// The values that one request loads may have this share of `maxmemory`. The request holds them all
+/// until it is answered, even those that are evicted meanwhile.
+const SHARE_OF_REQUEST: u64 = 2;
+
 /// The flights under way.
 pub(super) struct Flights {
     inner: Arc<Inner>,
-    background: Handle,
-    tracker: TaskTracker,
 }
 
 struct Inner {
     node: Arc<Node>,
-    by_key: DashMap<Bytes, Arc<Flight>>,
+    background: Handle,
+    /// The flights that wait for more than their first query, and detached work.
+    tracker: TaskTracker,
+    by_key: DashMap<Bytes, Arc<Flight>, RandomState>,
     /// The length of `by_key`: `DashMap::len` would lock all of its shards.
     under_way: AtomicUsize,
+    admission: Admission,
 }
 
 /// The load of one key, in one or more rounds.
 pub(super) struct Flight {
     key: Bytes,
     round: AtomicU32,
-    outcome: watch::Sender<Option<LoadOutcome>>,
+    /// True if a request has waited for the flight.
+    is_awaited: AtomicBool,
+    outcome: OnceLock<LoadOutcome>,
+    ended: Notify,
 }
 
 /// A flight that a request has joined, and waits for.
@@ -93,14 +106,15 @@ pub(super) struct Joined {
 
 impl Flights {
     pub(super) fn new(node: Arc<Node>, background: Handle) -> Flights {
-        let inner = Arc::new(Inner { node, by_key: DashMap::new(), under_way: AtomicUsize::new(0) });
-        Flights { inner, background, tracker: TaskTracker::new() }
+        let (tracker, by_key, under_way) = (TaskTracker::new(), DashMap::default(), AtomicUsize::new(0));
+        Flights { inner: Arc::new(Inner { node, background, tracker, by_key, under_way, admission: Admission::new() }) }
     }
 
-    /// Waits for the flights under way.
+    /// Waits for the flights that have a task, and for detached work. The origin waits for the other
+    /// flights when it is closed.
     pub(super) async fn close(&self) {
-        self.tracker.close();
-        self.tracker.wait().await;
+        self.inner.tracker.close();
+        self.inner.tracker.wait().await;
     }
 
     /// Joins the flights of `keys`. Starts a flight for each key that has none.
@@ -118,7 +132,8 @@ impl Flights {
             return Err(CommandError::Origin(error.reply()));
         }
         let mut flight_batch = self.flight_batch();
-        keys.iter().map(|key| flight_batch.join(key, now)).collect()
+        let awaited = |joined: &Joined| joined.flight.is_awaited.store(true, Relaxed);
+        keys.iter().map(|key| flight_batch.join(key, now).inspect(awaited)).collect()
     }
 
     /// An empty batch of flights.
@@ -145,12 +160,18 @@ impl Flights {
         let _waiting = Waiting(loads);
         let limit = self.inner.load_timeout();
         let deadline = tokio::time::Instant::now() + limit;
-        let mut landed = SmallVec::with_capacity(flights.len());
+        let most_bytes = self.inner.node.settings.maxmemory.load(Relaxed) / SHARE_OF_REQUEST;
+        let (mut landed, mut bytes) = (SmallVec::with_capacity(flights.len()), 0);
         for joined in flights {
-            let outcome = match tokio::time::timeout_at(deadline, joined.flight.ended()).await {
-                Ok(outcome) => joined.usable(outcome),
-                Err(_) => LoadOutcome::Failed(Arc::new(LoadError::Timeout { limit })),
+            let outcome = if most_bytes > 0 && bytes > most_bytes {
+                LoadOutcome::Failed(Arc::new(LoadError::RequestTooLarge { limit: most_bytes as usize }))
+            } else {
+                match tokio::time::timeout_at(deadline, joined.flight.ended()).await {
+                    Ok(outcome) => joined.usable(outcome),
+                    Err(_) => LoadOutcome::Failed(Arc::new(LoadError::Timeout { limit })),
+                }
             };
+            bytes += outcome.bytes() as u64;
             landed.push(LoadResult { key: joined.flight.key.clone(), outcome });
         }
         landed
@@ -162,17 +183,7 @@ impl Flights {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        self.tracker.spawn_on(work, &self.background).await.ok()
-    }
-
-    fn start(&self, ready: SmallVec<[ReadyFlight; 1]>) {
-        let began = Instant::now();
-        let loads = self.inner.origin().begin(ready.iter().map(|ready| (ready.group, ready.flight.key.clone())));
-        for (ReadyFlight { flight, group, start }, load) in ready.into_iter().zip(loads) {
-            let inner = Arc::clone(&self.inner);
-            let query = Query { group, start, load, began };
-            self.tracker.spawn_on(async move { inner.run(&flight, query).await }, &self.background);
-        }
+        self.inner.tracker.spawn_on(work, &self.inner.background).await.ok()
     }
 }
 
@@ -196,15 +207,6 @@ struct LoadStart {
     /// The records that the replicas had been sent for the slot when the load began. If the key
     /// existed before, its removal is one of them.
     replicated: Recorded,
-}
-
-/// One round of a flight: one query.
-struct Query {
-    group: GroupId,
-    start: LoadStart,
-    load: PendingLoad,
-    /// Taken just before the query was sent.
-    began: Instant,
 }
 
 impl FlightBatch<'_> {
@@ -252,7 +254,7 @@ impl FlightBatch<'_> {
 impl Drop for FlightBatch<'_> {
     fn drop(&mut self) {
         if !self.ready.is_empty() {
-            self.flights.start(std::mem::take(&mut self.ready));
+            self.flights.start(self.ready.drain(..));
         }
     }
 }
@@ -315,29 +317,41 @@ impl Inner {
     fn finish(&self, flight: &Arc<Flight>, outcome: LoadOutcome) {
         self.by_key.remove(&flight.key);
         self.under_way.fetch_sub(1, Relaxed);
-        flight.outcome.send_replace(Some(outcome));
+        flight.end(outcome);
     }
 }
 
 impl Flight {
     fn new(key: Bytes) -> Flight {
-        Flight { key, round: AtomicU32::new(0), outcome: watch::Sender::new(None) }
+        Flight {
+            key,
+            round: AtomicU32::new(0),
+            is_awaited: AtomicBool::new(false),
+            outcome: OnceLock::new(),
+            ended: Notify::new(),
+        }
     }
 
     /// A flight that has ended without a result.
     fn already_ended(key: &Key<'_>) -> Flight {
         let flight = Flight::new(Bytes::copy_from_slice(key.bytes()));
-        flight.outcome.send_replace(Some(LoadOutcome::Present));
+        flight.end(LoadOutcome::Present);
         flight
     }
 
+    fn end(&self, outcome: LoadOutcome) {
+        self.outcome.get_or_init(|| outcome);
+        self.ended.notify_waiters();
+    }
+
     async fn ended(&self) -> LoadOutcome {
-        let mut outcome = self.outcome.subscribe();
-        let landed = outcome.wait_for(Option::is_some).await;
-        match landed.as_deref() {
-            Ok(Some(outcome)) => outcome.clone(),
-            // The sender lives in `self`, and `wait_for` returns the value that satisfied it.
-            _ => unreachable!("a flight outlives its waiters"),
+        loop {
+            // Created before the look at the outcome, so that it misses no signal after that.
+            let ended = self.ended.notified();
+            match self.outcome.get() {
+                Some(outcome) => return outcome.clone(),
+                None => ended.await,
+            }
         }
     }
 }

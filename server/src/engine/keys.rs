@@ -4,7 +4,6 @@ use forebay_resp::Args;
 use forebay_store::{Access, Key, Keyspace, Presence};
 use smallvec::SmallVec;
 
-use super::flight::FlightBatch;
 use super::{Engine, Request};
 use crate::client::session::Session;
 use crate::command::spec::{InvalidKeyCount, Load};
@@ -72,36 +71,5 @@ impl Engine {
             keyspace.set_access(Access { no_touch: true, ..Access::default() });
         }
         keyspace
-    }
-}
-
-/// Loads that start before their requests' turn. They all start when this value is dropped.
-pub struct Prefetch<'e> {
-    pub(super) engine: &'e Engine,
-    pub(super) flight_batch: FlightBatch<'e>,
-}
-
-impl Prefetch<'_> {
-    /// Adds the loads that a request will need.
-    pub fn add(&mut self, session: &Session, args: Args<'_>) {
-        let Prefetch { engine, flight_batch } = self;
-        let Ok(command) = engine.table.resolve(args) else {
-            return;
-        };
-        if !engine.loads(session, command, args) {
-            return;
-        }
-        if let Ok(keys) = engine.keys(session.db, command, args) {
-            let mut keyspace = engine.lock(&keys, session);
-            if !keys.iter().all(|key| engine.node.roles.get(key.slot()).serves()) {
-                return;
-            }
-            let missing = engine.loadable(&mut keyspace, &keys);
-            drop(keyspace);
-            for key in &missing {
-                // The request gets the refusal when its turn comes.
-                let _refused = flight_batch.join(key, session.now);
-            }
-        }
     }
 }

@@ -23,6 +23,7 @@ mod merge;
 mod part;
 mod patience;
 pub mod peers;
+mod prefetch;
 mod route;
 mod run;
 mod scan;
@@ -49,7 +50,6 @@ use flight::Flights;
 
 pub use batch::{BATCH_REQUESTS, Batch, Keys as BatchKeys, Requests};
 pub use finish::{Loads, SleepTime, Wait};
-pub use keys::Prefetch;
 
 /// The most runs of one request. Each run after the first follows a load of the keys that the run
 /// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`.
@@ -189,11 +189,15 @@ impl Engine {
         tokio::time::timeout(ACKNOWLEDGE, held).await.unwrap_or(false)
     }
 
-    /// Starts the loads that the later requests of a pipeline will need, before the first request
-    /// waits. So all loads of the pipeline run at the same time, in shared queries. Runs no request
-    /// and counts none.
-    pub fn prefetch(&self) -> Prefetch<'_> {
-        Prefetch { engine: self, flight_batch: self.flights.flight_batch() }
+    /// From now on, the loads that this thread's requests need wait for [`Engine::send_loads`].
+    pub fn gather_loads_on_this_thread(&self) {
+        self.flights.gather_on_this_thread();
+    }
+
+    /// Sends the loads that this thread has gathered. The thread must call this before it sleeps.
+    #[inline]
+    pub fn send_loads(&self) {
+        self.flights.send_gathered();
     }
 }
 

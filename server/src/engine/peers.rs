@@ -45,6 +45,8 @@ struct Bundle {
     /// The epoch in the answer to a request that the other node must send again. The rest of the
     /// bundle is not run and gets the same answer, so that no request overtakes another one.
     misplaced: Option<u64>,
+    /// True once the loads of the later requests have begun.
+    has_prefetched: bool,
 }
 
 /// The buffers for running a bundle. Most bundles need them for a moment only, so each thread keeps
@@ -107,7 +109,7 @@ impl PeerRequests {
         session.now = self.engine.node().clock.unix_millis();
         let mut buffers = SPARE.take().unwrap_or_default();
         buffers.reply.set_protocol(received.protocol);
-        Some(Bundle { received, session, buffers, epoch, next: 0, misplaced: None })
+        Some(Bundle { received, session, buffers, epoch, next: 0, misplaced: None, has_prefetched: false })
     }
 }
 
@@ -180,7 +182,7 @@ impl PeerHandler for PeerRequests {
 impl Buffers {
     /// Decodes the first requests of `rest`. False if it does not begin with a request.
     fn decode(&mut self, rest: &[u8]) -> bool {
-        let (mut decoder, limits) = (Decoder::new(), Limits { bulk: usize::MAX, ..Limits::default() });
+        let (mut decoder, limits) = (Decoder::new(), of_peers());
         let mut at = 0;
         self.decoded = 0;
         while at < rest.len() && self.decoded < BATCH_REQUESTS {
@@ -270,7 +272,12 @@ impl Bundle {
                 None => batch.begin(at, &mut self.session, &mut self.buffers.reply, &mut clock),
             };
             match step {
-                Step::Wait(wait) => return Some(Progress::Waits { wait, at }),
+                Step::Wait(wait) => {
+                    if matches!(wait, super::Wait::Loads(_)) && !std::mem::replace(&mut self.has_prefetched, true) {
+                        engine.prefetch(&self.session, &of_peers(), &bytes[request.bytes.end..]);
+                    }
+                    return Some(Progress::Waits { wait, at });
+                }
                 step => {
                     let step = self.unless_moved(engine, batch.command(at), step);
                     self.answered(&step, request.bytes.len());
@@ -354,4 +361,9 @@ mod tests {
         buffers.recycle();
         assert!(SPARE.take().is_some_and(|spare| spare.reply.allocated() <= KEPT));
     }
+}
+
+/// The client's node has checked the size of each request.
+fn of_peers() -> Limits {
+    Limits { bulk: usize::MAX, ..Limits::default() }
 }

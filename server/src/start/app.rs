@@ -215,10 +215,10 @@ impl Ports {
 }
 
 async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Fault>> {
-    match &config.origin {
-        None => Ok(None),
-        Some(origin) => Origin::start(origin.clone(), config.groups.clone()).await.map(|origin| Some(Arc::new(origin))),
-    }
+    let Some(origin) = &config.origin else { return Ok(None) };
+    let origin = Origin::start(origin.clone(), config.groups.clone()).await?;
+    origin.set_maxmemory(config.maxmemory);
+    Ok(Some(Arc::new(origin)))
 }
 
 fn build(

@@ -50,8 +50,9 @@ impl<'k> Key<'k> {
         Key { db: self.db, slot: self.slot, hash: self.hash, bytes: &[] }
     }
 
+    /// The hash of the key's bytes. It is the same for one store only.
     #[inline]
-    pub(crate) fn hash(&self) -> u64 {
+    pub fn hash(&self) -> u64 {
         self.hash
     }
 }

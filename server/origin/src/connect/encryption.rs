@@ -6,7 +6,7 @@ use std::path::Path;
 
 use sqlx::postgres::PgSslMode;
 
-use super::parameters::{Environment, Given};
+use super::parameters::{Environment, Given, shown};
 use super::tls::{Pem, TlsFiles, Verify};
 
 /// libpq's default for `sslrootcert`, in the user's home directory.
@@ -72,5 +72,5 @@ fn default_root(environment: Environment<'_>) -> Option<Pem> {
 }
 
 fn unknown_mode(mode: &str) -> String {
-    format!("`{mode}` is no sslmode: write disable, allow, prefer, require, verify-ca or verify-full")
+    format!("`{}` is no sslmode: write disable, allow, prefer, require, verify-ca or verify-full", shown(mode))
 }

@@ -5,10 +5,10 @@
 //! | `url`, `parameters` | the syntax of a URL, and the meaning of its parameters |
 //! | `database` | chooses one of the URL's hosts |
 //! | `encryption`, `tls` | `sslmode` and certificates |
-//! | `wire` | a socket, and the messages on it |
+//! | `wire`, `reported` | a socket, the messages on it, and the errors that the server reports |
 //! | `password`, `authenticate` | finds the password, and proves it to the server |
 //! | `login` | starts a session, and finds out which kind of server has answered |
-//! | `relay` | hands a session over to sqlx |
+//! | `relay` | hands a session over to sqlx, for the catalog and the feeds |
 
 mod authenticate;
 mod database;
@@ -17,10 +17,13 @@ mod login;
 mod parameters;
 mod password;
 mod relay;
+mod reported;
 pub(crate) mod tls;
 mod url;
 mod wire;
 
 pub(crate) use database::{Database, Purpose, classified};
 pub(crate) use login::Login;
-pub(crate) use wire::{Wire, broken};
+pub(crate) use reported::Reported;
+pub(crate) use url::without_password;
+pub(crate) use wire::{Wire, broken, texts};

@@ -169,7 +169,9 @@ impl Given {
         for (name, variable) in KNOWN.into_iter().filter(|(name, _)| !has_host || *name != "hostaddr") {
             given.values.extend(variable.and_then(environment).map(|value| (name, value)));
         }
-        parameters.into_iter().for_each(|(name, value)| given.set(&name, value));
+        for (name, value) in parameters {
+            given.set(&name, value);
+        }
         Ok(given)
     }
 
@@ -184,6 +186,11 @@ impl Given {
                 self.values.insert("options", all.join(" "));
             }
             Some((name, _)) => drop(self.values.insert(name, value)),
+            // Such a name may be a password, or the rest of one after an `&`.
+            None if value.is_empty() => self.warn(
+                "the URL has an unknown parameter without a value, which has no effect",
+                "write NAME=VALUE, and %26 for an `&` in a value",
+            ),
             None => self.warn(format!("the URL's parameter `{name}` has no effect"), replacement(name)),
         }
     }
@@ -198,7 +205,10 @@ impl Given {
         let text = self.take(name)?;
         let value = parse(&text);
         if value.is_none() {
-            self.warn(format!("`{text}` is no value of `{name}`, so it has no effect"), format!("write {valid}"));
+            self.warn(
+                format!("`{}` is no value of `{name}`, so it has no effect", shown(&text)),
+                format!("write {valid}"),
+            );
         }
         value
     }
@@ -227,6 +237,16 @@ impl Given {
     }
 }
 
+/// True if the parameter has an effect.
+pub(super) fn is_known(name: &str) -> bool {
+    name.starts_with("options[") || KNOWN.iter().any(|(known, _)| *known == usual_name(name))
+}
+
+/// An invalid value for a message.
+pub(super) fn shown(value: &str) -> &str {
+    if url::has_password(value) { "…" } else { value }
+}
+
 fn unbracketed(host: &str) -> String {
     host.trim_matches(['[', ']']).to_owned()
 }
@@ -251,7 +271,7 @@ fn usual_name(name: &str) -> &str {
 /// The hint for a parameter that has no effect.
 fn replacement(name: &str) -> String {
     let known = KNOWN.map(|(name, _)| name);
-    match (name, nearest(name, &known)) {
+    match (name, nearest(&name.to_lowercase(), &known)) {
         ("pool_timeout" | "socket_timeout" | "statement_timeout", _) => "use --origin-load-timeout".to_owned(),
         ("max_connection_lifetime", _) => "use --origin-max-lifetime".to_owned(),
         ("max_idle_connection_lifetime", _) => "use --origin-idle-timeout".to_owned(),

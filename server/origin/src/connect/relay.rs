@@ -1,4 +1,5 @@
-//! Hands a session over to sqlx.
+//! Hands a session over to sqlx, which reads the catalog and runs the statements of change feeds.
+//! Loads and writes do not pass through here.
 //!
 //! sqlx cannot use an open socket, and its own login does not behave as libpq's. Above all, it sends
 //! `TimeZone=UTC`, which hides the time zone of the database and of the role, even from RESET. So
@@ -105,7 +106,9 @@ impl Drop for Entrance {
 /// Errors are not reported, because sqlx finds its socket closed.
 async fn copy(mut local: UnixStream, wire: Wire) {
     let (from_sqlx, mut to_sqlx) = local.split();
-    let (from_server, mut to_server) = tokio::io::split(wire.socket);
+    let (socket, unread) = wire.into_parts();
+    let (from_server, mut to_server) = tokio::io::split(socket);
+    let from_server = AsyncReadExt::chain(&unread[..], from_server);
     let mut from_sqlx = BufReader::with_capacity(READ_BUFFER, from_sqlx);
     let mut from_server = BufReader::with_capacity(super::wire::READ_BUFFER, from_server);
     tokio::select! {

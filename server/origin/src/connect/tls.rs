@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -50,12 +50,12 @@ pub(crate) struct Pem {
 /// # Errors
 /// When `host` or a file is invalid, when only one of certificate and key is set, or when the
 /// handshake fails, for example because the server's certificate is not accepted.
-pub(crate) async fn handshake(
-    stream: TcpStream,
+pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
     host: &str,
     verify: Verify,
     files: &TlsFiles,
-) -> Result<TlsStream<TcpStream>, String> {
+) -> Result<TlsStream<S>, String> {
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| format!("`{host}` is neither a host name nor an IP address"))?;
     let config = client_config(verify, files)?;

@@ -4,6 +4,8 @@
 
 use percent_encoding::percent_decode_str;
 
+use super::parameters::is_known;
+
 /// The parts of a URL as libpq's parameters, in their order. `postgres://ann@a:1,b/shop` has `user`
 /// = `ann`, `host` = `a,b`, `port` = `1,` and `dbname` = `shop`. Missing parts are left out.
 ///
@@ -52,6 +54,49 @@ fn decoded(text: &str) -> Result<String, String> {
     }
 }
 
+/// The URL without its password, for messages. The password may contain `/` and `?`, although they
+/// should be percent-encoded.
+pub(crate) fn without_password(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else {
+        return url.to_owned();
+    };
+    let first_end = rest.find(['/', '?']).unwrap_or(rest.len());
+    let has_port =
+        |host: &str| host.split_once(':').is_none_or(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+    let path_end = rest.find('?').unwrap_or(rest.len());
+    let has_path_with_at = rest[first_end..path_end].contains('@');
+    let is_port = rest[..first_end].split(',').all(has_port) && !has_path_with_at;
+    let authority_end = match rest.rfind('@') {
+        Some(at) if !is_port => first_end.max(at + rest[at..].find(['/', '?']).unwrap_or(rest.len() - at)),
+        _ => first_end,
+    };
+    let (authority, tail) = rest.split_at(authority_end);
+    let authority = match authority.rsplit_once('@') {
+        Some((user, host)) => format!("{}@{host}", user.split(':').next().unwrap_or_default()),
+        None => authority.to_owned(),
+    };
+    let (path, query) = match tail.split_once('?') {
+        Some((path, query)) => (path, query),
+        None => (tail, ""),
+    };
+    let shown: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty() && !may_be_secret(scheme, pair)).collect();
+    let mark = if shown.is_empty() { "" } else { "?" };
+    format!("{scheme}://{authority}{path}{mark}{}", shown.join("&"))
+}
+
+/// True for a parameter with a password, or with a key in place of a file's name. A parameter that
+/// Postgres does not know may be a misspelt password.
+fn may_be_secret(scheme: &str, pair: &str) -> bool {
+    let Ok((name, value)) = parameter(pair) else { return true };
+    let is_unknown = scheme.starts_with("postgres") && !is_known(&name);
+    is_unknown || name.to_lowercase().ends_with("password") || value.contains("PRIVATE") || has_password(&value)
+}
+
+/// True if a text contains a further parameter with a password, as after `;` in place of `&`.
+pub(super) fn has_password(text: &str) -> bool {
+    text.to_lowercase().contains("password=")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,6 +129,29 @@ mod tests {
         for url in ["postgres://ann:secret%ff@db", "postgres://db?password=secret%00"] {
             let problem = parameters(url).unwrap_err();
             assert!(problem.contains("%25") && !problem.contains("secret"), "{problem}");
+        }
+    }
+
+    #[test]
+    fn passwords_are_not_shown() {
+        for (url, shown) in [
+            ("postgres://ann:secret@db:5432/shop?sslmode=require", "postgres://ann@db:5432/shop?sslmode=require"),
+            ("postgres://ann:s@e:c@db/shop", "postgres://ann@db/shop"),
+            ("postgres://ann:s/e?c@db:5432/shop?sslmode=require", "postgres://ann@db:5432/shop?sslmode=require"),
+            ("postgres://ann:123/abc@db:5432/shop", "postgres://ann@db:5432/shop"),
+            ("postgres://db:5432/shop?user=a@b", "postgres://db:5432/shop?user=a@b"),
+            ("postgres://db/shop?user=ann&password=secret", "postgres://db/shop?user=ann"),
+            ("postgres://db/shop?password=secret", "postgres://db/shop"),
+            ("postgres://ann:secret@a:1,b:2/shop?sslpassword=secret", "postgres://ann@a:1,b:2/shop"),
+            ("postgres://a:1,b:2/shop?user=a@b&password=secret", "postgres://a:1,b:2/shop?user=a@b"),
+            ("postgres://db/shop?PASSWORD=secret&pass%77ord=secret&port=1", "postgres://db/shop?port=1"),
+            ("postgres://db/shop?pwd=secret&password%3Dsecret&password=se&cret", "postgres://db/shop"),
+            ("postgres://db/shop?user=ann;password=secret&sslkey=-----BEGIN+%50RIVATE", "postgres://db/shop"),
+            ("sqlite://shop.db?mode=ro&Password=secret", "sqlite://shop.db?mode=ro"),
+            ("sqlite:///var/lib/shop.db", "sqlite:///var/lib/shop.db"),
+            ("nonsense", "nonsense"),
+        ] {
+            assert_eq!(without_password(url), shown);
         }
     }
 }

@@ -1,17 +1,28 @@
 //! A socket to Postgres, and the messages on it.
 
+use std::io;
+use std::os::fd::OwnedFd;
+
+use bytes::{Buf, Bytes, BytesMut};
+use fallible_iterator::FallibleIterator;
 use pgwire_replication::PgWireError;
-use pgwire_replication::protocol::framing::{MessageReader, write_query, write_ssl_request};
-use pgwire_replication::protocol::{BackendMessage, ErrorFields};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use pgwire_replication::protocol::BackendMessage;
+use pgwire_replication::protocol::framing::{write_query, write_ssl_request};
+use postgres_protocol::message::backend::{DataRowBody, Header, Message};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::encryption::{Encryption, Tls};
 use super::parameters::Host;
+use super::reported::Reported;
 use super::tls;
 use crate::session::SessionError;
 
-/// The number of bytes that are read at once.
+/// The bytes of a message's tag and length.
+const HEADER: usize = 5;
+
+/// The number of bytes that are read at once. A larger message gets a buffer of its own, which is
+/// freed with the message.
 pub(super) const READ_BUFFER: usize = 64 * 1024;
 
 /// The largest message in bytes. Postgres builds each message in a buffer of at most 1 GiB.
@@ -20,16 +31,21 @@ const LARGEST_MESSAGE: usize = 1 << 30;
 /// The largest message in bytes before the authentication is complete.
 const LARGEST_MESSAGE_AT_FIRST: usize = 64 * 1024;
 
-/// A TCP socket with or without TLS, or a Unix socket.
-pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+const CLOSED: &str = "the server has closed the connection";
+const NOT_POSTGRES: &str = "the server does not answer as Postgres does";
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+/// A TCP socket with or without TLS, or a Unix socket.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
 /// An open socket.
 pub(crate) struct Wire {
-    pub(crate) socket: BufReader<Box<dyn Socket>>,
+    pub(crate) socket: Box<dyn Socket>,
     pub(super) is_encrypted: bool,
-    reader: MessageReader,
+    /// The bytes that have arrived, from the beginning of the next message.
+    input: BytesMut,
+    largest_message: usize,
 }
 
 /// The error of [`Wire::dial`].
@@ -43,13 +59,9 @@ pub(super) enum DialError {
 impl Wire {
     /// Opens a socket. A Unix socket is never encrypted.
     pub(super) async fn dial(host: &Host, tls: Tls, encryption: &Encryption) -> Result<Self, DialError> {
-        let failed = |error: std::io::Error| DialError::Socket(SessionError::Unreachable(error.to_string()));
-        if let Some(path) = host.socket() {
-            return Ok(Wire::new(UnixStream::connect(path).await.map_err(failed)?, false));
-        }
-        let mut stream = TcpStream::connect((host.address.as_str(), host.port)).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        if tls == Tls::Off {
+        let failed = |error: io::Error| DialError::Socket(SessionError::Unreachable(error.to_string()));
+        let mut stream = connect(host).await.and_then(forebay_inline::Socket::new).map_err(failed)?;
+        if tls == Tls::Off || host.socket().is_some() {
             return Ok(Wire::new(stream, false));
         }
         write_ssl_request(&mut stream).await.map_err(|error| DialError::Socket(broken(error)))?;
@@ -61,72 +73,148 @@ impl Wire {
             },
             b'N' if tls == Tls::IfOffered => Ok(Wire::new(stream, false)),
             b'N' => refused("the server has no TLS, which sslmode requires"),
-            _ => refused("the server does not answer as Postgres does"),
+            _ => refused(NOT_POSTGRES),
         }
     }
 
     fn new(socket: impl Socket + 'static, is_encrypted: bool) -> Self {
-        let reader = MessageReader::new().with_max_message_size(LARGEST_MESSAGE_AT_FIRST);
-        Wire { socket: BufReader::with_capacity(READ_BUFFER, Box::new(socket)), is_encrypted, reader }
+        let largest_message = LARGEST_MESSAGE_AT_FIRST;
+        Wire { socket: Box::new(socket), is_encrypted, input: BytesMut::new(), largest_message }
     }
 
-    /// Accepts large messages from now on. Call it between two messages, when the reader is empty.
+    /// Accepts large messages from now on.
     pub(super) fn trust(&mut self) {
-        self.reader = MessageReader::new().with_max_message_size(LARGEST_MESSAGE);
+        self.largest_message = LARGEST_MESSAGE;
+    }
+
+    /// The socket, and the bytes that were read from it and belong to no returned message.
+    pub(super) fn into_parts(self) -> (Box<dyn Socket>, BytesMut) {
+        (self.socket, self.input)
     }
 
     /// The next message, or the error that the server reports. Dropping the future loses nothing.
     pub(crate) async fn message(&mut self) -> Result<BackendMessage, SessionError> {
-        let message = self.reader.read(&mut self.socket).await.map_err(broken)?;
-        match message.tag {
-            b'E' => Err(refused(&message.payload)),
-            _ => Ok(message),
+        let mut frame = self.frame().await.map_err(unreachable)?;
+        match frame[0] {
+            b'E' => match decoded(frame).map_err(unreachable)? {
+                Message::ErrorResponse(error) => Err(Reported::of(&error).into_refusal()),
+                _ => Err(unreachable(not_postgres())),
+            },
+            // A copy, because the caller may keep a part of it, and with it the whole buffer.
+            tag if frame.len() <= READ_BUFFER => {
+                Ok(BackendMessage { tag, payload: Bytes::copy_from_slice(&frame[HEADER..]) })
+            }
+            tag => {
+                frame.advance(HEADER);
+                Ok(BackendMessage { tag, payload: frame.freeze() })
+            }
         }
     }
 
-    /// Runs SQL, and returns the columns of the last row as text. After an error, the socket must
-    /// not be used again.
+    /// The next message of a session that runs statements. It may share the buffer of the socket.
+    pub(crate) async fn reply(&mut self) -> io::Result<Message> {
+        decoded(self.frame().await?)
+    }
+
+    /// The length of the next message, and its first bytes, at least `wanted` if it has so many.
+    /// The message stays unread.
+    pub(crate) async fn peek(&mut self, wanted: usize) -> io::Result<(usize, &[u8])> {
+        let length = self.next_length().await?;
+        self.fill(length.min(wanted)).await?;
+        Ok((length, &self.input[..length.min(self.input.len())]))
+    }
+
+    /// Runs SQL, and returns the columns of the last row as text. NULL becomes an empty text. After
+    /// an error, the socket must not be used again.
     pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
         write_query(&mut self.socket, sql).await.map_err(broken)?;
         let mut row = Vec::new();
         loop {
-            let message = self.message().await?;
-            match message.tag {
-                b'D' => row = columns(&message.payload),
-                b'Z' => return Ok(row),
+            match self.reply().await.map_err(unreachable)? {
+                Message::ErrorResponse(error) => return Err(Reported::of(&error).into_refusal()),
+                Message::DataRow(body) => row = texts(&body).map_err(unreachable)?,
+                Message::ReadyForQuery(_) => return Ok(row),
                 _ => {}
             }
         }
     }
-}
 
-/// The columns of a message `DataRow`. NULL becomes an empty text.
-fn columns(payload: &[u8]) -> Vec<String> {
-    let mut rest = payload.get(size_of::<i16>()..).unwrap_or_default();
-    let next = || {
-        let (length, after) = rest.split_first_chunk()?;
-        let (value, after) = after.split_at_checked(usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0))?;
-        rest = after;
-        Some(String::from_utf8_lossy(value).into_owned())
-    };
-    std::iter::from_fn(next).collect()
-}
-
-fn refused(payload: &[u8]) -> SessionError {
-    let fields = ErrorFields::parse(payload);
-    SessionError::Statement {
-        code: fields.code.unwrap_or_default(),
-        message: fields.message.unwrap_or_default(),
-        hint: fields.hint.unwrap_or_default(),
+    /// The bytes of the next message.
+    async fn frame(&mut self) -> io::Result<BytesMut> {
+        let length = self.next_length().await?;
+        self.fill(length).await?;
+        let frame = self.input.split_to(length);
+        if length > READ_BUFFER {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        Ok(frame)
     }
+
+    async fn next_length(&mut self) -> io::Result<usize> {
+        self.fill(HEADER).await?;
+        let header = Header::parse(&self.input)?.ok_or_else(not_postgres)?;
+        let length = usize::try_from(header.len()).ok().filter(|length| *length <= self.largest_message);
+        // The announced length leaves out the tag.
+        Ok(length.ok_or_else(not_postgres)? + 1)
+    }
+
+    /// Reads until the buffer has `wanted` bytes.
+    async fn fill(&mut self, wanted: usize) -> io::Result<()> {
+        while self.input.len() < wanted {
+            self.make_room(wanted).await;
+            if self.socket.read_buf(&mut self.input).await? == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
+            }
+        }
+        Ok(())
+    }
+
+    async fn make_room(&mut self, wanted: usize) {
+        if wanted <= READ_BUFFER {
+            return self.input.reserve(READ_BUFFER - self.input.len());
+        }
+        forebay_inline::go_home().await;
+        if self.input.capacity() < wanted {
+            // `reserve` would round the capacity up.
+            let mut exact = BytesMut::with_capacity(wanted);
+            exact.extend_from_slice(&self.input);
+            self.input = exact;
+        }
+    }
+}
+
+async fn connect(host: &Host) -> io::Result<OwnedFd> {
+    if let Some(path) = host.socket() {
+        return Ok(UnixStream::connect(path).await?.into_std()?.into());
+    }
+    let stream = TcpStream::connect((host.address.as_str(), host.port)).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream.into_std()?.into())
+}
+
+fn decoded(mut frame: BytesMut) -> io::Result<Message> {
+    Message::parse(&mut frame)?.ok_or_else(not_postgres)
+}
+
+/// The columns of a row. NULL becomes an empty text.
+pub(crate) fn texts(row: &DataRowBody) -> io::Result<Vec<String>> {
+    row.ranges()
+        .map(|range| Ok(String::from_utf8_lossy(&row.buffer()[range.unwrap_or_default()]).into_owned()))
+        .collect()
+}
+
+fn not_postgres() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, NOT_POSTGRES)
+}
+
+fn unreachable(error: io::Error) -> SessionError {
+    SessionError::Unreachable(error.to_string())
 }
 
 /// The error of a socket, or of a message that cannot be read.
 pub(crate) fn broken(error: PgWireError) -> SessionError {
     SessionError::Unreachable(match error {
-        PgWireError::Io(io) if io.kind() == std::io::ErrorKind::UnexpectedEof => {
-            "the server has closed the connection".to_owned()
-        }
+        PgWireError::Io(io) if io.kind() == io::ErrorKind::UnexpectedEof => CLOSED.to_owned(),
         PgWireError::Io(io) => io.to_string(),
         other => other.to_string(),
     })

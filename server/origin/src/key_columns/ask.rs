@@ -11,7 +11,7 @@ use super::plan::{Plan, marker};
 use crate::group::GroupConfig;
 use crate::invalidation::{Invalidation, literal};
 use crate::placeholder::Query;
-use crate::postgres::{PostgresSession, new_name, place_among, session_error};
+use crate::postgres::{Catalog, place_among, session_error};
 use crate::session::SessionError;
 
 /// The base type of each domain, and `anyenum` for each enum.
@@ -42,11 +42,11 @@ pub(super) struct Table {
     pub(super) columns: HashMap<String, String>,
 }
 
-pub(super) async fn types(session: &mut PostgresSession) -> Result<Types, SessionError> {
+pub(super) async fn types(session: &mut Catalog) -> Result<Types, SessionError> {
     json(session, TYPES).await
 }
 
-pub(super) async fn evidence(session: &mut PostgresSession, group: &GroupConfig) -> Result<Evidence, SessionError> {
+pub(super) async fn evidence(session: &mut Catalog, group: &GroupConfig) -> Result<Evidence, SessionError> {
     let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
     let captures = capture_types(session, &query).await?;
     let marked = query.replace(|number| marker(number, captures.get(&number).map_or("text", String::as_str)));
@@ -59,10 +59,11 @@ pub(super) async fn evidence(session: &mut PostgresSession, group: &GroupConfig)
     Ok(Evidence { plan, captures, tables })
 }
 
-async fn capture_types(session: &mut PostgresSession, query: &Query) -> Result<HashMap<usize, String>, SessionError> {
+async fn capture_types(session: &mut Catalog, query: &Query) -> Result<HashMap<usize, String>, SessionError> {
     let used = query.used();
     let numbered = query.replace(|number| format!("${}", place_among(&used, number)));
-    let name = new_name();
+    // A cancelled transaction can leave its statement in the session, so no name is used twice.
+    let name = format!("forebay_{:016x}", rand::random::<u64>());
     let sql = format!(
         "PREPARE {name} AS {numbered}\n; SELECT to_json(parameter_types::text[]) FROM pg_catalog.pg_prepared_statements \
          WHERE name = '{name}'; DEALLOCATE {name}"
@@ -87,7 +88,7 @@ fn table(named: &Invalidation) -> String {
 }
 
 /// The JSON in the last row of a message.
-async fn json<T: DeserializeOwned>(session: &mut PostgresSession, sql: &str) -> Result<T, SessionError> {
+async fn json<T: DeserializeOwned>(session: &mut Catalog, sql: &str) -> Result<T, SessionError> {
     let row = session.rows(sql).await?.pop().ok_or_else(|| SessionError::unfit("the database returned no row", ""))?;
     let text: &str = row.try_get_unchecked(0).map_err(session_error)?;
     serde_json::from_str(text).map_err(|error| SessionError::unfit(error.to_string(), ""))

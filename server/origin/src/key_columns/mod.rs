@@ -21,7 +21,7 @@ use crate::fault::Fault;
 use crate::feed::GroupsWatch;
 use crate::group::GroupConfig;
 use crate::load::TargetId;
-use crate::session::{Session, SessionError};
+use crate::session::SessionError;
 use crate::targets::Targets;
 
 /// The pause before a node tries the check again, while the primary cannot be reached.
@@ -50,7 +50,7 @@ pub(crate) async fn check(targets: &Targets, groups: &[GroupConfig]) -> Result<F
     if groups.peek().is_none() {
         return Ok(findings);
     }
-    let Session::Postgres(mut session) = targets.target(TargetId(0)).connect().await? else { return Ok(findings) };
+    let Some(mut session) = targets.target(TargetId(0)).catalog().await? else { return Ok(findings) };
     let late = |_| SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}"));
     let types = tokio::time::timeout(TIME_LIMIT, ask::types(&mut session)).await.map_err(late)??;
     for group in groups {

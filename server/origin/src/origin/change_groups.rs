@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::Origin;
 use super::parsed_config::group_load;
-use crate::batch::{AllowedTargets, Arrivals, BatchLimits, Batcher};
+use crate::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::config::OriginConfig;
 use crate::fault::Fault;
 use crate::group::{GroupConfig, GroupId, WriteStrategy};
@@ -19,6 +19,7 @@ use crate::group_faults::faults_of;
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
 use crate::groups::{Groups, Queue, Rules, Served};
+use crate::targets::AllowedTargets;
 
 /// The tasks that turn loads into queries ([`Batcher`]), and the state for changing the groups. A
 /// function that changes the groups holds the lock of this struct.
@@ -56,7 +57,9 @@ impl Origin {
             // that are started below.
             let loads = groups.iter().map(|group| match before.unchanged(group) {
                 Some(_) => Ok(None),
-                None => group_load(group, before.named(&group.name).map(|former| &*former.load)).map(Some),
+                None => {
+                    group_load(group, before.named(&group.name).map(|former| &*former.load), &self.memory).map(Some)
+                }
             });
             let loads = loads.collect::<Result<Vec<_>, _>>()?;
             let writes = groups.iter().map(|group| group_writes(group, before.named(&group.name)));
@@ -130,18 +133,13 @@ impl Origin {
 
     /// Starts a batcher for a group, and returns its queue.
     fn start_batcher(&self, batchers: &mut Batchers, load: &Arc<GroupLoad>, allowed: AllowedTargets) -> Arc<Queue> {
-        let OriginConfig { batch_window, batch_max, load_timeout, max_waiting_loads, .. } = self.config;
+        let OriginConfig { batch_max, load_timeout, max_waiting_loads, max_connections, .. } = self.config;
         // The limit on waiting loads is for all groups together, so no queue can have more.
         let (sender, queue) = mpsc::channel(max_waiting_loads);
-        let batcher = Batcher {
-            group: Arc::clone(load),
-            targets: Arc::clone(&self.targets),
-            clock: Arc::clone(&self.clock),
-            arrivals: Arrivals::new(queue),
-            limits: BatchLimits { window: batch_window, max_keys: batch_max, load_timeout },
-            allowed,
-        };
-        batchers.tasks.spawn(batcher.run());
+        let limits = BatchLimits { max_keys: batch_max, load_timeout, max_connections };
+        let loader = Loader::new(Arc::clone(load), Arc::clone(&self.targets), limits, allowed);
+        let batcher = Batcher { arrivals: Arrivals::new(queue), window: self.window.clone() };
+        batchers.tasks.spawn(forebay_inline::task(async move { batcher.run(&loader).await }));
         Arc::new(Queue::new(sender))
     }
 

@@ -7,6 +7,7 @@ use crate::fault::Fault;
 use crate::group::GroupConfig;
 use crate::group_faults::faults_of;
 use crate::group_load::GroupLoad;
+use crate::load_memory::LoadMemory;
 use crate::session::Connector;
 use crate::targets::Targets;
 
@@ -28,15 +29,20 @@ impl ParsedConfig {
         if !faults.is_empty() {
             return Err(faults);
         }
-        let loads = groups.iter().map(|group| group_load(group, None)).collect::<Result<_, _>>()?;
+        let memory = Arc::new(LoadMemory::new(usize::MAX));
+        let loads = groups.iter().map(|group| group_load(group, None, &memory)).collect::<Result<_, _>>()?;
         Ok(ParsedConfig { loads, targets: Targets::new(config, connectors) })
     }
 }
 
 /// `former` is the current group with the same name, which this one replaces.
-pub(super) fn group_load(group: &GroupConfig, former: Option<&GroupLoad>) -> Result<Arc<GroupLoad>, Vec<Fault>> {
+pub(super) fn group_load(
+    group: &GroupConfig,
+    former: Option<&GroupLoad>,
+    memory: &Arc<LoadMemory>,
+) -> Result<Arc<GroupLoad>, Vec<Fault>> {
     let unreadable = |error| vec![group.fault("load", format!("{error}"), "")];
-    GroupLoad::new(group, former).map(Arc::new).map_err(unreadable)
+    GroupLoad::new(group, former, Arc::clone(memory)).map(Arc::new).map_err(unreadable)
 }
 
 /// Reads the URLs of the targets.

@@ -2,9 +2,6 @@
 
 use std::collections::HashSet;
 
-use sqlx::postgres::PgColumn;
-use sqlx::{Column as _, TypeInfo};
-
 use crate::group::Shape;
 use crate::session::{LoadedColumn, SessionError, refuse_other_count};
 
@@ -25,15 +22,6 @@ pub(super) struct Column {
 }
 
 impl Column {
-    /// A column of a result. A result names only the built-in types, and does not show enums.
-    pub(super) fn of_result(column: &PgColumn) -> Self {
-        let type_name = match column.type_info().name() {
-            "?" => "of another type".to_owned(),
-            name => name.to_lowercase(),
-        };
-        Column { name: column.name().to_owned(), type_name, is_enum: false }
-    }
-
     fn keeps_text(&self, shape: Shape, is_score: bool) -> bool {
         match self.type_name.as_str() {
             "float8" => is_score,
@@ -43,18 +31,23 @@ impl Column {
     }
 }
 
+/// A column's name, quoted for SQL.
+pub(super) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
 /// True if the value is the JSON document in the only column, and not the row as an object.
 pub(super) fn is_document(columns: &[Column]) -> bool {
     matches!(columns, [column] if matches!(column.type_name.as_str(), "json" | "jsonb"))
 }
 
 /// The columns, with the types of those whose text Postgres may change when it stores a value.
-pub(super) fn loaded(shape: Shape, columns: Vec<Column>) -> Vec<LoadedColumn> {
+pub(super) fn loaded(shape: Shape, columns: &[Column]) -> Vec<LoadedColumn> {
     let loaded = |(place, column): (usize, Column)| {
         let keeps_text = column.keeps_text(shape, shape == Shape::SortedSet && place == 1);
         LoadedColumn { name: column.name, normalising_type: (!keeps_text).then_some(column.type_name) }
     };
-    columns.into_iter().enumerate().map(loaded).collect()
+    columns.iter().cloned().enumerate().map(loaded).collect()
 }
 
 pub(super) fn refuse_unfit_columns(shape: Shape, columns: &[Column]) -> Result<(), SessionError> {

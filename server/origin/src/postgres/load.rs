@@ -1,192 +1,127 @@
-//! Plans a group's loads, and sends them.
+//! Sends a group's loads.
+//!
+//! **Invariant.** *A load's rows are used only if the group's queries still have the parameters and
+//! the columns of the plan.* Otherwise a load could miss rows without an error. For example, a
+//! `text` is compared with a citext as text, and the `float4` 0.1 is not the `float8` 0.1.
+//!
+//! 1. A load whose statement is not prepared lets Postgres describe the queries first. This locks
+//!    their tables until the load has ended.
+//! 2. Postgres analyses a prepared statement again after every change of its tables. The statement
+//!    returns the time of its analysis.
+//! 3. If this time is new, the queries are described after the load. If it is that of a load which
+//!    has passed a check, nothing has changed since.
 
-use futures_util::TryStreamExt;
-use sqlx::Row;
+use bytes::Bytes;
+use smallvec::SmallVec;
 
-use super::columns::{self, refuse_unfit_columns};
-use super::many;
+use super::exchange::{ExchangeError, Reply, Step};
 use super::plan::{Parameter, PostgresPlan, Wrapped};
-use super::rows::RowReader;
-use super::session::{PostgresSession, session_error};
-use crate::session::{Found, KeyProblem, KeyResult, LoadQuery, LoadedColumn, ManyQuery, MatchedKey, SessionError};
+use super::rows::{PLACE_BYTES, RowReader, place_of};
+use super::session::PostgresSession;
+use crate::results::{Found, KeyProblem, Results};
+use crate::session::{MatchedKey, SessionError};
+
+/// A key to load, and its index in the [`Results`].
+type Asked<'k> = (usize, &'k MatchedKey);
 
 impl PostgresSession {
-    /// Makes the statements for the group's queries, and lets the database check them.
-    ///
-    /// # Errors
-    /// Returns the error with the name of the setting that caused it.
-    pub(crate) async fn plan(&mut self, load: &LoadQuery) -> Result<PostgresPlan, (&'static str, SessionError)> {
-        let mut plan = self.plan_load(load).await.map_err(|error| ("load", error))?;
-        if let Some(many) = &load.many {
-            let columns = self.fit_columns(load, &plan).await.map_err(|error| ("load", error))?;
-            plan.many = Some(self.plan_many(load, many, &plan, &columns).await.map_err(|error| ("load_many", error))?);
-        }
-        Ok(plan)
-    }
-
-    async fn plan_load(&mut self, load: &LoadQuery) -> Result<PostgresPlan, SessionError> {
-        let mut plan = PostgresPlan::new(load, self.signature(&load.query).await?)?;
-        self.prepare(plan.single.sql.text()).await?;
-        if !plan.parameters.is_empty() {
-            let batched = plan.batched_sql(&load.query);
-            plan.batched = match self.prepare(&batched).await {
-                Ok(_) => Some(Wrapped::new(&batched, true)?),
-                Err(SessionError::Statement { .. }) => None,
-                Err(error) => return Err(error),
-            };
-        }
-        Ok(plan)
-    }
-
-    async fn plan_many(
-        &mut self,
-        load: &LoadQuery,
-        many: &ManyQuery,
-        plan: &PostgresPlan,
-        wanted: &[columns::Column],
-    ) -> Result<Wrapped, SessionError> {
-        let signature = self.signature(&many.query).await?;
-        let columns = self.columns(&many.query, &signature).await?;
-        let statement = many::statement(load.shape, many, (plan, wanted), (&signature.types, &columns))?;
-        self.prepare(statement.sql.text()).await.map_err(|error| many::cannot_be_matched(error, many))?;
-        Ok(statement)
-    }
-
-    /// The present columns of `load`.
-    ///
-    /// # Errors
-    /// When they do not fit the group's shape.
-    pub(crate) async fn loaded_columns(
-        &mut self,
-        load: &LoadQuery,
-        plan: &PostgresPlan,
-    ) -> Result<Vec<LoadedColumn>, SessionError> {
-        Ok(columns::loaded(load.shape, self.fit_columns(load, plan).await?))
-    }
-
-    async fn fit_columns(
-        &mut self,
-        load: &LoadQuery,
-        plan: &PostgresPlan,
-    ) -> Result<Vec<columns::Column>, SessionError> {
-        let columns = self.columns(&load.query, &plan.signature).await?;
-        refuse_unfit_columns(load.shape, &columns)?;
-        Ok(columns)
-    }
-
-    /// True if the parameters of `load` still have the types of the plan.
-    pub(crate) async fn is_plan_current(&mut self, plan: &PostgresPlan) -> Result<bool, SessionError> {
-        self.is_current(&plan.signature).await
-    }
-
     /// Loads keys that the plan accepts.
     pub(crate) async fn load(
         &mut self,
         plan: &PostgresPlan,
-        keys: &[MatchedKey],
-    ) -> Result<Vec<KeyResult>, SessionError> {
-        match plan.many.as_ref().filter(|_| keys.len() > 1) {
-            Some(many) => self.by_load_many(plan, many, keys).await,
-            None => self.by_load(plan, keys).await,
+        keys: &[&MatchedKey],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
+        let mut asked: SmallVec<[Asked<'_>; 1]> = keys.iter().copied().enumerate().collect();
+        if let Some(many) = plan.many.as_ref().filter(|_| keys.len() > 1) {
+            self.query(plan, many, &asked, results).await?;
+            // A row of `load_many` belongs to the key that equals its column. But `load` may find
+            // the row for other spellings of a text too, for example with citext or `lower()`.
+            let has_text = plan.load.parameters.iter().any(|parameter| parameter.kind.is_text());
+            asked.retain(|(index, _)| has_text && matches!(results.keys[*index], Ok(Found { value: None, .. })));
         }
-    }
-
-    /// A row of `load_many` belongs to the key that equals its column. But `load` may find the row
-    /// for other spellings of a text too, for example with citext or `lower()`. So `load` decides
-    /// about such a key if `load_many` has no row for it.
-    async fn by_load_many(
-        &mut self,
-        plan: &PostgresPlan,
-        many: &Wrapped,
-        keys: &[MatchedKey],
-    ) -> Result<Vec<KeyResult>, SessionError> {
-        let mut results = self.query(plan, many, keys).await?;
-        if !plan.parameters.iter().any(|parameter| parameter.kind.is_text()) {
-            return Ok(results);
+        if let Some(batched) = plan.batched.as_ref().filter(|_| asked.len() > 1) {
+            return self.query(plan, batched, &asked, results).await;
         }
-        let (absent, keys): (Vec<&mut KeyResult>, Vec<MatchedKey>) = results
-            .iter_mut()
-            .zip(keys)
-            .filter(|(result, _)| matches!(result, Ok(Found { value: None, .. })))
-            .map(|(result, key)| (result, key.clone()))
-            .unzip();
-        for (result, again) in absent.into_iter().zip(self.by_load(plan, &keys).await?) {
-            *result = again;
-        }
-        Ok(results)
-    }
-
-    async fn by_load(&mut self, plan: &PostgresPlan, keys: &[MatchedKey]) -> Result<Vec<KeyResult>, SessionError> {
-        if let Some(batched) = plan.batched.as_ref().filter(|_| keys.len() > 1) {
-            return self.query(plan, batched, keys).await;
-        }
-        let mut results = Vec::with_capacity(keys.len());
-        for key in keys {
-            match self.query(plan, &plan.single, std::slice::from_ref(key)).await {
-                Ok(result) => results.extend(result),
-                Err(error) if error.may_concern_one_key() => {
-                    results.push(Err(KeyProblem::Query(error.to_string().into())));
-                }
-                Err(error) => return Err(error),
+        for key in asked {
+            match self.query(plan, &plan.single, &[key], results).await {
+                Err(error) if error.may_concern_one_key() => results.keys[key.0] = Err(KeyProblem::of(&error)),
+                loaded => loaded?,
             }
         }
-        Ok(results)
+        Ok(())
     }
 
-    /// Runs a statement of the plan, as a prepared statement if the session allows it.
     async fn query(
         &mut self,
         plan: &PostgresPlan,
-        statement: &Wrapped,
-        keys: &[MatchedKey],
-    ) -> Result<Vec<KeyResult>, SessionError> {
-        let literals = literals(plan, statement, keys);
-        if let Some(execution) = self.execution(&statement.sql, &literals).await? {
-            match self.read(plan, statement, keys.len(), &execution).await {
-                Err(error) if self.discard_after(&statement.sql, &error).await? => {}
-                result => return result,
+        wrapped: &Wrapped,
+        asked: &[Asked<'_>],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
+        let arguments = plan.load.parameters.iter().map(|parameter| argument(parameter, wrapped, asked));
+        let arguments: SmallVec<[Bytes; 2]> = arguments.collect::<Result<_, _>>()?;
+        let id = wrapped.statement.id;
+        loop {
+            let is_checked = self.prepared.as_ref().is_some_and(|prepared| prepared.checked(id).is_some());
+            let described = if is_checked { &[][..] } else { &wrapped.signatures };
+            let mut steps: SmallVec<[Step<'_>; 3]> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
+            steps.push(Step::Run(&wrapped.statement, &arguments));
+            self.send(&steps, results.time_limit()).await?;
+            let mut reader = RowReader::new(&plan.load, described, asked.iter().map(|(index, _)| *index));
+            if self.read(&mut reader, results).await? {
+                let analysed_at = reader.finish(results, self.of_standby)?;
+                return self.check_analysis(wrapped, &analysed_at, is_checked).await;
             }
         }
-        self.read(plan, statement, keys.len(), &statement.sql.replace(|place| literals[place - 1].clone())).await
     }
 
-    /// Sends `sql`, which runs `statement` for `keys` keys.
-    async fn read(
-        &mut self,
-        plan: &PostgresPlan,
-        statement: &Wrapped,
-        keys: usize,
-        sql: &str,
-    ) -> Result<Vec<KeyResult>, SessionError> {
-        let needs_guard = plan.parameters.iter().any(|parameter| parameter.kind.may_be_outdated_silently());
-        let guard = if needs_guard { plan.signature.guard() } else { String::new() };
-        let mut reader = RowReader::new(plan.shape, statement, keys, self.of_standby);
-        let mut rows = self.fetch(&format!("{guard}{sql}"));
-        let mut problem = None;
-        // All rows are read, because sqlx would report an unread error to the next query.
+    /// Reads the replies to a load. False if it must be sent again.
+    async fn read(&mut self, reader: &mut RowReader<'_>, results: &mut Results<'_>) -> Result<bool, SessionError> {
         loop {
-            match rows.try_next().await {
-                Ok(Some(_)) if problem.is_some() => {}
-                Ok(Some(row)) if row.len() == 1 => problem = Some(SessionError::outdated()),
-                Ok(Some(row)) => problem = reader.add(&row).err(),
-                Ok(None) => return problem.map_or_else(|| reader.finish(), Err),
-                Err(error) => {
-                    let error = session_error(error);
-                    return Err(problem.filter(|_| error.may_concern_one_key()).unwrap_or(error));
-                }
+            let (length, beginning) = self.wire.peek(PLACE_BYTES).await.map_err(ExchangeError::Broken)?;
+            let index = place_of(beginning).map(|place| reader.index(place)).transpose()?;
+            if let Some(index) = index {
+                results.count(index, length).await?;
+            }
+            match self.reply().await {
+                Ok(Reply::Row(row)) => reader.add(&row, results)?,
+                Ok(Reply::Described(description)) => reader.compare(&description),
+                Ok(Reply::Done(_) | Reply::Other) => {}
+                Ok(Reply::End) => return Ok(true),
+                Err(ExchangeError::Unprepared(_)) => return Ok(false),
+                Err(error) => return Err(reader.explain(error.into())),
             }
         }
+    }
+
+    /// Steps 2 and 3 of the invariant. `needs_description` is false if the load had one.
+    async fn check_analysis(
+        &mut self,
+        wrapped: &Wrapped,
+        analysed_at: &[u8],
+        needs_description: bool,
+    ) -> Result<(), SessionError> {
+        let id = wrapped.statement.id;
+        if self.prepared.as_ref().is_some_and(|prepared| prepared.checked(id) == Some(analysed_at)) {
+            return Ok(());
+        }
+        for signature in wrapped.signatures.iter().filter(|_| needs_description) {
+            if !Box::pin(self.is_current(signature)).await? {
+                return Err(SessionError::outdated());
+            }
+        }
+        if let Some(prepared) = &mut self.prepared {
+            prepared.set_checked(id, analysed_at);
+        }
+        Ok(())
     }
 }
 
-/// The literal of each parameter of the statement: the capture of one key, or those of all keys.
-fn literals(plan: &PostgresPlan, statement: &Wrapped, keys: &[MatchedKey]) -> Vec<String> {
-    let literal = |parameter: &Parameter| {
-        let mut captures = keys.iter().map(|key| key.parameter(parameter.number));
-        match statement.of_arrays {
-            true => parameter.kind.sent_as().array(captures.map(Some)),
-            false => parameter.kind.sent_as().scalar(captures.next().unwrap_or_default()),
-        }
-    };
-    plan.parameters.iter().map(literal).collect()
+/// The capture of one key, or those of all keys.
+fn argument(parameter: &Parameter, wrapped: &Wrapped, asked: &[Asked<'_>]) -> Result<Bytes, SessionError> {
+    match asked {
+        [(_, key)] if !wrapped.of_arrays => Ok(key.key.slice_ref(key.parameter(parameter.number))),
+        _ => parameter.kind.sent_as().array(asked.iter().map(|(_, key)| Some(key.parameter(parameter.number)))),
+    }
 }

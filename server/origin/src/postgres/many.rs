@@ -6,52 +6,47 @@
 //! Captures are compared as values of their parameter's type in `load`, not as text. So
 //! `price:1.50` finds the row of 1.5, as it does with `load`.
 
-use super::columns::{Column, refuse_unfit_columns};
-use super::describe::{Type, place_among};
-use super::plan::{PostgresPlan, Wrapped, names_only};
-use super::quoting::quoted;
+use super::columns::{Column, quoted, refuse_unfit_columns};
+use super::describe::{Signature, Type, place_among};
+use super::plan::{Load, Wrapped, trial};
 use crate::group::Shape;
 use crate::session::{ManyQuery, SessionError};
 
-/// The statement for many keys. `wanted` are the columns of `load`. `parameters` and `columns`
-/// describe `load_many`.
+/// The statement for many keys. `signature` and `columns` describe `load_many`.
 pub(super) fn statement(
-    shape: Shape,
+    load: &Load,
     many: &ManyQuery,
-    (plan, wanted): (&PostgresPlan, &[Column]),
-    (parameters, columns): (&[Type], &[Column]),
+    signature: Signature,
+    columns: &[Column],
 ) -> Result<Wrapped, SessionError> {
-    refuse_other_parameters(plan, parameters)?;
+    refuse_other_parameters(load, &signature.types)?;
     // Checked as a hash, which may have any number of columns. The query returns the captures
     // beside the value, so even a string has more than one column here.
     refuse_unfit_columns(Shape::Hash, columns)?;
-    refuse_other_columns(shape, many, (plan, wanted), columns)?;
-    let matches = plan.parameters.iter().zip(1..).map(|(parameter, place)| {
+    refuse_other_columns(load, many, columns)?;
+    let matches = load.parameters.iter().zip(1..).map(|(parameter, place)| {
         format!("__forebay_m.{} = __forebay_k.c{place}", quoted(many.capture(parameter.number)))
     });
-    let values: Vec<String> = wanted.iter().map(|column| format!("__forebay_m.{}", quoted(&column.name))).collect();
+    let values: Vec<String> =
+        load.columns.iter().map(|column| format!("__forebay_m.{}", quoted(&column.name))).collect();
     let joins = format!(
-        "JOIN __forebay_m ON {} CROSS JOIN LATERAL (SELECT {}) AS __forebay_q {}",
+        "JOIN __forebay_m ON {} CROSS JOIN LATERAL (SELECT {}) AS __forebay_q",
         matches.collect::<Vec<_>>().join(" AND "),
         values.join(", "),
-        names_only("__forebay_m", "__forebay_a"),
     );
+    let inner = with_arrays(load, many);
     // Materialized, so that the join does not change the plan of the group's query.
-    let sql = format!(
-        "WITH __forebay_m AS MATERIALIZED (\n{}\n) {}",
-        with_arrays(plan, many),
-        plan.for_keys(&joins, ", __forebay_a.*")
-    );
-    Ok(Wrapped { widths: Some((wanted.len(), columns.len())), ..Wrapped::new(&sql, true)? })
+    let sql = format!("WITH __forebay_m AS MATERIALIZED (\n{inner}\n) {}", load.for_keys(&joins));
+    Ok(Wrapped::new(sql, true, vec![load.signature.clone(), signature], trial(&inner, "'{}'")?))
 }
 
 /// The SQL of `load_many`, which uses the same captures as `load`. Each placeholder becomes an
 /// array with the values of its capture in all keys.
-fn with_arrays(plan: &PostgresPlan, many: &ManyQuery) -> String {
+fn with_arrays(load: &Load, many: &ManyQuery) -> String {
     let used = many.query.used();
     many.query.replace(|number| {
         let place = place_among(&used, number);
-        plan.parameters.get(place - 1).map(|parameter| format!("({})", parameter.kind.array(place))).unwrap_or_default()
+        load.parameters.get(place - 1).map(|parameter| format!("({})", parameter.kind.array(place))).unwrap_or_default()
     })
 }
 
@@ -71,8 +66,8 @@ pub(super) fn cannot_be_matched(error: SessionError, many: &ManyQuery) -> Sessio
 
 /// Refuses a parameter that is not an array of its type in `load`, because both queries must accept
 /// the same keys.
-fn refuse_other_parameters(plan: &PostgresPlan, parameters: &[Type]) -> Result<(), SessionError> {
-    for ((parameter, in_load), found) in plan.parameters.iter().zip(&plan.signature.types).zip(parameters) {
+fn refuse_other_parameters(load: &Load, parameters: &[Type]) -> Result<(), SessionError> {
+    for ((parameter, in_load), found) in load.parameters.iter().zip(&load.signature.types).zip(parameters) {
         let (number, wanted) = (parameter.number, parameter.kind.sql());
         let hint = format!("write ${number}::{wanted}[]");
         let Some((oid, element)) = &found.element else {
@@ -91,14 +86,10 @@ fn refuse_other_parameters(plan: &PostgresPlan, parameters: &[Type]) -> Result<(
 
 /// Refuses a query unless it returns a column for each capture, the columns of `load`, and no
 /// others.
-fn refuse_other_columns(
-    shape: Shape,
-    many: &ManyQuery,
-    (plan, wanted): (&PostgresPlan, &[Column]),
-    columns: &[Column],
-) -> Result<(), SessionError> {
+fn refuse_other_columns(load: &Load, many: &ManyQuery, columns: &[Column]) -> Result<(), SessionError> {
+    let Load { shape, columns: wanted, .. } = load;
     let column = |name: &str| columns.iter().find(|known| known.name == name);
-    let captures: Vec<&str> = plan.parameters.iter().map(|parameter| many.capture(parameter.number)).collect();
+    let captures: Vec<&str> = load.parameters.iter().map(|parameter| many.capture(parameter.number)).collect();
     if let Some(capture) = captures.iter().find(|capture| column(capture).is_none()) {
         return Err(SessionError::unfit(
             format!("it returns no column \"{capture}\", so its rows cannot be assigned to keys"),

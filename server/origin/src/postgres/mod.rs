@@ -1,35 +1,42 @@
 //! Loads from Postgres, and writes to it.
 //!
-//! Each load and each batch of writes is one message of the simple protocol, with its values as
-//! quoted literals. Postgres runs such a message as one transaction. The message sets all that it
-//! needs for this transaction only, and leaves nothing in the session. So a pooler may send each
-//! message to another server process, in any of its modes. Only a session without a pooler keeps
-//! the statements for loads prepared.
+//! Each load and each batch of writes is one *exchange*: messages of the extended protocol in one
+//! write, with one `Sync` and without `BEGIN`. Postgres runs them as one transaction. Keys and values
+//! are bound parameters. Behind a pooler, an exchange sets all that it needs for its transaction
+//! only, and leaves nothing in the session. So the pooler may send each exchange to another server
+//! process, in any of its modes. Only a session without a pooler keeps statements prepared.
 //!
 //! | module | content |
 //! |---|---|
-//! | `session` | a connection, and the errors of its statements |
+//! | `session`, `exchange` | a connection, and the messages of one transaction |
+//! | `prepared` | the statements that a session keeps |
 //! | `describe` | the types of a statement's parameters, and its columns |
-//! | `parameter`, `quoting` | the texts that are valid for a type, and their literals |
+//! | `parameter`, `argument` | the texts that are valid for a type, and their encoding |
 //! | `plan`, `many` | the statements that wrap `load` and `load_many` |
-//! | `load`, `prepared`, `rows`, `columns` | sending these statements, and reading their rows |
-//! | `writes`, `write_message`, `write_errors` | sending `save` and `remove` |
+//! | `planning`, `columns` | making these statements, and checking them |
+//! | `load`, `rows` | sending these statements, and reading their rows |
+//! | `writes`, `write_statements`, `write_errors` | sending `save` and `remove` |
+//! | `catalog` | a connection of sqlx, for other modules' questions about the catalog |
 
+mod argument;
+mod catalog;
 mod columns;
 mod describe;
+mod exchange;
 mod load;
 mod many;
 mod parameter;
 mod plan;
+mod planning;
 mod prepared;
-mod quoting;
 mod rows;
 mod session;
 mod write_errors;
-mod write_message;
+mod write_statements;
 mod writes;
 
-pub(crate) use describe::{new_name, place_among};
+pub(crate) use catalog::{Catalog, session_error};
+pub(crate) use describe::place_among;
 pub(crate) use plan::PostgresPlan;
-pub(crate) use session::{PostgresConnector, PostgresSession, session_error};
+pub(crate) use session::{PostgresConnector, PostgresSession};
 pub(crate) use writes::PostgresWrites;

@@ -8,8 +8,8 @@
 //! one key. If `product:007` also loaded row 7, a change of row 7 would invalidate only
 //! `product:7`.
 
+use super::argument::SentAs;
 use super::describe::Type;
-use super::quoting::SentAs;
 
 /// The longest text that is accepted for a `numeric` or a float. A column's declared precision is
 /// at most 1,000 digits.
@@ -88,14 +88,6 @@ impl ParameterType {
 
     pub(super) fn is_text(&self) -> bool {
         matches!(self, ParameterType::Text | ParameterType::Varchar | ParameterType::Bpchar | ParameterType::Name)
-    }
-
-    /// True if a query with this type may miss rows without an error after the type of its column
-    /// has changed. For example, a `text` is compared with a citext as text, and the `float4` 0.1
-    /// is not the `float8` 0.1. With other types, the comparison is still right, or the query
-    /// fails.
-    pub(super) fn may_be_outdated_silently(&self) -> bool {
-        self.is_text() || matches!(self, ParameterType::Float4 | ParameterType::Float8 | ParameterType::Numeric)
     }
 
     /// The SQL that turns the placeholder `$number`, an array of texts or bytes, into an array of
@@ -198,8 +190,9 @@ fn is_text(text: &str) -> bool {
     !text.contains('\0')
 }
 
-fn is_canonical<N: std::str::FromStr + ToString>(text: &str) -> bool {
-    text.len() <= 20 && text.parse::<N>().is_ok_and(|number| number.to_string() == text)
+fn is_canonical<N: std::str::FromStr>(text: &str) -> bool {
+    let is_plain = matches!(text.as_bytes(), [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    is_plain && text.parse::<N>().is_ok()
 }
 
 /// Digits, with an optional minus sign and an optional fraction.

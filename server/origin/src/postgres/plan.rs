@@ -1,38 +1,30 @@
 //! Makes the statements that load a group's keys. Each statement wraps the group's query, and also
 //! returns its own snapshot.
 //!
-//! The statements for `load` name none of its columns. Each result has the columns that the query
-//! has at that moment, so a change of a table needs no new plan unless a parameter's type changes.
-//! The prefix `__forebay_` avoids collisions with names in the query.
+//! A result has one *head row* beside the rows of the keys, so there is a snapshot even if the query
+//! finds no row. The prefix `__forebay_` avoids collisions with names in the query.
+//!
+//! | Column | In the head row | In the row of a key |
+//! |---|---|---|
+//! | 1 | NULL | the number of the key within the batch, from 1 |
+//! | 2 | the snapshot | NULL |
+//! | 3 | true on a standby | NULL |
+//! | 4 | the time at which Postgres has analysed the statement | NULL |
+//! | the rest | NULL | the query's columns, or the row as a JSON object |
 
+use super::columns::{Column, is_document, quoted};
 use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
+use super::prepared::Statement;
 use crate::group::Shape;
 use crate::placeholder::Query;
-use crate::session::{LoadQuery, MatchedKey, SessionError};
+use crate::session::{MatchedKey, SessionError};
 
-/// The mark after the snapshot of a standby, see [`crate::snapshot::Snapshot::of_standby`].
-pub(super) const STANDBY_MARK: char = '*';
-
-/// The column with the snapshot. It is NULL in all rows but one, and this row has nothing else. So
-/// there is a snapshot even if the query finds no row.
-pub(super) const SNAPSHOT: usize = 0;
-
-/// The column with the number of the row's key within the batch, from 1.
-pub(super) const PLACE: usize = 1;
-
-/// With the shape `json`: the column with the row as a JSON object.
-pub(super) const OBJECT: usize = 2;
-
-/// With the shape `json`: the column that is true if all columns of the query are NULL.
-pub(super) const IS_NULL: usize = 3;
-
-/// The statements for a group's queries.
+/// The statements for a group's queries. They are right as long as Postgres describes the queries
+/// as in their signatures.
 #[derive(Debug)]
 pub(crate) struct PostgresPlan {
-    pub(super) shape: Shape,
-    pub(super) signature: Signature,
-    pub(super) parameters: Vec<Parameter>,
+    pub(super) load: Load,
     /// Wraps `load` for one key.
     pub(super) single: Wrapped,
     /// Wraps `load` for many keys. `None` if `load` cannot be joined with a list of keys, such as
@@ -42,15 +34,26 @@ pub(crate) struct PostgresPlan {
     pub(super) many: Option<Wrapped>,
 }
 
+/// The database's view of a group's `load`.
+#[derive(Debug)]
+pub(super) struct Load {
+    pub(super) shape: Shape,
+    pub(super) signature: Signature,
+    pub(super) parameters: Vec<Parameter>,
+    pub(super) columns: Vec<Column>,
+}
+
 /// A statement whose placeholders are the plan's parameters, numbered from 1.
 #[derive(Debug)]
 pub(super) struct Wrapped {
-    pub(super) sql: Query,
+    pub(super) statement: Statement,
     /// True if the parameters are arrays, so that the statement loads many keys.
     pub(super) of_arrays: bool,
-    /// For `load_many`: the numbers of columns that `load` and `load_many` had when the statement
-    /// was made. The columns of `load_many` end each row, with NULL as their values.
-    pub(super) widths: Option<(usize, usize)>,
+    /// The group's queries for which the statement was made.
+    pub(super) signatures: Vec<Signature>,
+    /// Starts the group's query for no key. It fails if the query fails for every key, for example
+    /// for lack of a privilege.
+    pub(super) trial: String,
 }
 
 /// A parameter of the statement: a capture (a variable part of the key), by its number from 1, and
@@ -62,29 +65,8 @@ pub(super) struct Parameter {
 }
 
 impl PostgresPlan {
-    /// A plan that loads each key by a statement of its own.
-    pub(super) fn new(load: &LoadQuery, signature: Signature) -> Result<Self, SessionError> {
-        let used = load.query.used();
-        let parameters = used.iter().zip(&signature.types).map(|(number, of)| match ParameterType::of(of) {
-            Some(kind) => Ok(Parameter { number: *number, kind }),
-            None => Err(SessionError::unfit(
-                format!("${number} is of the type {}, which a capture cannot have", of.name),
-                ACCEPTED,
-            )),
-        });
-        let parameters: Vec<Parameter> = parameters.collect::<Result<_, _>>()?;
-        // The subquery is no constant, and has the name of the column in a batch. So the query has
-        // the same errors and the same names of columns for one key as for many.
-        let inner = load.query.replace(|number| {
-            let place = place_among(&used, number);
-            format!("(SELECT {} AS c{place})", parameters[place - 1].kind.scalar(place))
-        });
-        let single = Wrapped::new(&single(load.shape, &inner), false)?;
-        Ok(PostgresPlan { shape: load.shape, signature, parameters, single, batched: None, many: None })
-    }
-
     pub(crate) fn accepts(&self, matched: &MatchedKey) -> bool {
-        self.parameters.iter().all(|parameter| parameter.kind.accepts(matched.parameter(parameter.number)))
+        self.load.parameters.iter().all(|parameter| parameter.kind.accepts(matched.parameter(parameter.number)))
     }
 
     pub(crate) fn is_batched(&self) -> bool {
@@ -95,76 +77,90 @@ impl PostgresPlan {
     pub(crate) fn statements_for(&self, keys: usize) -> usize {
         if self.is_batched() { 1 } else { keys }
     }
+}
+
+impl Load {
+    /// True if Postgres turns each row into one JSON object.
+    pub(super) fn is_object(&self) -> bool {
+        self.shape == Shape::Json && !is_document(&self.columns)
+    }
+
+    /// The statement that loads one key. It costs less time than a batch of one key.
+    pub(super) fn single(&self, query: &Query) -> Result<Wrapped, SessionError> {
+        let inner = for_one_key(query, &self.parameters);
+        let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}", self.with_head_row("1::int8", "__forebay_q"));
+        Ok(Wrapped::new(sql, false, vec![self.signature.clone()], trial(&inner, "NULL")?))
+    }
 
     /// The statement that loads many keys at once. Every key is a row of `unnest`. The group's
     /// query runs for each of them, with the columns of that row in place of the placeholders.
-    pub(super) fn batched_sql(&self, query: &Query) -> String {
+    pub(super) fn batched(&self, query: &Query, single: &Wrapped) -> Wrapped {
         let used = query.used();
         let inner = query.replace(|number| format!("__forebay_k.c{}", place_among(&used, number)));
-        self.for_keys(&format!("CROSS JOIN LATERAL (\n{inner}\n) AS __forebay_q"), "")
+        let sql = self.for_keys(&format!("CROSS JOIN LATERAL (\n{inner}\n) AS __forebay_q"));
+        Wrapped::new(sql, true, single.signatures.clone(), single.trial.clone())
     }
 
     /// The statement that joins the keys of a batch, `__forebay_k`, with their rows. `joins` must
-    /// name these rows `__forebay_q`. `more` is appended to the list of columns.
-    pub(super) fn for_keys(&self, joins: &str, more: &str) -> String {
-        let arrays: Vec<String> =
-            self.parameters.iter().zip(1..).map(|(parameter, place)| parameter.kind.array(place)).collect();
+    /// name these rows `__forebay_q`.
+    pub(super) fn for_keys(&self, joins: &str) -> String {
+        // The subquery hides the number of keys. Otherwise Postgres would plan small batches anew
+        // each time, because their own plans look cheaper than the generic one.
+        let array = |(parameter, place): (&Parameter, usize)| format!("(SELECT {})", parameter.kind.array(place));
+        let arrays: Vec<String> = self.parameters.iter().zip(1..).map(array).collect();
         let names: String = (1..=arrays.len()).map(|place| format!("c{place}, ")).collect();
         let from = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}n) {joins}", arrays.join(", "));
-        with_snapshot(&match self.shape {
-            // OFFSET 0 keeps the planner from computing the row once for each of its two uses.
-            Shape::Json => format!(
-                "SELECT __forebay_k.n, {}{more} FROM {from} \
-                 CROSS JOIN LATERAL (SELECT __forebay_q AS whole OFFSET 0) AS __forebay_o {}",
-                json_columns("__forebay_o.whole"),
-                names_only("__forebay_q", "__forebay_c"),
-            ),
-            _ => format!("SELECT __forebay_k.n, __forebay_q.*{more} FROM {from}"),
-        })
+        self.with_head_row("__forebay_k.n", &from)
+    }
+
+    /// Postgres turns the literal `now` into a constant when it analyses the statement.
+    fn with_head_row(&self, place: &str, from: &str) -> String {
+        let values: Vec<String> = if self.is_object() {
+            vec!["pg_catalog.row_to_json(__forebay_q)".to_owned()]
+        } else {
+            self.columns.iter().map(|column| format!("__forebay_q.{}", quoted(&column.name))).collect()
+        };
+        format!(
+            "SELECT NULL::int8, pg_catalog.pg_current_snapshot(), pg_catalog.pg_is_in_recovery(), 'now'::timestamptz{} \
+             UNION ALL SELECT {place}, NULL, NULL, NULL, {} FROM {from}",
+            ", NULL".repeat(values.len()),
+            values.join(", ")
+        )
     }
 }
 
 impl Wrapped {
-    pub(super) fn new(sql: &str, of_arrays: bool) -> Result<Self, SessionError> {
-        let sql = Query::parse(sql).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
-        Ok(Wrapped { sql, of_arrays, widths: None })
+    pub(super) fn new(sql: String, of_arrays: bool, signatures: Vec<Signature>, trial: String) -> Self {
+        let descriptions: Vec<_> = signatures.iter().map(|signature| &signature.description).collect();
+        Wrapped { statement: Statement::for_schema(sql, descriptions), of_arrays, signatures, trial }
     }
 }
 
-/// The position of the query's first column in a result. With the shape `json`, these columns are
-/// NULL, and only their names and types are of use.
-pub(super) fn first_column(shape: Shape) -> usize {
-    if shape == Shape::Json { IS_NULL + 1 } else { PLACE + 1 }
+/// The captures that `query` uses.
+pub(super) fn parameters(query: &Query, signature: &Signature) -> Result<Vec<Parameter>, SessionError> {
+    let parameters = query.used().into_iter().zip(&signature.types).map(|(number, of)| match ParameterType::of(of) {
+        Some(kind) => Ok(Parameter { number, kind }),
+        None => Err(SessionError::unfit(
+            format!("${number} is of the type {}, which a capture cannot have", of.name),
+            ACCEPTED,
+        )),
+    });
+    parameters.collect()
 }
 
-/// A join that adds the columns of `relation` again, under the name `alias` and without values.
-pub(super) fn names_only(relation: &str, alias: &str) -> String {
-    format!("LEFT JOIN LATERAL (SELECT {relation}.*) AS {alias} ON false")
+/// The query with the casts of its parameters. The subquery is no constant, and has the name of the
+/// column in a batch. So the query has the same errors and the same names of columns for one key as
+/// for many.
+pub(super) fn for_one_key(query: &Query, parameters: &[Parameter]) -> String {
+    let used = query.used();
+    query.replace(|number| {
+        let place = place_among(&used, number);
+        format!("(SELECT {} AS c{place})", parameters[place - 1].kind.scalar(place))
+    })
 }
 
-/// The statement that loads one key. It costs less time to plan than a batch of one key.
-fn single(shape: Shape, inner: &str) -> String {
-    let rows = match shape {
-        Shape::Json => format!(
-            "SELECT 1::int8, {} FROM __forebay_q {}",
-            json_columns("__forebay_q"),
-            names_only("__forebay_q", "__forebay_c")
-        ),
-        _ => "SELECT 1::int8, __forebay_q.* FROM __forebay_q".to_owned(),
-    };
-    format!("WITH __forebay_q AS MATERIALIZED (\n{inner}\n) {}", with_snapshot(&rows))
-}
-
-fn json_columns(row: &str) -> String {
-    format!("pg_catalog.row_to_json({row}), {row} IS NULL, __forebay_c.*")
-}
-
-/// Adds the row with the snapshot. Unlike UNION, the join needs no list of the other columns. It
-/// keeps the order of the rows, because it has no condition to sort or hash by.
-fn with_snapshot(rows: &str) -> String {
-    format!(
-        "SELECT * FROM (SELECT pg_current_snapshot()::text \
-         || CASE WHEN pg_is_in_recovery() THEN '{STANDBY_MARK}' ELSE '' END) AS __forebay_s \
-         FULL JOIN ({rows}) AS __forebay_r ON false"
-    )
+/// See [`Wrapped::trial`]. `argument` takes the place of each placeholder.
+pub(super) fn trial(sql: &str, argument: &str) -> Result<String, SessionError> {
+    let query = Query::parse(sql).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
+    Ok(format!("SELECT __forebay_q.* FROM (\n{}\n) AS __forebay_q LIMIT 0", query.replace(|_| argument.to_owned())))
 }

@@ -1,63 +1,68 @@
-//! Keeps the statements for loads prepared, in a session that no pooler shares. This saves the
-//! database the work of parsing and planning each load.
+//! The statements that a session keeps prepared if no pooler shares it. This saves the database the
+//! work of parsing and planning them each time.
 
-use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::sync::LazyLock;
 
-use super::describe::new_name;
-use super::session::PostgresSession;
-use crate::placeholder::Query;
-use crate::session::SessionError;
+use foldhash::HashMap;
 
 /// The most prepared statements of a session, because each takes memory of the server. A group has
-/// up to three. Further statements are sent as text.
+/// up to seven. Further statements are unnamed.
 const MOST_STATEMENTS: usize = 1024;
 
-/// SQLSTATE "invalid SQL statement name".
-const NO_SUCH_STATEMENT: &str = "26000";
+/// Makes names that no other process uses, in case a pooler shares the session unnoticed.
+static NAMES: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// The name of each prepared statement of a session, by its SQL.
-pub(super) type PreparedNames = HashMap<String, String>;
+/// SQL with parameters, and its name in every session.
+#[derive(Debug)]
+pub(super) struct Statement {
+    pub(super) sql: String,
+    pub(super) name: String,
+    pub(super) id: u64,
+}
 
-impl PostgresSession {
-    /// The SQL that runs `statement` as a prepared statement, with `literals` as its parameters.
-    /// `None` if the statement must be sent as text.
-    pub(super) async fn execution(
-        &mut self,
-        statement: &Query,
-        literals: &[String],
-    ) -> Result<Option<String>, SessionError> {
-        let Some(name) = self.name_of(statement.text()).await? else { return Ok(None) };
-        let arguments = if literals.is_empty() { String::new() } else { format!("({})", literals.join(", ")) };
-        // The comment shows the statement in `pg_stat_activity` and in the server's log.
-        Ok(Some(format!("EXECUTE {name}{arguments} -- {}", statement.text().replace(['\r', '\n'], " "))))
+/// The statements that a session has prepared, by their ids. Each statement for loads has the time
+/// of its last checked analysis, as Postgres prints it ([`super::load`]).
+#[derive(Debug, Default)]
+pub(super) struct Prepared(HashMap<u64, Option<Box<[u8]>>>);
+
+impl Statement {
+    pub(super) fn new(sql: String) -> Self {
+        Statement::for_schema(sql, ())
     }
 
-    /// Removes a prepared statement if `error` may come from its being prepared, and returns true
-    /// then. For example, a prepared statement fails when its table has other columns.
-    pub(super) async fn discard_after(
-        &mut self,
-        statement: &Query,
-        error: &SessionError,
-    ) -> Result<bool, SessionError> {
-        if matches!(error, SessionError::Statement { code, .. } if code == NO_SUCH_STATEMENT) {
-            // The session is shared after all. Names are random, so no other statement has run.
-            self.prepared = None;
-            return Ok(true);
-        }
-        let names = self.prepared.as_mut().filter(|_| error.may_be_schema_change());
-        let Some(name) = names.and_then(|names| names.remove(statement.text())) else { return Ok(false) };
-        self.rows(&format!("DEALLOCATE {name}")).await.map(|_| true)
+    /// A statement whose name also depends on `schema`, the facts for which it was made.
+    pub(super) fn for_schema(sql: String, schema: impl Hash) -> Self {
+        let id = NAMES.hash_one((&sql, schema));
+        Statement { sql, name: format!("forebay_{id:016x}"), id }
+    }
+}
+
+impl Prepared {
+    pub(super) fn has(&self, id: u64) -> bool {
+        self.0.contains_key(&id)
     }
 
-    /// Prepares `sql` unless it is prepared.
-    async fn name_of(&mut self, sql: &str) -> Result<Option<String>, SessionError> {
-        match &self.prepared {
-            Some(names) if names.len() < MOST_STATEMENTS && !names.contains_key(sql) => {}
-            names => return Ok(names.as_ref().and_then(|names| names.get(sql).cloned())),
+    pub(super) fn has_room(&self) -> bool {
+        self.0.len() < MOST_STATEMENTS
+    }
+
+    pub(super) fn add(&mut self, id: u64) {
+        self.0.entry(id).or_default();
+    }
+
+    pub(super) fn remove(&mut self, id: u64) {
+        self.0.remove(&id);
+    }
+
+    /// The time of the statement's last checked analysis.
+    pub(super) fn checked(&self, id: u64) -> Option<&[u8]> {
+        self.0.get(&id)?.as_deref()
+    }
+
+    pub(super) fn set_checked(&mut self, id: u64, analysed_at: &[u8]) {
+        if let Some(checked) = self.0.get_mut(&id) {
+            *checked = Some(analysed_at.into());
         }
-        let name = new_name();
-        self.rows(&format!("PREPARE {name} AS {sql}")).await?;
-        self.prepared.get_or_insert_default().insert(sql.to_owned(), name.clone());
-        Ok(Some(name))
     }
 }

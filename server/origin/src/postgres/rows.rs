@@ -6,93 +6,135 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sqlx::postgres::PgRow;
-use sqlx::{Row, ValueRef};
+use fallible_iterator::FallibleIterator;
+use postgres_protocol::message::backend::{DATA_ROW_TAG, DataRowBody, DataRowRanges};
+use smallvec::SmallVec;
 
-use super::columns::{Column, is_document, refuse_unfit_columns};
-use super::plan::{IS_NULL, OBJECT, PLACE, SNAPSHOT, STANDBY_MARK, Wrapped, first_column};
-use super::session::session_error;
+use super::columns::Column;
+use super::describe::Signature;
+use super::exchange::Description;
+use super::plan::Load;
 use crate::group::Shape;
 use crate::load::Value;
-use crate::session::{Found, KeyProblem, KeyResult, SessionError, add_row};
+use crate::results::{Found, KeyProblem, Results, add_row};
+use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 
-/// Collects the rows of one statement.
+/// The first bytes of a message that [`place_of`] needs: the tag, the length, the number of columns,
+/// and the first column with its length.
+pub(super) const PLACE_BYTES: usize = 32;
+
+/// Collects the rows of one statement. [`super::plan`] describes them.
 pub(super) struct RowReader<'p> {
-    shape: Shape,
-    statement: &'p Wrapped,
-    of_standby: bool,
-    /// The columns of the group's query. Empty before the first row.
-    columns: Vec<Column>,
-    results: Vec<KeyResult>,
-    /// True for each key that has a row.
-    seen: Vec<bool>,
-    snapshot: Option<Arc<Snapshot>>,
+    load: &'p Load,
+    /// The queries whose descriptions have not arrived yet.
+    undescribed: &'p [Signature],
+    /// True if a query has another description than in the plan. Then the rows are of no use.
+    is_outdated: bool,
+    keys: SmallVec<[AskedKey; 1]>,
+    head: Option<DataRowBody>,
+}
+
+struct AskedKey {
+    /// Its index in the [`Results`].
+    index: usize,
+    has_row: bool,
+}
+
+/// The columns of a row that were not taken yet.
+struct Cells<'r> {
+    bytes: &'r [u8],
+    ranges: DataRowRanges<'r>,
 }
 
 impl<'p> RowReader<'p> {
-    pub(super) fn new(shape: Shape, statement: &'p Wrapped, keys: usize, of_standby: bool) -> Self {
-        let (results, seen) = (vec![Ok(Found::default()); keys], vec![false; keys]);
-        RowReader { shape, statement, of_standby, columns: Vec::new(), results, seen, snapshot: None }
+    /// `indexes` has the index of each key in the [`Results`].
+    pub(super) fn new(load: &'p Load, undescribed: &'p [Signature], indexes: impl Iterator<Item = usize>) -> Self {
+        let keys = indexes.map(|index| AskedKey { index, has_row: false }).collect();
+        RowReader { load, undescribed, is_outdated: false, keys, head: None }
     }
 
-    pub(super) fn add(&mut self, row: &PgRow) -> Result<(), SessionError> {
-        if self.columns.is_empty() {
-            self.columns = self.fit_columns(row)?;
+    /// Compares the description of the next query with the plan's.
+    pub(super) fn compare(&mut self, description: &Description) {
+        let planned = self.undescribed.split_off_first();
+        self.is_outdated |= planned.is_none_or(|planned| planned.description != *description);
+    }
+
+    /// The error of the statement, unless an outdated plan may be its cause.
+    pub(super) fn explain(&self, error: SessionError) -> SessionError {
+        if self.is_outdated && matches!(error, SessionError::Statement { .. }) {
+            SessionError::outdated()
+        } else {
+            error
         }
-        let Some(place) = row.try_get::<Option<i64>, _>(PLACE).map_err(session_error)? else {
-            self.snapshot = Some(read_snapshot(row, self.of_standby)?);
+    }
+
+    /// The index in the [`Results`] of the key with this number, from 1.
+    pub(super) fn index(&self, place: usize) -> Result<usize, SessionError> {
+        place.checked_sub(1).and_then(|at| self.keys.get(at)).map(|key| key.index).ok_or_else(invalid)
+    }
+
+    pub(super) fn add(&mut self, row: &DataRowBody, results: &mut Results<'_>) -> Result<(), SessionError> {
+        let mut cells = Cells::of(row);
+        let Some(place) = cells.next()? else {
+            self.head = Some(row.clone());
             return Ok(());
         };
-        let index = usize::try_from(place - 1).ok().filter(|index| *index < self.results.len());
-        let index = index.ok_or_else(|| SessionError::unfit("the database returned a row for an unknown key", ""))?;
-        if self.shape.has_many_rows() {
-            let element = Value::of_row(self.shape, self.cell(row, 0)?, self.cell(row, 1)?);
-            add_row(&mut self.results[index], element);
+        if self.is_outdated {
             return Ok(());
         }
-        // A key with several rows gets an error, and its rows are not kept in memory.
-        self.results[index] = match std::mem::replace(&mut self.seen[index], true) {
-            true => Err(KeyProblem::SeveralRows("jsonb_agg(each_row)".into())),
-            false => Ok(Found { value: self.value(row)?, snapshot: None }),
-        };
+        let key = number(place).and_then(|place| self.keys.get_mut(place.checked_sub(1)?)).ok_or_else(invalid)?;
+        let (result, had_row) = (&mut results.keys[key.index], std::mem::replace(&mut key.has_row, true));
+        cells.ranges.nth(2).map_err(|_| invalid())?;
+        match self.load.shape {
+            shape if shape.has_many_rows() => add_row(result, self.element(&mut cells)?),
+            // A key with several rows gets an error, and its rows are not kept in memory.
+            _ if had_row => *result = Err(KeyProblem::SeveralRows("jsonb_agg(each_row)".into())),
+            _ => *result = Ok(Found { value: self.value(&mut cells)?, snapshot: None }),
+        }
         Ok(())
     }
 
-    /// The result of each key.
-    pub(super) fn finish(mut self) -> Result<Vec<KeyResult>, SessionError> {
-        let snapshot = self.snapshot.ok_or_else(|| SessionError::unfit("the database returned no snapshot", ""))?;
-        for found in self.results.iter_mut().flatten() {
-            found.snapshot = Some(Arc::clone(&snapshot));
+    /// Gives each key the snapshot. Returns the time of the statement's analysis.
+    ///
+    /// The snapshot is from a standby if the statement says so, or if the server was a standby when
+    /// the connection was opened. The statement alone is not enough: it takes its snapshot first and
+    /// asks for the server's role later, and the standby may be promoted in between.
+    pub(super) fn finish(self, results: &mut Results<'_>, of_standby: bool) -> Result<Bytes, SessionError> {
+        if self.is_outdated {
+            return Err(SessionError::outdated());
         }
-        Ok(self.results)
-    }
-
-    fn fit_columns(&self, row: &PgRow) -> Result<Vec<Column>, SessionError> {
-        let all = row.columns().get(first_column(self.shape)..).unwrap_or_default();
-        let own = match self.statement.widths {
-            None => all,
-            Some((load, many)) if all.len() == load + many => &all[..load],
-            Some(_) => return Err(SessionError::outdated()),
+        let head = self.head.ok_or_else(invalid)?;
+        let mut cells = Cells::of(&head);
+        let (None, Some(snapshot), Some(in_recovery), Some(analysed_at)) =
+            (cells.next()?, cells.next()?, cells.next()?, cells.next()?)
+        else {
+            return Err(invalid());
         };
-        let columns: Vec<Column> = own.iter().map(Column::of_result).collect();
-        refuse_unfit_columns(self.shape, &columns)?;
-        Ok(columns)
+        let snapshot: Snapshot =
+            str::from_utf8(snapshot).ok().and_then(|text| text.parse().ok()).ok_or_else(invalid)?;
+        let snapshot = Arc::new(if of_standby || in_recovery == b"t" { snapshot.of_standby() } else { snapshot });
+        for key in self.keys {
+            if let Ok(found) = &mut results.keys[key.index] {
+                found.snapshot = Some(Arc::clone(&snapshot));
+            }
+        }
+        Ok(head.buffer_bytes().slice_ref(analysed_at))
     }
 
     /// The value of a key that has one row.
-    fn value(&self, row: &PgRow) -> Result<Option<Value>, SessionError> {
-        match self.shape {
-            Shape::Hash => self.hash(row),
-            Shape::Json => Ok(self.json(row)?.map(|json| Value::String(Bytes::copy_from_slice(json)))),
-            _ => Ok(self.cell(row, 0)?.map(Value::String)),
+    fn value(&self, cells: &mut Cells<'_>) -> Result<Option<Value>, SessionError> {
+        match self.load.shape {
+            Shape::Hash => self.hash(cells),
+            Shape::Json => Ok(cells.next()?.map(|json| Value::String(Bytes::copy_from_slice(json)))),
+            _ => Ok(cells.value(self.load.columns.first())?.map(Value::String)),
         }
     }
 
-    fn hash(&self, row: &PgRow) -> Result<Option<Value>, SessionError> {
-        let mut fields = Vec::with_capacity(self.columns.len());
-        for (at, column) in self.columns.iter().enumerate() {
-            if let Some(value) = self.cell(row, at)? {
+    fn hash(&self, cells: &mut Cells<'_>) -> Result<Option<Value>, SessionError> {
+        let mut fields = Vec::with_capacity(self.load.columns.len());
+        for column in &self.load.columns {
+            if let Some(value) = cells.value(Some(column))? {
                 fields.push((Bytes::copy_from_slice(column.name.as_bytes()), value));
             }
         }
@@ -100,46 +142,49 @@ impl<'p> RowReader<'p> {
         Ok((!fields.is_empty()).then_some(Value::Hash(fields)))
     }
 
-    fn json<'r>(&self, row: &'r PgRow) -> Result<Option<&'r [u8]>, SessionError> {
-        let object = text(row, OBJECT)?;
-        if !is_document(&self.columns) {
-            return Ok(object);
-        }
-        let is_null = row.try_get::<bool, _>(IS_NULL).map_err(session_error)?;
-        Ok(object.filter(|_| !is_null).and_then(only_member))
+    /// One row of a collection.
+    fn element(&self, cells: &mut Cells<'_>) -> Result<Result<Option<Value>, KeyProblem>, SessionError> {
+        let Load { shape, columns, .. } = self.load;
+        Ok(Value::of_row(*shape, cells.value(columns.first())?, cells.value(columns.get(1))?))
+    }
+}
+
+impl<'r> Cells<'r> {
+    fn of(row: &'r DataRowBody) -> Self {
+        Cells { bytes: row.buffer(), ranges: row.ranges() }
     }
 
-    /// The value of the query's column `at`. `None` if it is NULL, or if there is no such column.
-    fn cell(&self, row: &PgRow, at: usize) -> Result<Option<Bytes>, SessionError> {
-        let Some(column) = self.columns.get(at) else { return Ok(None) };
-        let Some(text) = text(row, first_column(self.shape) + at)? else { return Ok(None) };
+    /// The text of the next column. `None` for NULL.
+    fn next(&mut self) -> Result<Option<&'r [u8]>, SessionError> {
+        let range = self.ranges.next().ok().flatten().ok_or_else(invalid)?;
+        Ok(range.map(|range| &self.bytes[range]))
+    }
+
+    /// The value of the next column. `None` if it is NULL, or if the query has no such column.
+    fn value(&mut self, column: Option<&Column>) -> Result<Option<Bytes>, SessionError> {
+        let Some(column) = column else { return Ok(None) };
+        let Some(text) = self.next()? else { return Ok(None) };
         Ok(Some(match column.type_name.as_str() {
             "bool" => Bytes::from_static(if text == b"t" { b"true" } else { b"false" }),
-            "bytea" => bytea(text).ok_or_else(|| SessionError::unfit("the database returned an invalid bytea", ""))?,
+            "bytea" => bytea(text).ok_or_else(invalid)?,
             _ => Bytes::copy_from_slice(text),
         }))
     }
 }
 
-/// `None` for NULL.
-fn text(row: &PgRow, column: usize) -> Result<Option<&[u8]>, SessionError> {
-    let value = row.try_get_raw(column).map_err(session_error)?;
-    if value.is_null() {
-        return Ok(None);
-    }
-    value.as_bytes().map(Some).map_err(|error| session_error(sqlx::Error::Decode(error)))
+/// The number of the key, if the message that begins with these bytes is a key's row.
+pub(super) fn place_of(beginning: &[u8]) -> Option<usize> {
+    let [DATA_ROW_TAG, _, _, _, _, _, _, column @ ..] = beginning else { return None };
+    let (length, text) = column.split_first_chunk()?;
+    number(text.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)?)
 }
 
-/// The value in `{"name":value}`. `row_to_json` writes a document there as psql prints it.
-fn only_member(object: &[u8]) -> Option<&[u8]> {
-    let mut rest = object.strip_prefix(b"{\"")?;
-    loop {
-        rest = match rest {
-            [b'"', b':', value @ .., b'}'] => return Some(value),
-            [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
-            [] => return None,
-        };
-    }
+fn number(digits: &[u8]) -> Option<usize> {
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+fn invalid() -> SessionError {
+    SessionError::unfit("the database returned a row that does not fit the query", "")
 }
 
 /// Decodes both formats of the setting `bytea_output`: `hex` and `escape`.
@@ -161,30 +206,9 @@ fn bytea(text: &[u8]) -> Option<Bytes> {
     }
 }
 
-/// Reads the statement's snapshot. The snapshot is from a standby if it has the mark `*`, or if the
-/// server was a standby when the connection was opened. The mark alone is not enough: the statement
-/// takes its snapshot first and evaluates the mark later, and the standby may be promoted in
-/// between.
-fn read_snapshot(row: &PgRow, of_standby: bool) -> Result<Arc<Snapshot>, SessionError> {
-    let text: &str = row.try_get(SNAPSHOT).map_err(session_error)?;
-    let (text, of_standby) = match text.strip_suffix(STANDBY_MARK) {
-        Some(text) => (text, true),
-        None => (text, of_standby),
-    };
-    let snapshot: Snapshot =
-        text.parse().map_err(|_| SessionError::unfit(format!("`{text}` is not a snapshot"), ""))?;
-    Ok(Arc::new(if of_standby { snapshot.of_standby() } else { snapshot }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_document_is_found_behind_any_name() {
-        assert_eq!(only_member(br#"{"doc": [1, {"a":2}] }"#), Some(&br#" [1, {"a":2}] "#[..]));
-        assert_eq!(only_member(br#"{"a\":\\":null}"#), Some(&b"null"[..]));
-    }
 
     #[test]
     fn both_formats_of_bytea_are_decoded() {

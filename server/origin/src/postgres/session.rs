@@ -1,32 +1,31 @@
-//! One connection to Postgres.
+//! One connection to Postgres, for loads and writes.
 
+use std::fmt;
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
-use futures_util::stream::BoxStream;
-use sqlx::error::DatabaseError;
-use sqlx::postgres::{PgConnection, PgDatabaseError, PgQueryResult, PgRow};
-use sqlx::{AssertSqlSafe, Connection, Either, Executor};
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
+use tokio::io::AsyncWriteExt;
 
-use super::prepared::PreparedNames;
+use super::exchange::Progress;
+use super::prepared::{Prepared, Statement};
 use super::writes::ClockReading;
-use crate::connect::{Database, Login, Purpose};
+use crate::connect::{Database, Purpose, Wire, classified};
 use crate::invalidation::literal;
 use crate::session::SessionError;
 
-/// The capacity of sqlx's cache of prepared statements. A session has at most one, and only for a
-/// moment, see [`super::describe`].
-const STATEMENTS: usize = 1;
-
 /// An open connection.
-#[derive(Debug)]
 pub(crate) struct PostgresSession {
-    pub(super) connection: PgConnection,
-    /// The first statements of each message. They set the statement timeout and the other settings
-    /// for the message's transaction, and return no rows.
-    prelude: String,
-    /// `None` if a pooler may share the session.
-    pub(super) prepared: Option<PreparedNames>,
+    pub(super) wire: Wire,
+    /// The time limit of each statement, unless an exchange has a shorter one.
+    pub(super) timeout: Duration,
+    /// Sets the statement timeout to `$1`, and applies the other settings, for one transaction. It
+    /// returns no row.
+    pub(super) prelude: Statement,
+    /// `None` if a pooler may share the session. Otherwise the session itself has the settings.
+    pub(super) prepared: Option<Prepared>,
+    /// The exchange whose replies are not all read.
+    pub(super) progress: Option<Progress>,
     /// The latest reading of the database's clock, for the deadlines of writes.
     pub(super) clock: Option<ClockReading>,
     /// True if the server was a standby when the connection was opened. A standby's snapshot may
@@ -41,7 +40,7 @@ pub(crate) struct PostgresSession {
 pub(crate) struct PostgresConnector {
     pub(crate) database: Database,
     /// The time limit of each statement.
-    timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl PostgresConnector {
@@ -53,91 +52,52 @@ impl PostgresConnector {
 
 impl PostgresSession {
     pub(crate) async fn connect(connector: &PostgresConnector, purpose: Purpose<'_>) -> Result<Self, SessionError> {
-        PostgresSession::of(connector.database.log_in(purpose).await?, connector.timeout).await
+        let mut login = connector.database.log_in(purpose).await?;
+        let (prelude, server, timeout) = (prelude(&login.settings), login.server, connector.timeout);
+        if !server.is_proxied {
+            login.configure(&[("statement_timeout", milliseconds(timeout))]).await.map_err(classified)?;
+        }
+        Ok(PostgresSession {
+            wire: login.into_wire(),
+            timeout,
+            prelude,
+            prepared: (!server.is_proxied).then(Prepared::default),
+            progress: None,
+            clock: None,
+            of_standby: server.is_standby,
+        })
     }
 
-    /// `timeout` limits each statement.
-    pub(crate) async fn of(login: Login, timeout: Duration) -> Result<Self, SessionError> {
-        let set = |(name, value): &(&str, String)| {
-            format!("SELECT WHERE pg_catalog.set_config('{name}', {}, true) IS NULL; ", literal(value))
-        };
-        let settings: String = login.settings.iter().map(set).collect();
-        let prelude = format!("SET LOCAL statement_timeout = {}; {settings}", timeout.as_millis().max(1));
-        let of_standby = login.server.is_standby;
-        let prepared = (!login.server.is_proxied).then(PreparedNames::new);
-        let connection = login.into_connection(STATEMENTS).await?;
-        Ok(PostgresSession { connection, prelude, prepared, clock: None, of_standby })
+    /// False if an exchange was given up before its end. Then the connection must be closed.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.progress.is_none()
     }
 
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
-        self.connection.ping().await.map_err(session_error)
+        Ok(self.exchange(&[]).await.map(drop)?)
     }
 
-    pub(crate) async fn close(self) {
+    pub(crate) async fn close(mut self) {
+        let mut message = BytesMut::new();
+        frontend::terminate(&mut message);
         // The connection is gone in any case.
-        let _ = self.connection.close().await;
-    }
-
-    /// Sends statements as one message, which is one transaction. Returns the rows of all of them,
-    /// and the number of rows at the end of each.
-    pub(super) fn fetch_many(&mut self, sql: &str) -> BoxStream<'_, Result<Either<PgQueryResult, PgRow>, sqlx::Error>> {
-        self.connection.fetch_many(sqlx::raw_sql(AssertSqlSafe(format!("{}{sql}", self.prelude))))
-    }
-
-    /// As [`Self::fetch_many`], but returns only the rows.
-    pub(super) fn fetch(&mut self, sql: &str) -> BoxStream<'_, Result<PgRow, sqlx::Error>> {
-        self.connection.fetch(sqlx::raw_sql(AssertSqlSafe(format!("{}{sql}", self.prelude))))
-    }
-
-    pub(crate) async fn rows(&mut self, sql: &str) -> Result<Vec<PgRow>, SessionError> {
-        self.fetch(sql).try_collect().await.map_err(session_error)
-    }
-
-    /// The last row of a message.
-    pub(super) async fn row(&mut self, sql: &str) -> Result<PgRow, SessionError> {
-        self.rows(sql).await?.pop().ok_or_else(|| SessionError::unfit("the database returned no row", ""))
+        let _closed = (self.wire.socket.write_all(&message).await, self.wire.socket.shutdown().await);
     }
 }
 
-/// Classifies an error by its cause.
-pub(crate) fn session_error(error: sqlx::Error) -> SessionError {
-    match &error {
-        sqlx::Error::Database(database) => database_error(database.as_ref()),
-        sqlx::Error::ColumnDecode { .. } | sqlx::Error::Decode(_) | sqlx::Error::ColumnIndexOutOfBounds { .. } => {
-            SessionError::unfit(error.to_string(), "")
-        }
-        _ => SessionError::Unreachable(message_of(&error)),
+impl fmt::Debug for PostgresSession {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("PostgresSession").field("of_standby", &self.of_standby).finish_non_exhaustive()
     }
 }
 
-/// Classifies an error by its SQLSTATE: class 08 is "connection exception", 53 "insufficient
-/// resources", and 57P "operator intervention" (the server starts or shuts down). 57014 is a
-/// cancelled query, and 40001 a query on a standby that conflicts with the replay of changes.
-fn database_error(error: &dyn DatabaseError) -> SessionError {
-    let code = error.code().unwrap_or_default();
-    match code.as_ref() {
-        "57014" => SessionError::TooSlow,
-        // 53400 is a configured limit: the database works, and a retry does not help.
-        code if code != "53400" && ["08", "53", "57P", "40001"].iter().any(|class| code.starts_with(class)) => {
-            SessionError::Unreachable(error.message().to_owned())
-        }
-        code => SessionError::Statement {
-            code: code.to_owned(),
-            message: error.message().to_owned(),
-            hint: error
-                .try_downcast_ref::<PgDatabaseError>()
-                .and_then(PgDatabaseError::hint)
-                .unwrap_or_default()
-                .to_owned(),
-        },
-    }
+/// A value for `statement_timeout`, for which 0 would mean no limit.
+pub(super) fn milliseconds(time: Duration) -> String {
+    time.as_millis().max(1).to_string()
 }
 
-/// The message of an error, without the text that sqlx puts before it.
-pub(super) fn message_of(error: &sqlx::Error) -> String {
-    match error {
-        sqlx::Error::Database(database) => database.message().to_owned(),
-        sqlx::Error::Io(io) => io.to_string(),
-        other => other.to_string(),
-    }
+fn prelude(settings: &[(&str, String)]) -> Statement {
+    let set = |name: &str, value: &str| format!("pg_catalog.set_config('{name}', {value}, true) IS NULL");
+    let others: String = settings.iter().map(|(name, value)| format!(" OR {}", set(name, &literal(value)))).collect();
+    Statement::new(format!("SELECT WHERE {}{others}", set("statement_timeout", "$1")))
 }

@@ -4,10 +4,9 @@
 //! With `write = "behind"`, a refused write becomes a dead letter, and any other write is repeated.
 //! So an error that all writes would get, such as a missing privilege, must not count as a refusal.
 
-use sqlx::postgres::PgDatabaseError;
-
-use super::session::message_of;
-use super::write_message::{OUTDATED, TOO_LATE};
+use super::exchange::ExchangeError;
+use super::write_statements::TOO_LATE;
+use crate::connect::Reported;
 use crate::write_plan::Failure;
 
 /// The SQLSTATE classes with which Postgres reports faults of a statement, of the schema or of the
@@ -47,28 +46,27 @@ const VALUE_PARSERS: [&str; 5] = ["tsvector_parser.c", "tsquery.c", "jsonpath_sc
 const EXHAUSTED: [&str; 3] = ["varsup.c", "multixact.c", "md.c"];
 
 /// Nothing was committed if the server reports an error, except for the [`UNKNOWN`] errors.
-pub(super) fn write_failure(error: sqlx::Error) -> Failure {
-    let Some(reported) = error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>()) else {
-        return Failure::unknown(message_of(&error));
+pub(super) fn write_failure(error: ExchangeError) -> Failure {
+    let reported = match error {
+        ExchangeError::Reported(reported) | ExchangeError::Unprepared(reported) => reported,
+        ExchangeError::Broken(error) => return Failure::unknown(error.to_string()),
     };
-    let (code, message) = (reported.code(), reported.message());
+    let (code, message) = (reported.code.as_str(), reported.message.as_str());
     let is_of = |classes: &[&str]| classes.iter().any(|class| code.starts_with(class));
-    let has_mark = |mark: &str| reported.file() == Some("guc.c") && message.contains(mark);
+    let is_too_late = reported.file == "guc.c" && message.contains(TOO_LATE);
     match () {
         () if is_of(&UNKNOWN) => Failure::unknown(message.to_owned()),
-        () if has_mark(OUTDATED) => Failure::outdated("the type of a parameter has changed"),
-        () if has_mark(TOO_LATE) => Failure::outdated("the write reached the database after its time limit"),
+        () if is_too_late => Failure::outdated("the write reached the database after its time limit"),
         () if code == READ_ONLY => Failure { is_read_only: true, ..Failure::try_again(message) },
         () if is_of(&TRANSIENT) => Failure { is_broken: is_of(&BROKEN), ..Failure::try_again(message) },
-        () if !is_of(&NOT_ONLY_OF_VALUES) || is_of_one_value(reported) => Failure::refused(code, message),
+        () if !is_of(&NOT_ONLY_OF_VALUES) || is_of_one_value(&reported) => Failure::refused(code, message),
         () if is_of(&["42"]) => Failure::outdated(message),
         () => Failure::try_again(message),
     }
 }
 
-fn is_of_one_value(error: &PgDatabaseError) -> bool {
-    let file = error.file().unwrap_or_default();
-    REFUSING_ROUTINES.contains(&error.routine().unwrap_or_default())
-        || VALUE_PARSERS.contains(&file)
-        || error.code().starts_with("54") && !EXHAUSTED.contains(&file)
+fn is_of_one_value(Reported { code, file, routine, .. }: &Reported) -> bool {
+    REFUSING_ROUTINES.contains(&routine.as_str())
+        || VALUE_PARSERS.contains(&file.as_str())
+        || code.starts_with("54") && !EXHAUSTED.contains(&file.as_str())
 }

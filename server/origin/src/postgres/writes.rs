@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::TryStreamExt;
-use sqlx::postgres::PgRow;
-use sqlx::{Either, Row};
+use bytes::Bytes;
 
-use super::quoting::SentAs;
-use super::session::{PostgresSession, message_of, session_error};
+use super::argument::SentAs;
+use super::exchange::{Answer, Step};
+use super::session::{PostgresSession, milliseconds};
 use super::write_errors::write_failure;
-use super::write_message::{CLOCK, Deadline, Statement, Statements};
+use super::write_statements::{CLOCK, GATE, Statements, WriteStatement};
 use crate::placeholder::Query;
 use crate::session::SessionError;
 use crate::snapshot::{Snapshot, Xid};
@@ -42,7 +41,7 @@ pub(super) struct ClockReading {
     arrived: Instant,
 }
 
-/// The result of each write of a message.
+/// The result of each write of a transaction.
 type Results = Vec<Result<Written, WriteError>>;
 
 impl PostgresWrites {
@@ -72,13 +71,23 @@ impl PostgresSession {
         let captures = queries.captures;
         let save = self.plan_write(queries.save.as_ref(), captures).await.map_err(|error| ("save", error))?;
         let remove = self.plan_write(queries.remove.as_ref(), captures).await.map_err(|error| ("remove", error))?;
-        let takes_batches = !self.rows(HAS_PLPGSQL).await.map_err(|error| ("save", error))?.is_empty();
+        let takes_batches = !self.rows(HAS_PLPGSQL, &[]).await.map_err(|error| ("save", error))?.is_empty();
         Ok(PostgresWrites { statements: Statements { captures, save, remove }, takes_batches })
     }
 
-    async fn plan_write(&mut self, query: Option<&Query>, captures: usize) -> Result<Option<Statement>, SessionError> {
+    async fn plan_write(
+        &mut self,
+        query: Option<&Query>,
+        captures: usize,
+    ) -> Result<Option<WriteStatement>, SessionError> {
         let Some(query) = query else { return Ok(None) };
-        Statement::new(query, self.signature(query).await?, captures).map(Some)
+        let mut statement = WriteStatement::new(query, self.signature(query).await?, captures)?;
+        if let Some(guard) = &statement.guard
+            && !self.accepts(guard).await?
+        {
+            statement.guard = None;
+        }
+        Ok(Some(statement))
     }
 
     /// True if the parameters of the statements still have the types of the plan.
@@ -93,12 +102,10 @@ impl PostgresSession {
 
     /// The columns of all tables, views and composite types that have one of these names.
     pub(crate) async fn columns_of_tables(&mut self, names: &[String]) -> Result<Vec<String>, SessionError> {
-        let sql = format!(
-            "SELECT a.attname::text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
-             WHERE c.relname = ANY ({}::name[]) AND a.attnum > 0 AND NOT a.attisdropped",
-            SentAs::Text.array(names.iter().map(|name| Some(name.as_bytes())))
-        );
-        self.rows(&sql).await?.iter().map(|row| row.try_get(0).map_err(session_error)).collect()
+        let sql = "SELECT a.attname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
+                   WHERE c.relname = ANY ($1::text[]::name[]) AND a.attnum > 0 AND NOT a.attisdropped";
+        let names = SentAs::Text.array(names.iter().map(|name| Some(name.as_bytes())))?;
+        Ok(self.rows(sql, &[names]).await?.concat())
     }
 
     /// Makes the writes in one transaction, which the database ends by `until`. If `each_by_itself`
@@ -110,72 +117,91 @@ impl PostgresSession {
         each_by_itself: bool,
         until: Instant,
     ) -> Result<Results, Failure> {
-        let deadline = self.deadline(until).await.map_err(Failure::before)?;
         let statements = &plan.statements;
-        let alone = match writes {
-            [write] => {
-                let Some(statement) = statements.of(write) else { return Ok(vec![Err(WriteError::NoStatement)]) };
-                let is_large = plan.takes_batches && statement.repeats_much_of(write, statements.captures);
-                (!is_large).then(|| statements.for_one(statement, write, deadline))
+        let used = statements.used_by(writes);
+        let guards = self.guards(&used).await?;
+        let deadline = self.deadline(until).await.map_err(Failure::before)?;
+        let gate = Step::Run(&GATE, &deadline);
+        match (writes, &used[..]) {
+            ([_], []) => Ok(vec![Err(WriteError::NoStatement)]),
+            ([write], [statement]) => {
+                let arguments = statement.arguments(write, statements.captures);
+                self.commit(guards, &[gate, Step::Run(&statement.statement, &arguments), gate], false).await
             }
-            _ => None,
-        };
-        let is_alone = alone.is_some();
-        let message = alone.unwrap_or_else(|| statements.for_batch(writes, each_by_itself, deadline));
-        let (outcome, rows) = self.commit(&message).await.map_err(write_failure).inspect_err(|failure| {
+            _ => {
+                let (settings, arguments) = statements.settings(writes).map_err(Failure::before)?;
+                let block = statements.block(each_by_itself);
+                self.commit(guards, &[Step::Run(&settings, &arguments), gate, Step::RunOnce(&block, &[]), gate], true)
+                    .await
+            }
+        }
+    }
+
+    /// The guards of the statements. The types of a statement without a guard are checked now.
+    async fn guards<'s>(&mut self, statements: &[&'s WriteStatement]) -> Result<Vec<Step<'s>>, Failure> {
+        let mut guards = Vec::new();
+        for statement in statements {
+            match &statement.guard {
+                Some(guard) => guards.push(Step::Describe(guard)),
+                None if self.is_current(&statement.signature).await.map_err(Failure::before)? => {}
+                None => return Err(Failure::outdated("the type of a parameter has changed")),
+            }
+        }
+        Ok(guards)
+    }
+
+    /// Sends one transaction. `steps` end with the gate, the statement that writes, and the gate.
+    async fn commit<'s>(
+        &mut self,
+        mut guards: Vec<Step<'s>>,
+        steps: &[Step<'s>],
+        is_batch: bool,
+    ) -> Result<Results, Failure> {
+        guards.extend_from_slice(steps);
+        let answers = self.exchange_keeping(&guards, 1).await.map_err(write_failure).inspect_err(|failure| {
             if failure.is_outdated {
                 // The database's clock may have been set forward.
                 self.clock = None;
             }
         })?;
-        results(&outcome, is_alone.then_some(rows)).map_err(|error| Failure::unknown(message_of(&error)))
+        results(&answers, is_batch).ok_or_else(|| Failure::unknown("the database returned no result".to_owned()))
     }
 
-    /// Sends a message. Returns its last row, and the number of rows of its last but one statement.
-    async fn commit(&mut self, message: &str) -> Result<(PgRow, u64), sqlx::Error> {
-        let mut replies = self.fetch_many(message);
-        let (mut last_row, mut counts) = (None, [0, 0]);
-        while let Some(reply) = replies.try_next().await? {
-            match reply {
-                Either::Left(done) => counts = [counts[1], done.rows_affected()],
-                Either::Right(row) => last_row = Some(row),
-            }
-        }
-        Ok((last_row.ok_or(sqlx::Error::RowNotFound)?, counts[0]))
-    }
-
-    /// `until` on the database's clock.
-    async fn deadline(&mut self, until: Instant) -> Result<Deadline, SessionError> {
+    /// The arguments of the [`GATE`] for a write that must end by `until`.
+    async fn deadline(&mut self, until: Instant) -> Result<[Bytes; 2], SessionError> {
         let reading = match self.clock.filter(|reading| reading.arrived.elapsed() < CLOCK_LIFETIME) {
             Some(reading) => reading,
             None => {
-                let millis = self.row(&format!("SELECT {CLOCK}")).await?.try_get(0).map_err(session_error)?;
+                let millis = self.rows(&format!("SELECT {CLOCK}"), &[]).await?.concat().concat().parse();
+                let millis = millis.map_err(|_| SessionError::unfit("the database returned no time", ""))?;
                 *self.clock.insert(ClockReading { millis, arrived: Instant::now() })
             }
         };
         let at_most = until.checked_duration_since(Instant::now()).ok_or(SessionError::TooSlow)?;
         let since_reading = i64::try_from(until.duration_since(reading.arrived).as_millis()).unwrap_or(i64::MAX);
-        Ok(Deadline { at: reading.millis.saturating_add(since_reading), at_most })
+        Ok([reading.millis.saturating_add(since_reading).to_string().into(), milliseconds(at_most).into()])
     }
 }
 
-/// Reads the last row of a message. `rows_of_one` is `None` for a batch.
-fn results(outcome: &PgRow, rows_of_one: Option<u64>) -> Result<Results, sqlx::Error> {
-    let (xid, snapshot) = transaction(outcome.try_get(0)?, outcome.try_get(1)?);
-    let reported: Vec<(u64, Option<String>, Option<String>)> = match rows_of_one {
-        Some(rows) => vec![(rows, None, None)],
-        None => serde_json::from_str(outcome.try_get(2)?).map_err(|error| sqlx::Error::Decode(error.into()))?,
+/// Reads the answers to the two gates, and to the statement between them.
+fn results(answers: &[Answer], is_batch: bool) -> Option<Results> {
+    let [before, written, after] = answers.last_chunk()?;
+    let ([snapshot, ..], [_, xid, of_batch, ..]) = (&before.rows.first()?[..], &after.rows.first()?[..]) else {
+        return None;
     };
+    let (xid, snapshot) = transaction(xid, snapshot);
+    let reported: Vec<(u64, Option<String>, Option<String>)> =
+        if is_batch { serde_json::from_str(of_batch).ok()? } else { vec![(written.count, None, None)] };
     let result = |(rows, code, message): (u64, Option<String>, Option<String>)| match code {
         Some(code) => Err(WriteError::refused(&code, message.unwrap_or_default())),
         None => Ok(Written { xid, snapshot: snapshot.clone(), rows }),
     };
-    Ok(reported.into_iter().map(result).collect())
+    Some(reported.into_iter().map(result).collect())
 }
 
 /// The id of the transaction, and the snapshot to store with the written values.
-fn transaction(xid: Option<&str>, before: &str) -> (Option<Xid>, Option<Arc<Snapshot>>) {
-    let xid: Option<Xid> = xid.and_then(|digits| digits.parse().ok()).map(Xid);
+fn transaction(xid: &str, before: &str) -> (Option<Xid>, Option<Arc<Snapshot>>) {
+    let xid: Option<Xid> = xid.parse().ok().map(Xid);
     let snapshot = before.parse::<Snapshot>().ok().map(|before| match xid {
         Some(xid) => before.and(xid),
         None => before,

@@ -20,9 +20,10 @@ mod table_group;
 use std::time::Duration;
 
 use crate::config::OriginConfig;
+use crate::connect::without_password;
 use crate::fault::Fault;
 use crate::group::{GroupConfig, MAX_GROUPS};
-use crate::session::{SessionError, without_password};
+use crate::session::SessionError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
@@ -111,7 +112,9 @@ fn failed(config: &OriginConfig, error: SessionError) -> TablesError {
     let fault = Fault::unplaced("--origin", problem, hint);
     match error {
         SessionError::Unreachable(_) | SessionError::TooSlow => TablesError::Unreachable(fault),
-        SessionError::Statement { .. } | SessionError::Unfit { .. } => TablesError::Faults(vec![fault]),
+        SessionError::Statement { .. } | SessionError::Unfit { .. } | SessionError::TooLarge(_) => {
+            TablesError::Faults(vec![fault])
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use sqlx::postgres::PgRow;
 use super::relation::{Column, FeedAccess, Kind, Relation};
 use crate::connect::{Database, Purpose, classified};
 use crate::invalidation::literal;
-use crate::postgres::{PostgresSession, session_error};
+use crate::postgres::{Catalog, session_error};
 use crate::session::SessionError;
 
 /// All tables, views and foreign tables outside the system schemas. `$1` is the name of the feed.
@@ -62,14 +62,14 @@ const COLUMNS: &str = "
 pub(super) async fn relations(url: &str, timeout: Duration, feed: &str) -> Result<Vec<Relation>, SessionError> {
     let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
     let login = database.log_in(Purpose::primary(timeout)).await.map_err(classified)?;
-    let mut session = PostgresSession::of(login, timeout).await?;
+    let mut session = Catalog::of(login, timeout).await?;
     let read = read(&mut session, feed).await;
     session.close().await;
     read
 }
 
 /// The parameters are sent as literals, so that the queries work through any pooler.
-async fn read(session: &mut PostgresSession, feed: &str) -> Result<Vec<Relation>, SessionError> {
+async fn read(session: &mut Catalog, feed: &str) -> Result<Vec<Relation>, SessionError> {
     let rows = session.rows(&RELATIONS.replace("$1", &literal(feed))).await?;
     let oids = rows.iter().map(|row| row.try_get("oid")).collect::<Result<Vec<i64>, _>>().map_err(session_error)?;
     let listed: Vec<String> = oids.iter().map(i64::to_string).collect();

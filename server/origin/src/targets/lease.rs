@@ -1,10 +1,7 @@
 //! The right to run queries on a database.
 //!
-//! A query needs a [`Lease`]. A lease opens a connection only if none is idle. So idle connections
-//! and leases together never exceed the limit on connections, even while a database recovers.
-//!
-//! A server can refuse new connections while the open ones work: it has too many clients, or a token
-//! has expired. Then the open connections are kept, and leases wait for them.
+//! A query needs a [`Lease`]. A lease opens a connection only if none is idle ([`super::opening`]).
+//! There are never more leases or more connections than the limit, even while a database recovers.
 //!
 //! Leases replace sqlx's pool. If a database refuses connections, that pool tries again and again
 //! until the acquire timeout. So every miss during an outage would wait, and the circuit breaker
@@ -14,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Targets;
+use super::share::Held;
 use super::target::{Connection, Target, within};
 use crate::breaker::{BreakerState, Pass, QueryOutcome};
 use crate::failures::Report;
@@ -31,14 +29,30 @@ pub(crate) struct Lease {
     index: usize,
     pass: Pass,
     idle: Option<Connection>,
+    /// `None` for a probe.
+    held: Option<Held>,
     outcome: QueryOutcome,
     /// True if a connection to a standby is of no use.
     pub(super) needs_primary: bool,
 }
 
 impl Targets {
-    pub(super) fn grant(self: &Arc<Self>, index: usize, pass: Pass, idle: Option<Connection>) -> Lease {
-        Lease { targets: Arc::clone(self), index, pass, idle, outcome: QueryOutcome::Unknown, needs_primary: false }
+    pub(super) fn grant(
+        self: &Arc<Self>,
+        index: usize,
+        pass: Pass,
+        idle: Option<Connection>,
+        held: Option<Held>,
+    ) -> Lease {
+        Lease {
+            targets: Arc::clone(self),
+            index,
+            pass,
+            idle,
+            held,
+            outcome: QueryOutcome::Unknown,
+            needs_primary: false,
+        }
     }
 }
 
@@ -54,62 +68,40 @@ impl Lease {
         let is_fit = |idle: &Connection| idle.reader_until.is_none_or(|until| now < until && !self.needs_primary);
         let idle = self.idle.take().filter(is_fit);
         let Some(mut idle) = idle else {
-            return self.connect().await;
+            return Box::pin(self.connect()).await;
         };
         let is_fresh = now.duration_since(idle.idle_since) < TRUSTED_IDLE;
-        if is_fresh || within(self.database().limits.timeout, idle.session.ping()).await.is_ok() {
+        if is_fresh || Box::pin(within(self.database().limits.timeout, idle.session.ping())).await.is_ok() {
             return Ok(idle);
         }
         drop(idle);
-        self.connect().await
+        Box::pin(self.connect()).await
     }
 
-    /// Opens a connection. If the server refuses it, waits for one of the open connections. Without
-    /// open connections, an error counts as a failure of the database.
+    /// Waits for a new connection, or for one that another lease returns. If there is no open
+    /// connection, an error counts as a failure of the database.
     pub(super) async fn connect(&mut self) -> Result<Connection, SessionError> {
-        let error = match self.database().open().await {
+        let (limit, mut refusal) = (self.database().limits.load_timeout(), None);
+        let error = match within(limit, self.targets.next_connection(self.index, &mut refusal)).await {
             Ok(connection) => return Ok(connection),
-            Err(error) => error,
+            Err(error) => refusal.unwrap_or(error),
         };
         let unreachable = SessionError::Unreachable(error.to_string());
-        if matches!(error, SessionError::Statement { .. }) && self.database().open_connections() > 0 {
-            self.database().state.lock().refused_at = Some(Instant::now());
-            match tokio::time::timeout(self.database().limits.load_timeout(), self.next_idle()).await {
-                Ok(Some(connection)) => {
-                    self.database().report_refusal(&error);
-                    return Ok(connection);
-                }
-                Ok(None) => {}
-                Err(_) => return Err(unreachable),
-            }
+        if !self.database().may_free_a_connection(&error) {
+            self.failed(&unreachable);
         }
-        self.failed(&unreachable);
         Err(unreachable)
     }
 
-    /// Waits until another lease returns its connection. `None` when no connection is left.
-    async fn next_idle(&self) -> Option<Connection> {
-        loop {
-            let freed = self.targets.freed();
-            tokio::pin!(freed);
-            freed.as_mut().enable();
-            let idle = self.database().state.lock().idle.pop();
-            if idle.is_some() || self.database().open_connections() == 0 {
-                return idle;
-            }
-            freed.await;
-        }
-    }
-
     /// Notes that the database answered, and keeps the connection for the next query, unless the
-    /// connection is too old.
+    /// connection is too old, or in the middle of a result.
     pub(crate) fn answered(&mut self, mut connection: Connection) {
         let now = Instant::now();
         self.outcome = QueryOutcome::Answered;
         self.report_success(now);
         connection.idle_since = now;
         let target = self.database();
-        if target.state.lock().can_keep(&connection, &target.limits, now) {
+        if connection.session.is_ready() && target.state.lock().can_keep(&connection, &target.limits, now) {
             self.idle = Some(connection);
         }
     }
@@ -174,7 +166,10 @@ impl Drop for Lease {
         let before = state.breaker.state();
         // The connection is put back before the breaker can admit another query, so that the limit
         // on connections holds.
-        state.idle.extend(self.idle.take());
+        if let Some(connection) = self.idle.take() {
+            state.put_back(connection);
+        }
+        self.held = None;
         state.breaker.finish(self.pass, self.outcome, Instant::now(), rand::random());
         let after = state.breaker.state();
         drop(state);
@@ -204,7 +199,7 @@ mod tests {
     const ROUNDS: usize = 100_000;
 
     fn granted(targets: &Arc<Targets>) -> Lease {
-        match targets.choose(&[]) {
+        match targets.choose(&Arc::default(), &[]) {
             Choice::Granted(lease) => lease,
             other => panic!("{other:?}"),
         }

@@ -1,18 +1,21 @@
 //! One database: its health, its limits and its idle connections.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::lease::TRUSTED_IDLE;
-use crate::breaker::{Admission, Breaker, Pass};
+use super::share::Share;
+use crate::breaker::{Admission, Breaker, BreakerState, Pass};
 use crate::connect::Purpose;
 use crate::failures::Failures;
 use crate::latency::Latency;
 use crate::load::TargetId;
 use crate::log_text::on_one_line;
+use crate::postgres::Catalog;
 use crate::session::{Connector, Session, SessionError};
 use crate::status::{Role, TargetStatus};
 
@@ -45,6 +48,14 @@ pub(crate) struct Target {
     pub(super) outages: Failures,
     /// Each connection has a clone, from the start of its login. So the clones count them.
     pub(super) places: Arc<()>,
+    /// The same for the connections whose login has ended.
+    pub(super) established: Arc<()>,
+}
+
+/// A connection's place within the limit on connections.
+#[derive(Debug)]
+pub(super) struct Place {
+    _counted: Arc<()>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +73,10 @@ pub(super) struct State {
     pub(super) breaker: Breaker,
     /// The most recently used connection is used next, so that few queries need few connections.
     pub(super) idle: Vec<Connection>,
+    /// The leases that wait for a connection, the oldest first. There is no idle one then.
+    waiting: VecDeque<oneshot::Sender<Connection>>,
+    /// True if the origin is closed, and keeps no connection.
+    is_closed: bool,
     pub(super) latency: Latency,
     pub(super) queries: u64,
     pub(super) failures: u64,
@@ -82,7 +97,8 @@ pub(crate) struct Connection {
     pub(super) idle_since: Instant,
     /// The end of its life, if it leads to a standby in place of the primary.
     pub(super) reader_until: Option<Instant>,
-    _place: Arc<()>,
+    _place: Place,
+    _established: Arc<()>,
 }
 
 impl Target {
@@ -99,28 +115,52 @@ impl Target {
     /// [`Lease`](super::Lease) stay within the limit. Connections for checks of groups may exceed
     /// it.
     pub(crate) async fn connect(&self) -> Result<Session, SessionError> {
-        let purpose = match self.role() {
-            Role::Primary => Purpose::primary(self.limits.timeout),
-            Role::Replica => Purpose::replica(self.limits.timeout),
-        };
-        self.connector.connect(purpose).await
+        self.connector.connect(self.purpose()).await
     }
 
-    /// Opens a connection for a lease.
-    pub(super) async fn open(&self) -> Result<Connection, SessionError> {
-        let _place = Arc::clone(&self.places);
+    /// As [`Self::connect`], for questions about the catalog. `None` for SQLite.
+    pub(crate) async fn catalog(&self) -> Result<Option<Catalog>, SessionError> {
+        self.connector.catalog(self.purpose()).await
+    }
+
+    fn purpose(&self) -> Purpose<'static> {
+        match self.role() {
+            Role::Primary => Purpose::primary(self.limits.timeout),
+            Role::Replica => Purpose::replica(self.limits.timeout),
+        }
+    }
+
+    /// A place for a further connection, if more leases wait than logins are under way, and the
+    /// server may accept one.
+    pub(super) fn place_for_login(&self, now: Instant) -> Option<Place> {
+        let mut state = self.state.lock();
+        state.waiting.retain(|lease| !lease.is_closed());
+        let (open, established) = (self.open_connections(), self.established_connections());
+        let is_paused = established > 0 && state.was_refused_within(PAUSE_AFTER_REFUSAL, now);
+        let is_needed = open.saturating_sub(established) < state.waiting.len();
+        let has_room = open < self.limits.max_connections as usize;
+        (is_needed && has_room && !is_paused).then(|| Place { _counted: Arc::clone(&self.places) })
+    }
+
+    /// Opens a connection for leases.
+    pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == Role::Primary;
         // No other database can replace the primary, so its hosts get all of a load's time.
         let limit = if is_primary { self.limits.load_timeout() } else { self.limits.timeout };
         let session = within(limit, self.connect()).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
-        Ok(Connection { session, opened_at: now, idle_since: now, reader_until, _place })
+        let _established = Arc::clone(&self.established);
+        Ok(Connection { session, opened_at: now, idle_since: now, reader_until, _place, _established })
     }
 
     /// The connections of leases and the idle ones, including those that are being opened.
     pub(super) fn open_connections(&self) -> usize {
         Arc::strong_count(&self.places) - 1
+    }
+
+    pub(super) fn established_connections(&self) -> usize {
+        Arc::strong_count(&self.established) - 1
     }
 
     /// Logs that queries wait for the open connections, unless that was logged a short time ago.
@@ -136,11 +176,14 @@ impl Target {
         tracing::warn!("the database {url} refuses further connections, so queries wait for the open ones: {reason}");
     }
 
-    /// Admits a query if the breaker does, and if a connection can be expected for it.
-    pub(super) fn admit(&self, state: &mut State, now: Instant) -> Admission {
+    /// Admits a query if the breaker does, and if a connection can be expected for it within the
+    /// group's share.
+    pub(super) fn admit(&self, state: &mut State, share: &Share, now: Instant) -> Admission {
         let is_paused = state.was_refused_within(PAUSE_AFTER_REFUSAL, now);
-        let are_all_taken = state.breaker.running() as usize >= self.open_connections().max(1);
-        if is_paused && are_all_taken { Admission::Busy } else { state.breaker.admit() }
+        let expected = if is_paused { self.open_connections().max(1) } else { self.limits.max_connections as usize };
+        let is_open = matches!(state.breaker.state(), BreakerState::Open | BreakerState::HalfOpen);
+        let are_all_taken = state.breaker.running() as usize + share.reserve(expected) >= expected;
+        if are_all_taken && !is_open { Admission::Busy } else { state.breaker.admit() }
     }
 
     /// Closes connections that are too old, or were idle for too long.
@@ -185,6 +228,8 @@ impl State {
         State {
             breaker,
             idle: Vec::new(),
+            waiting: VecDeque::new(),
+            is_closed: false,
             latency: Latency::default(),
             queries: 0,
             failures: 0,
@@ -194,6 +239,33 @@ impl State {
             refusal_reported_at: None,
             reader_since: None,
         }
+    }
+
+    /// The result gets the next connection that is idle.
+    pub(super) fn wait_for_connection(&mut self) -> oneshot::Receiver<Connection> {
+        let (lease, handed) = oneshot::channel();
+        self.waiting.push_back(lease);
+        if let Some(connection) = self.idle.pop() {
+            self.put_back(connection);
+        }
+        handed
+    }
+
+    /// Gives a connection to the lease that waits longest, or keeps it as idle.
+    pub(super) fn put_back(&mut self, mut connection: Connection) {
+        while let Some(lease) = self.waiting.pop_front() {
+            let Err(unwanted) = lease.send(connection) else { return };
+            connection = unwanted;
+        }
+        if !self.is_closed {
+            self.idle.push(connection);
+        }
+    }
+
+    /// Returns the idle connections, and keeps none from now on.
+    pub(super) fn close(&mut self) -> Vec<Connection> {
+        self.is_closed = true;
+        std::mem::take(&mut self.idle)
     }
 
     pub(super) fn can_keep(&self, connection: &Connection, limits: &Limits, now: Instant) -> bool {

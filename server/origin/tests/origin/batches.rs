@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::{LoadError, OriginConfig, PendingLoad, Value};
+use forebay_origin::{LoadError, OriginConfig, Value};
 use futures_util::future::join_all;
 
-use crate::shop::{self, calls, group, load, text};
+use crate::shop::{self, calls, group, load, load_together, text};
 
 /// The batch window: long enough for all misses of a test to arrive in it, even on a busy machine.
 const WINDOW: Duration = Duration::from_millis(100);
@@ -36,9 +36,8 @@ async fn loads_that_begin_together_share_queries_without_a_window() {
     let postgres = shop::postgres().await;
     let config = OriginConfig { batch_window: Duration::ZERO, batch_max: 100, ..shop::long_timeout(&postgres) };
     let origin = shop::origin(config, vec![shop::names()]).await;
-    let group = origin.group_of(b"name:1").expect("the group has the key");
-    let keys = (101..=350).map(|id| (group, format!("name:{id}").into()));
-    let loads = join_all(origin.begin(keys).into_iter().map(PendingLoad::result)).await;
+    let keys: Vec<String> = (101..=350).map(|id| format!("name:{id}")).collect();
+    let loads = load_together(&origin, &keys).await;
     for (id, loaded) in (101..).zip(loads) {
         let value = Value::String(format!("product {id}").into());
         assert_eq!(loaded.expect("the key can be loaded").value, Some(value));

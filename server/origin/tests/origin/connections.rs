@@ -1,5 +1,6 @@
 //! A server that refuses connections or writes, although it is up.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ async fn loads_wait_for_the_open_connections_when_the_server_has_too_many_client
     let origin = slow_origin(&postgres).await;
     assert!(text(&origin, "slow:0").await.is_some());
     let (first, second) = (backends(&origin).await, backends(&origin).await);
-    assert!(first.len() <= 3 && first.iter().all(|backend| second.contains(backend)), "{first:?}, then {second:?}");
+    let all: BTreeSet<&String> = first.iter().chain(&second).collect();
+    assert!(all.len() <= 3 && second.len() >= 2, "{first:?}, then {second:?}");
     let status = origin.status().targets.remove(0);
     assert_eq!((status.breaker, status.failures), (BreakerState::Closed, 0));
     origin.close().await;

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use forebay_origin::{GroupConfig, LoadError, Loaded, Origin, OriginConfig, Value, check, parse_groups};
-use futures_util::future::join_all;
+use forebay_origin::{GroupConfig, LoadError, Loaded, OriginConfig, Value, check, parse_groups};
 
-use crate::shop::{self, calls, group, load, text};
+use crate::shop::{self, calls, group, load, load_together, text};
 use crate::snapshots;
 
 /// The batch window, long enough for a test's loads to arrive together even on a busy machine.
@@ -16,12 +14,6 @@ const WINDOW: Duration = Duration::from_millis(100);
 pub(crate) fn with_many(mut group: GroupConfig, many: &str) -> GroupConfig {
     group.load_many = Some(many.to_owned());
     group
-}
-
-pub(crate) async fn load_together(origin: &Origin, keys: &[&str]) -> Vec<Result<Loaded, LoadError>> {
-    let group = |key: &str| origin.group_of(key.as_bytes()).expect("a group has the key");
-    let keys = keys.iter().map(|key| (group(key), Bytes::copy_from_slice(key.as_bytes())));
-    join_all(origin.begin(keys).into_iter().map(forebay_origin::PendingLoad::result)).await
 }
 
 pub(crate) fn values(loaded: Vec<Result<Loaded, LoadError>>) -> Vec<Option<Value>> {

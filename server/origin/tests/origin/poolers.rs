@@ -208,10 +208,12 @@ async fn other_clients_of_a_pooler_find_nothing_left_in_the_session() {
 }
 
 #[tokio::test]
-async fn a_call_in_statement_mode_is_refused_with_the_name_of_the_mode() {
+async fn a_call_and_a_load_that_changes_rows_work_in_statement_mode() {
     let postgres = postgres().await;
     let pooler = TestPgBouncer::start(&postgres, PoolMode::Statement).await;
-    let faults = check(config(&pooler), groups(CALLING)[..1].to_vec()).await;
-    let problem = &faults[0].problem;
-    assert!(problem.contains("statement pooling mode") && problem.contains("use transaction mode"), "{faults:#?}");
+    assert_eq!(check(config(&pooler), groups(CALLING)).await, []);
+    let origin = shop::origin(config(&pooler), groups(CALLING)).await;
+    save(&origin, "dog:1", whole("Rex")).await.unwrap();
+    assert_eq!(text(&origin, "tamed:1").await.as_deref(), Some(r#"{"name":"Rex","mood":"calm"}"#));
+    origin.close().await;
 }

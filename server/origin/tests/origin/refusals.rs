@@ -259,13 +259,13 @@ async fn a_text_that_is_too_long_for_a_domain_is_refused_and_not_cut() {
 }
 
 #[tokio::test]
-async fn a_large_value_is_sent_once_even_if_save_uses_it_often() {
+async fn a_large_value_is_no_part_of_the_statement_even_if_save_uses_it_often() {
     let often =
         "UPDATE users SET name = md5($2), secret = md5($2 || $2) || ' ' || length(current_query()) WHERE id = $1";
     let (postgres, origin) = open(vec![writing("name", "string", NAME, often)]).await;
     let large = "x".repeat(1 << 20);
     assert_eq!(save(&origin, "name:1", whole(large)).await.map(|written| written.rows), Ok(1));
     let sent = "SELECT name = md5(repeat('x', 1 << 20)), split_part(secret, ' ', 2)::int >> 20 FROM users";
-    assert_eq!(postgres.sql("postgres", sent).await, "t|1");
+    assert_eq!(postgres.sql("postgres", sent).await, "t|0");
     origin.close().await;
 }

@@ -3,8 +3,8 @@
 use forebay_origin::{EmbeddedDatabase, Origin, OriginConfig, Value};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
 
-use crate::many::{load_together, values, with_many};
-use crate::shop::{self, group, load, text};
+use crate::many::{values, with_many};
+use crate::shop::{self, group, load, load_together, text};
 use crate::writes::{groups, save, whole, write_all};
 
 const ITEMS: &str = r#"
@@ -167,4 +167,40 @@ async fn a_write_has_the_new_types_at_once() {
             origin.close().await;
         }
     }
+}
+
+/// The old type gives no error and no absent key here, only a wrong number.
+#[tokio::test]
+async fn a_count_follows_the_new_type_of_its_key_with_and_without_a_pooler() {
+    let postgres = TestPostgres::start().await;
+    let pooler = TestPgBouncer::start(&postgres, PoolMode::Transaction).await;
+    for url in [postgres.url("postgres"), pooler.url("postgres")] {
+        for keys in [&["n:ab "][..], &["n:ab ", "n:other"]] {
+            postgres.sql("postgres", "DROP TABLE IF EXISTS words; CREATE TABLE words AS SELECT 'ab' AS word").await;
+            let count = group("n", "n:{word}", "SELECT count(*) FROM words WHERE word = $1", "string");
+            let origin = shop::origin(shop::long_timeout_at(&url), vec![count]).await;
+            for (change, expected) in
+                [("SELECT", "0"), ("ANALYZE words", "0"), ("ALTER TABLE words ALTER word TYPE char(5)", "1")]
+            {
+                postgres.sql("postgres", change).await;
+                assert_eq!(shown(values(load_together(&origin, keys).await).remove(0)), expected, "{change} at {url}");
+            }
+            assert_eq!(origin.status().groups[0].queries, 4, "only the new type makes a load run twice");
+            origin.close().await;
+        }
+    }
+}
+
+/// Such a statement cannot be a part of the guard's WITH.
+#[tokio::test]
+async fn a_write_with_a_with_of_its_own_has_the_new_types_at_once() {
+    let postgres = TestPostgres::start().await;
+    postgres.sql("postgres", "CREATE TABLE items (id int PRIMARY KEY, v int); CREATE TABLE log (id int)").await;
+    let logging = ITEMS.replace("INSERT INTO items", "WITH noted AS (INSERT INTO log VALUES ($1)) INSERT INTO items");
+    let origin = shop::origin(shop::long_timeout(&postgres), groups(&logging)).await;
+    save(&origin, "item:1", whole("1")).await.unwrap();
+    postgres.sql("postgres", "ALTER TABLE items ALTER v TYPE text").await;
+    save(&origin, "item:1", whole("007")).await.unwrap();
+    assert_eq!(text(&origin, "item:1").await.as_deref(), Some("007"));
+    origin.close().await;
 }

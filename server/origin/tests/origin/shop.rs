@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_origin::{GroupConfig, LoadError, Loaded, Origin, OriginConfig, Value, parse_groups};
+use forebay_origin::{GroupConfig, LoadError, Loaded, Origin, OriginConfig, Recipient, Value, parse_groups};
 use forebay_test_postgres::TestPostgres;
+use futures_util::future::join_all;
 
 /// Tables that the tests load from.
 pub(crate) const TABLES: &str = r#"
@@ -65,6 +66,20 @@ pub(crate) async fn load(origin: &Origin, key: impl AsRef<[u8]>) -> Result<Loade
     let key = Bytes::copy_from_slice(key.as_ref());
     let group = origin.group_of(&key).unwrap_or_else(|| panic!("no group has {key:?}"));
     origin.load(group, key).await
+}
+
+/// Loads the keys as one MGET does.
+pub(crate) async fn load_together(origin: &Origin, keys: &[impl AsRef<[u8]>]) -> Vec<Result<Loaded, LoadError>> {
+    let (loads, answers): (Vec<_>, Vec<_>) = keys
+        .iter()
+        .map(|key| {
+            let (key, (reply, answer)) = (Bytes::copy_from_slice(key.as_ref()), tokio::sync::oneshot::channel());
+            let recipient: Recipient = Box::new(|result| drop(reply.send(result)));
+            ((origin.group_of(&key).expect("a group has the key"), key, recipient), answer)
+        })
+        .unzip();
+    origin.begin(loads);
+    join_all(answers).await.into_iter().map(|answer| answer.expect("each load is answered")).collect()
 }
 
 /// The value of a key of the shape `string` or `json`, as text. `None` if it is absent.

@@ -55,11 +55,9 @@ async fn a_batch_has_one_snapshot() {
     let postgres = postgres().await;
     let config = OriginConfig { batch_window: std::time::Duration::from_millis(200), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(config, vec![shop::names()]).await;
-    let keys = (1990..2010).map(|id| (origin.group_of(b"name:1").unwrap(), format!("name:{id}").into()));
-    let mut snapshots = Vec::new();
-    for pending in origin.begin(keys) {
-        snapshots.push(pending.result().await.unwrap().snapshot.unwrap());
-    }
+    let keys: Vec<String> = (1990..2010).map(|id| format!("name:{id}")).collect();
+    let loads = shop::load_together(&origin, &keys).await;
+    let snapshots: Vec<_> = loads.into_iter().map(|loaded| loaded.unwrap().snapshot.unwrap()).collect();
     assert_eq!(snapshots.len(), 20);
     assert!(snapshots.iter().all(|snapshot| std::sync::Arc::ptr_eq(snapshot, &snapshots[0])));
     origin.close().await;

@@ -3,8 +3,8 @@
 use forebay_origin::{OriginConfig, Value};
 use forebay_test_postgres::{PoolMode, TestPgBouncer};
 
-use crate::many::{load_together, values, with_many};
-use crate::shop::{self, fields, group, load, text};
+use crate::many::{values, with_many};
+use crate::shop::{self, fields, group, load, load_together, text};
 use crate::writes::{groups, save, whole, write_all};
 
 /// A value of each common type, except `boolean` and `bytea`.

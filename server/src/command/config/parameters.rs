@@ -441,6 +441,9 @@ fn policy(node: &Node) -> String {
 
 fn set_maxmemory(node: &Node, limit: u64) {
     node.settings.maxmemory.store(limit, Relaxed);
+    if let Some(origin) = &node.origin {
+        origin.set_maxmemory(limit);
+    }
     let used = memory::used();
     if limit > 0 && used > limit {
         node.settings.lowering.begin(used, node.clock.unix_millis());

@@ -5,24 +5,34 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, Ordering::Relaxed};
 use std::time::Instant;
 
-use forebay_origin::{GroupId, LoadError, Loaded, Rules, WriteStrategy};
-use forebay_store::{Fence, FillOutcome, Key, Keyspace};
+use forebay_origin::{GroupId, LoadError, Loaded, Rules, Value, WriteStrategy};
+use forebay_store::{Fence, FillOutcome, Key, Keyspace, UnixMillis};
 
-use super::{Flight, Inner, LoadReason, LoadStart, Query};
+use super::admission::Candidate;
+use super::{Flight, Inner, LoadReason, LoadStart};
 use crate::database::freshness::{Freshness, Guard, Load};
 use crate::engine::fill::{self, LoadOutcome};
 use crate::engine::gates;
+use crate::node::memory;
 use crate::replication::Recorded;
 
 /// The most rounds of one flight. After the last round, the waiting requests get the result even if
 /// it is void, and each request decides if it may use it.
 const MAX_ROUNDS: u32 = 3;
 
-/// Ends a flight even if its task panics or is cancelled. Otherwise later requests for the key
-/// would wait for ever.
-struct EndGuard<'f> {
-    inner: &'f Inner,
-    flight: &'f Arc<Flight>,
+/// A flight between its start and its end. Dropping it ends the flight, even after a panic.
+/// Otherwise later requests for the key would wait for ever.
+pub(super) struct UnderWay {
+    inner: Arc<Inner>,
+    flight: Arc<Flight>,
+}
+
+/// One round of a flight: one query.
+pub(super) struct Round {
+    pub(super) group: GroupId,
+    pub(super) start: LoadStart,
+    /// Taken just before the query was sent.
+    pub(super) began: Instant,
 }
 
 /// A round whose query has returned.
@@ -36,24 +46,22 @@ struct Answered {
 }
 
 impl Inner {
-    /// Loads the key, and stores the value if the fence is still valid. Repeats both if the round
-    /// was voided or the group was replaced, and the key is still missing.
-    pub(super) async fn run(&self, flight: &Arc<Flight>, query: Query) {
-        let guard = EndGuard { inner: self, flight };
-        let mut outcome = self.run_round(flight, query).await;
+    /// Loads the key again while its round was voided or its group was replaced, and the key is
+    /// still missing. `outcome` is that of the first round.
+    async fn later_rounds(&self, flight: &Flight, mut outcome: LoadOutcome) -> LoadOutcome {
         for round in 1..MAX_ROUNDS {
-            if !matches!(outcome, LoadOutcome::Loaded { voided: Some(_), .. } | LoadOutcome::Replaced) {
+            if is_final(&outcome) {
                 break;
             }
             // Store the new number before taking the new round's fence. So a request that reads the
             // old number has joined before the new load.
             flight.round.store(round, Ordering::Release);
-            outcome = match self.begin_next_round(flight) {
-                Some(query) => self.or_of_replica(flight, self.run_round(flight, query).await, outcome),
+            outcome = match self.next_round(flight).await {
+                Some(next) => self.or_of_replica(flight, next, outcome),
                 None => LoadOutcome::Present,
             };
         }
-        guard.finish(outcome);
+        outcome
     }
 
     /// Falls back on the voided value of a read replica if the primary has not answered, the
@@ -75,30 +83,37 @@ impl Inner {
         }
     }
 
-    /// Begins another round, if the key still has to be loaded.
-    fn begin_next_round(&self, flight: &Flight) -> Option<Query> {
+    /// Runs another round, if the key still has to be loaded.
+    async fn next_round(&self, flight: &Flight) -> Option<LoadOutcome> {
         let key = self.key_of(flight);
         let group = self.group_of(&key)?;
         let start = self.begin_load(&key, LoadReason::Missing, self.node.clock.unix_millis())?;
-        let began = Instant::now();
+        let round = Round { group, start, began: Instant::now() };
+        self.node.telemetry.loads.loads.fetch_add(1, Relaxed);
         // Ask the primary, because a lagging read replica may be the reason for another round.
-        let load = self.origin().begin_at_primary(group, flight.key.clone());
-        Some(Query { group, start, load, began })
+        let answer = self.origin().load_at_primary(group, flight.key.clone()).await;
+        Some(self.end_round(flight, round, answer).await)
     }
 
-    async fn run_round(&self, flight: &Arc<Flight>, query: Query) -> LoadOutcome {
-        let Query { group, start: LoadStart { fence, replicated }, load, began } = query;
-        let key = self.key_of(flight);
-        self.node.telemetry.loads.loads.fetch_add(1, Relaxed);
-        let loaded = match load.result().await {
+    /// Waits for the replicas, and then stores the answer.
+    async fn end_round(&self, flight: &Flight, mut round: Round, answer: Result<Loaded, LoadError>) -> LoadOutcome {
+        let answer = match answer {
             Ok(loaded) => {
-                let replicated = self.remove_old(&key, group, replicated);
+                let replicated = std::mem::take(&mut round.start.replicated);
+                let replicated = self.remove_old(&self.key_of(flight), round.group, replicated);
                 self.is_gone_on_replicas(&replicated).await.map(|is_gone| (loaded, is_gone))
             }
             Err(error) => Err(error),
         };
-        match loaded {
-            Ok((loaded, is_gone)) => self.store(flight, Answered { group, fence, loaded, began, is_gone }),
+        self.conclude(flight, round, answer)
+    }
+
+    /// `answer` has the result of [`Inner::is_gone_on_replicas`] beside the value.
+    fn conclude(&self, flight: &Flight, round: Round, answer: Result<(Loaded, bool), LoadError>) -> LoadOutcome {
+        let Round { group, start: LoadStart { fence, .. }, began } = round;
+        let key = self.key_of(flight);
+        match answer {
+            Ok((loaded, is_gone)) => self.store(flight, &key, Answered { group, fence, loaded, began, is_gone }),
             Err(error) => {
                 self.node.store.lock(key.slot(), self.node.clock.unix_millis()).end_load(&key, &fence);
                 if self.origin().rules(group, key.bytes()).is_none() {
@@ -112,34 +127,44 @@ impl Inner {
     }
 
     /// Stores the value of a round if [`Inner::admit`] and the round's fence accept it.
-    fn store(&self, flight: &Flight, answered: Answered) -> LoadOutcome {
-        let (key, now) = (self.key_of(flight), self.node.clock.unix_millis());
+    fn store(&self, flight: &Flight, key: &Key<'_>, answered: Answered) -> LoadOutcome {
+        let now = self.node.clock.unix_millis();
         let Answered { group, ref fence, ref loaded, .. } = answered;
-        let room = gates::make_room(&self.node, now) && gates::may_store(&self.node, loaded.value.as_ref());
+        let room = self.has_room(flight, key, loaded, now);
         let mut keyspace = self.node.store.lock(key.slot(), now);
-        let (group_now, has_seen_all) = match self.admit(flight, &key, &answered) {
+        let (group_now, has_seen_all) = match self.admit(flight, key, &answered) {
             Ok(admitted) => admitted,
             Err(outcome) => {
-                let _kept_out = keyspace.end_load(&key, fence);
+                let _kept_out = keyspace.end_load(key, fence);
                 return outcome;
             }
         };
         let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room);
         let stored = match has_seen_all {
-            true => fill::store(&mut keyspace, &key, loaded.value.as_ref(), rules, fence),
+            true => fill::store(&mut keyspace, key, loaded.value.as_ref(), rules, fence),
             false => {
                 self.node.freshness.counts.late.fetch_add(1, Relaxed);
-                let _late = keyspace.end_load(&key, fence);
+                let _late = keyspace.end_load(key, fence);
                 FillOutcome::Fenced
             }
         };
         if stored == FillOutcome::Stored {
-            self.finish_load(&mut keyspace, &key, loaded, rules.keeps());
+            self.finish_load(&mut keyspace, key, loaded, rules.keeps());
         }
         drop(keyspace);
         let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
         let is_stored = stored == FillOutcome::Stored && rules.keeps();
         LoadOutcome::Loaded { loaded: Arc::new(answered.loaded), group, fill: rules.fill, voided, is_stored }
+    }
+
+    /// True if the value may take memory of the cache. Evicts for it if necessary.
+    fn has_room(&self, flight: &Flight, key: &Key<'_>, loaded: &Loaded, now: UnixMillis) -> bool {
+        let (value, maxmemory) = (loaded.value.as_ref(), self.node.settings.maxmemory.load(Relaxed));
+        let bytes = value.map_or(0, Value::bytes) as u64;
+        let candidate = Candidate { key_hash: key.hash(), bytes, is_awaited: flight.is_awaited.load(Relaxed) };
+        self.admission.admits(candidate, maxmemory, memory::used)
+            && gates::make_room(&self.node, now)
+            && gates::may_store(&self.node, value)
     }
 
     /// Applies all rules for a loaded value, except the store's own fence. Returns the rules of its
@@ -160,9 +185,9 @@ impl Inner {
     /// Removes the old entry before an early refresh is stored. This is necessary only if there are
     /// replicas, and if changes of the database invalidate the group.
     fn remove_old(&self, key: &Key<'_>, group: GroupId, mut replicated: Recorded) -> Recorded {
-        let rules = self.origin().rules(group, key.bytes());
-        let is_followed = rules.is_some_and(|rules| !rules.group.invalidated_by.is_empty());
-        if let Some(member) = self.node.member().filter(|_| is_followed && !replicated.is_empty()) {
+        let rules = || self.origin().rules(group, key.bytes());
+        let is_followed = || rules().is_some_and(|rules| !rules.group.invalidated_by.is_empty());
+        if let Some(member) = self.node.member().filter(|_| !replicated.is_empty() && is_followed()) {
             let mut keyspace = self.node.store.lock(key.slot(), self.node.clock.unix_millis());
             if keyspace.peek(key).is_some_and(|entry| entry.fill().is_some()) {
                 keyspace.discard(key);
@@ -217,15 +242,44 @@ impl Inner {
     }
 }
 
-impl EndGuard<'_> {
-    fn finish(self, outcome: LoadOutcome) {
-        self.inner.finish(self.flight, outcome);
-        std::mem::forget(self);
+impl UnderWay {
+    pub(super) fn new(inner: Arc<Inner>, flight: Arc<Flight>) -> UnderWay {
+        UnderWay { inner, flight }
+    }
+
+    /// Runs the flight to its end, from the answer of its first round on. Without replicas, most
+    /// flights end at once, and need no future.
+    pub(super) fn resume(self, first: Round, answer: Result<Loaded, LoadError>) {
+        if !first.start.replicated.is_empty() {
+            return Arc::clone(&self.inner).run_here_first(async move {
+                let outcome = self.inner.end_round(&self.flight, first, answer).await;
+                self.after_first_round(outcome);
+            });
+        }
+        let outcome = self.inner.conclude(&self.flight, first, answer.map(|loaded| (loaded, true)));
+        self.after_first_round(outcome);
+    }
+
+    fn after_first_round(self, outcome: LoadOutcome) {
+        if is_final(&outcome) {
+            return self.inner.finish(&self.flight, outcome);
+        }
+        Arc::clone(&self.inner).run_here_first(async move {
+            let outcome = self.inner.later_rounds(&self.flight, outcome).await;
+            self.inner.finish(&self.flight, outcome);
+        });
     }
 }
 
-impl Drop for EndGuard<'_> {
+impl Drop for UnderWay {
     fn drop(&mut self) {
-        self.inner.finish(self.flight, LoadOutcome::Failed(Arc::new(LoadError::Closed)));
+        if self.flight.outcome.get().is_none() {
+            self.inner.finish(&self.flight, LoadOutcome::Failed(Arc::new(LoadError::Closed)));
+        }
     }
+}
+
+/// False if the key must be loaded again.
+fn is_final(outcome: &LoadOutcome) -> bool {
+    !matches!(outcome, LoadOutcome::Loaded { voided: Some(_), .. } | LoadOutcome::Replaced)
 }

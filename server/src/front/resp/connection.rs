@@ -21,7 +21,7 @@ use tracing::debug;
 use super::buffers::{Buffers, READ_BYTES};
 use super::joint_prefetch;
 use super::pending::Pending;
-use super::pipeline::{Progress, after_request, prefetch, run_batch};
+use super::pipeline::{Progress, after_request, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
 use super::socket::ClientSocket;
 use crate::client::clients::{Client, Order};
@@ -475,7 +475,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     fn prefetch(&self) {
         let Some(buffers) = &self.buffers else { return };
         if let Some((_, end)) = buffers.requests.next(&buffers.input) {
-            prefetch(&self.engine, &self.session, &self.limits(), &buffers.input[end..]);
+            self.engine.prefetch(&self.session, &self.limits(), &buffers.input[end..]);
         }
     }
 

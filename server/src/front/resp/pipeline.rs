@@ -1,7 +1,6 @@
-//! Runs the requests that a connection has decoded, as many together as possible, and starts the
-//! loads of later requests in its input.
+//! Runs the requests that a connection has decoded, as many together as possible.
 
-use forebay_resp::{Args, Decoded, Decoder, Frame, Limits, Mark, Reply};
+use forebay_resp::{Args, Mark, Reply};
 use tracing::debug;
 
 use super::connection::End;
@@ -12,10 +11,6 @@ use crate::engine::{BatchKeys, Engine, Requests, Step, Wait};
 /// Replies are written when they reach this many bytes, even if requests of the batch are still
 /// unanswered.
 const FLUSH_BYTES: usize = 256 * 1024;
-
-/// When a request of a pipeline waits for its load, the loads of at most this many later requests
-/// begin at once, too.
-const PREFETCH_REQUESTS: usize = 4096;
 
 /// The state after some of the decoded requests have run.
 pub(super) enum Progress {
@@ -95,22 +90,4 @@ pub(super) fn after_request(
         session.client.write_pushes(reply);
     }
     Ok(if unsent >= FLUSH_BYTES { Progress::Flush } else { Progress::Done })
-}
-
-/// Starts the loads of the first requests of `input`.
-pub(super) fn prefetch(engine: &Engine, session: &Session, limits: &Limits, input: &[u8]) {
-    let mut decoder = Decoder::new();
-    let mut frame = Frame::new();
-    let mut prefetch = engine.prefetch();
-    let mut at = 0;
-    for _ in 0..PREFETCH_REQUESTS {
-        match decoder.decode(&input[at..], limits, &mut frame) {
-            Ok(Decoded::Request { consumed }) => {
-                prefetch.add(session, frame.args(&input[at..]));
-                at += consumed;
-            }
-            Ok(Decoded::Nothing { consumed }) => at += consumed,
-            Ok(Decoded::Incomplete { .. }) | Err(_) => return,
-        }
-    }
 }

@@ -54,8 +54,8 @@ const BLOCK_SIZE: usize = 256;
 /// for new events.
 const POLLS_PER_ROUND: usize = 8;
 
-/// With up to this many events in a round, the thread has time to send and to apply changes of
-/// replicas itself ([`inline`]). One client's SET and GET cause up to three: a request, a change
+/// With up to this many events in a round, the thread has time to send loads, and to send and
+/// apply changes of replicas, itself ([`inline`]). One client's SET and GET cause up to three: a request, a change
 /// from another node, and a wake-up.
 const QUIET_EVENTS: usize = 3;
 
@@ -137,7 +137,7 @@ impl Scheduler {
     }
 
     /// Runs on this thread until the future that `main` creates is done. Calls `end_round` after
-    /// each pass over the woken tasks. Tasks that are left at the end are dropped.
+    /// each pass over the woken tasks. It must call [`inline::run`]. Tasks that are left at the end are dropped.
     ///
     /// # Errors
     /// If the system cannot report events.
@@ -147,6 +147,7 @@ impl Scheduler {
         end_round: impl Fn(),
     ) -> io::Result<()> {
         let tasks = Rc::new(Tasks { registry: self.poll.registry().try_clone()?, by_key: RefCell::default() });
+        let _watching = inline::watch_sockets(self.poll.registry().try_clone()?);
         let _all = DropAllTasks(Rc::clone(&tasks));
         let mut main = pin!(main(Spawner { tasks: Rc::clone(&tasks), woken: Arc::clone(&self.woken) }));
         let waker = TaskWaker::waker(MAIN, &self.woken);
@@ -164,7 +165,6 @@ impl Scheduler {
                         return true;
                     }
                 }
-                inline::run();
                 end_round();
                 if !self.woken.has_any.load(Relaxed) {
                     break;
@@ -325,7 +325,7 @@ impl Tasks {
                     readiness.update(event);
                     self.put(key, Entry::SharedSocket(readiness));
                 }
-                None => {}
+                None => inline::report(event),
             }
         }
     }

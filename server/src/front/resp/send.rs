@@ -94,6 +94,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     /// go. So while a thousand clients read large replies, a small request waits for one turn and
     /// not for a thousand.
     async fn write_in_turns(&mut self, reply: &mut Reply, bulk: &Semaphore) -> Result<(), End> {
+        let origin = self.engine.node().origin.as_ref().filter(|_| self.session.client.has_loaded.swap(false, Relaxed));
+        let _unsent = origin.map(|origin| origin.count_unsent(reply.len()));
         while reply.has_remaining() {
             if let Ok(_turn) = unless_killed(&self.session.client, bulk.acquire()).await? {
                 std::future::poll_fn(|context| Poll::Ready(self.write_now(context, reply, TURN_BYTES))).await?;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::JoinHandle;
 
 use forebay_cluster::listener::{Checked, PeerPort};
-use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, send_gathered};
+use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, inline, send_gathered};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -86,9 +86,19 @@ impl Workers {
             let thread = std::thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
                 let _timers = timers.enter();
                 gather_on_this_thread();
-                if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), send_gathered) {
+                let engine = Arc::clone(&worker.engine);
+                engine.gather_loads_on_this_thread();
+                let end_round = || {
+                    engine.send_loads();
+                    inline::run();
+                    send_gathered();
+                };
+                if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), end_round) {
                     tracing::error!(%error, "a worker thread stops, because it cannot wait for events on its sockets");
                 }
+                // The last connection may have left loads behind, which other threads' requests share.
+                inline::begin_round(false);
+                end_round();
             })?;
             queues.push(queue);
             threads.push(thread);

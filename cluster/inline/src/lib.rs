@@ -6,9 +6,16 @@
 //! task. The tasks then run on their own threads, where the changes of many requests share a
 //! message.
 //!
+//! A load passes its group's task on its way to the database and back. With a [`Socket`], a worker
+//! runs this task for the database's reply, too, so that a lone miss stays on one thread.
+//!
 //! **Invariant.** *No wake-up is lost.* Each task has a *home*: the future that [`task`] returns,
 //! on an ordinary runtime. A wake-up either wakes the home, or puts the task into the list of the
 //! waking thread. That thread polls each listed task, or wakes its home, before it sleeps.
+
+mod socket;
+
+pub use socket::{Socket, Watching, report, watch_sockets};
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -36,7 +43,7 @@ thread_local! {
 }
 
 /// The present activity of a thread. It collects the tasks that it wakes, except in
-/// [`Phase::Outside`].
+/// [`Phase::Outside`] and [`Phase::GoingHome`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Outside,
@@ -58,10 +65,6 @@ struct Home {
     waker: Waker,
 }
 
-/// Starts the tasks of a gRPC connection as inline tasks.
-#[derive(Clone)]
-pub(crate) struct Executor;
-
 /// Makes `future` a task that worker threads may poll. The result must be spawned.
 pub fn task(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Output = ()> + Send {
     let task = Arc::new(Task { future: Mutex::new(Some(Box::pin(future))), home: AtomicWaker::new() });
@@ -76,7 +79,8 @@ pub fn begin_round(has_time: bool) {
 }
 
 /// True if this thread is a worker with little to do in its present round.
-pub(crate) fn has_time() -> bool {
+#[inline]
+pub fn has_time() -> bool {
     POLLS_LEFT.get() > 0
 }
 
@@ -110,10 +114,12 @@ pub fn release() {
 /// Continues on the task's own runtime. A task calls this before work that would delay the clients
 /// of a worker thread.
 pub async fn go_home() {
-    poll_fn(|_| match PHASE.get() {
+    poll_fn(|context| match PHASE.get() {
         Phase::Outside | Phase::Collecting => Poll::Ready(()),
         Phase::Polling | Phase::GoingHome => {
             PHASE.set(Phase::GoingHome);
+            // The task may poll only those of its futures that were woken.
+            context.waker().wake_by_ref();
             Poll::Pending
         }
     })
@@ -162,7 +168,7 @@ impl Task {
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
-        if PHASE.get() == Phase::Outside {
+        if matches!(PHASE.get(), Phase::Outside | Phase::GoingHome) {
             return self.home.wake();
         }
         HAS_COLLECTED.set(true);
@@ -190,12 +196,6 @@ impl Drop for Home {
         // Wakers keep the task alive, but not its future.
         let future = self.task.future.lock().take();
         drop(future);
-    }
-}
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, future: F) {
-        tokio::spawn(task(future));
     }
 }
 

@@ -1,0 +1,275 @@
+//! The messages of one transaction, and the replies to them.
+//!
+//! <https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-EXT-QUERY>
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use fallible_iterator::FallibleIterator;
+use postgres_protocol::IsNull;
+use postgres_protocol::message::backend::{DataRowBody, Message};
+use postgres_protocol::message::frontend;
+use smallvec::SmallVec;
+use tokio::io::AsyncWriteExt;
+
+use super::prepared::Statement;
+use super::session::{PostgresSession, milliseconds};
+use crate::connect::{Reported, texts};
+use crate::session::SessionError;
+
+/// The first capacity of an exchange's buffer. A lone load on a direct connection fits.
+const USUAL_BYTES: usize = 256;
+
+/// The format code of parameters. Columns have the default format, which is text.
+const BINARY: i16 = 1;
+
+/// SQLSTATEs "invalid SQL statement name" and "duplicate prepared statement".
+const SHARED_SESSION: [&str; 2] = ["26000", "42P05"];
+
+/// SQLSTATE "feature not supported": the columns of a prepared statement would change.
+const OTHER_COLUMNS: &str = "0A000";
+
+/// One statement of an exchange.
+#[derive(Clone, Copy)]
+pub(super) enum Step<'s> {
+    /// Lets Postgres analyse SQL without running it. Its tables stay locked against changes of the
+    /// schema until the exchange ends.
+    Describe(&'s str),
+    Run(&'s Statement, &'s [Bytes]),
+    /// As [`Step::Run`], for SQL that is too rare to stay prepared.
+    RunOnce(&'s str, &'s [Bytes]),
+}
+
+/// The parameters and the columns of a statement.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Description {
+    /// The oid of each parameter's type.
+    pub(super) parameters: Vec<u32>,
+    /// The name of each column, and the oid of its type.
+    pub(super) columns: Vec<(String, u32)>,
+}
+
+/// A part of the answer to an exchange.
+pub(super) enum Reply {
+    Described(Description),
+    Row(DataRowBody),
+    /// A statement has ended, and reports this number of rows.
+    Done(u64),
+    /// A message that says nothing about the steps.
+    Other,
+    /// The transaction is committed.
+    End,
+}
+
+/// The answer to one step.
+#[derive(Debug, Default)]
+pub(super) struct Answer {
+    pub(super) description: Description,
+    /// NULL is an empty text.
+    pub(super) rows: Vec<Vec<String>>,
+    pub(super) count: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum ExchangeError {
+    /// The server has ended the transaction.
+    Reported(Box<Reported>),
+    /// The server has ended the transaction because of a prepared statement. The session has
+    /// forgotten the statement, so the same steps may succeed now.
+    Unprepared(Box<Reported>),
+    Broken(io::Error),
+}
+
+/// The state of an exchange whose replies are being read.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// True until the prelude has ended.
+    in_prelude: bool,
+    /// The ids of the named statements.
+    named: SmallVec<[u64; 4]>,
+    /// True if an earlier exchange has prepared one of them.
+    reuses: bool,
+    parameters: Vec<u32>,
+}
+
+impl PostgresSession {
+    /// Runs the steps as one transaction, and returns the answer to each.
+    pub(super) async fn exchange(&mut self, steps: &[Step<'_>]) -> Result<Vec<Answer>, ExchangeError> {
+        self.exchange_keeping(steps, usize::MAX).await
+    }
+
+    /// As [`Self::exchange`], but keeps only the first `rows` rows of each answer.
+    pub(super) async fn exchange_keeping(
+        &mut self,
+        steps: &[Step<'_>],
+        rows: usize,
+    ) -> Result<Vec<Answer>, ExchangeError> {
+        loop {
+            self.send(steps, self.timeout).await?;
+            match self.answers(rows).await {
+                Err(ExchangeError::Unprepared(_)) => {}
+                answers => return answers,
+            }
+        }
+    }
+
+    /// The rows of one statement.
+    pub(super) async fn rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
+        Ok(self.exchange(&[Step::RunOnce(sql, arguments)]).await?.pop().unwrap_or_default().rows)
+    }
+
+    /// Sends the steps in one write. `limit` is the time limit of each. Call [`Self::reply`] until
+    /// it returns [`Reply::End`] or an error.
+    pub(super) async fn send(&mut self, steps: &[Step<'_>], limit: Duration) -> Result<(), ExchangeError> {
+        let in_prelude = !steps.is_empty() && (self.prepared.is_none() || limit != self.timeout);
+        let (mut messages, mut progress) = (BytesMut::with_capacity(USUAL_BYTES), Progress::default());
+        if in_prelude {
+            self.encode(Step::Run(&self.prelude, &[milliseconds(limit).into()]), &mut progress, &mut messages)?;
+        }
+        for step in steps {
+            self.encode(*step, &mut progress, &mut messages)?;
+        }
+        frontend::sync(&mut messages);
+        self.progress = Some(Progress { in_prelude, ..progress });
+        self.wire.socket.write_all(&messages).await?;
+        Ok(self.wire.socket.flush().await?)
+    }
+
+    /// Reads one message of the server.
+    pub(super) async fn reply(&mut self) -> Result<Reply, ExchangeError> {
+        let message = self.wire.reply().await?;
+        let progress = self.progress.get_or_insert_default();
+        Ok(match message {
+            Message::DataRow(row) => Reply::Row(row),
+            Message::CommandComplete(_) if std::mem::take(&mut progress.in_prelude) => Reply::Other,
+            Message::CommandComplete(done) => Reply::Done(count(done.tag()?)),
+            Message::ParameterDescription(body) => {
+                progress.parameters = body.parameters().collect()?;
+                Reply::Other
+            }
+            Message::RowDescription(body) => progress
+                .described(body.fields().map(|field| Ok((field.name().to_owned(), field.type_oid()))).collect()?),
+            Message::NoData => progress.described(Vec::new()),
+            Message::ReadyForQuery(_) => {
+                self.end();
+                Reply::End
+            }
+            Message::ErrorResponse(error) => return Err(Box::pin(self.failed(Reported::of(&error))).await),
+            _ => Reply::Other,
+        })
+    }
+
+    async fn answers(&mut self, most_rows: usize) -> Result<Vec<Answer>, ExchangeError> {
+        let (mut answers, mut rows) = (Vec::new(), Vec::new());
+        loop {
+            match self.reply().await? {
+                Reply::Described(description) => answers.push(Answer { description, ..Answer::default() }),
+                Reply::Row(row) if rows.len() < most_rows => rows.push(texts(&row)?),
+                Reply::Done(count) => {
+                    answers.push(Answer { rows: std::mem::take(&mut rows), count, ..Answer::default() })
+                }
+                Reply::Row(_) | Reply::Other => {}
+                Reply::End => return Ok(answers),
+            }
+        }
+    }
+
+    fn encode(&self, step: Step<'_>, progress: &mut Progress, messages: &mut BytesMut) -> io::Result<()> {
+        let (name, arguments) = match step {
+            Step::Describe(sql) => {
+                frontend::parse("", sql, [], messages)?;
+                return frontend::describe(b'S', "", messages);
+            }
+            Step::RunOnce(sql, arguments) => (frontend::parse("", sql, [], messages).map(|()| "")?, arguments),
+            Step::Run(statement, arguments) => (self.prepare(statement, progress, messages)?, arguments),
+        };
+        let copy = |argument: &Bytes, messages: &mut BytesMut| {
+            messages.extend_from_slice(argument);
+            Ok(IsNull::No)
+        };
+        frontend::bind("", name, [BINARY], arguments, copy, [], messages)
+            .map_err(|_| io::Error::other("the parameters are too large for Postgres"))?;
+        frontend::execute("", 0, messages)
+    }
+
+    /// Prepares the statement unless the session has it. Returns its name.
+    fn prepare<'s>(
+        &self,
+        statement: &'s Statement,
+        progress: &mut Progress,
+        messages: &mut BytesMut,
+    ) -> io::Result<&'s str> {
+        let Statement { sql, name, id } = statement;
+        match &self.prepared {
+            _ if progress.named.contains(id) => return Ok(name),
+            Some(prepared) if prepared.has(*id) => progress.reuses = true,
+            Some(prepared) if prepared.has_room() => {
+                // A failed exchange may have left the statement in the session.
+                frontend::close(b'S', name, messages)?;
+                frontend::parse(name, sql, [], messages)?;
+            }
+            _ => return frontend::parse("", sql, [], messages).map(|()| ""),
+        }
+        progress.named.push(*id);
+        Ok(name)
+    }
+
+    fn end(&mut self) {
+        if let (Some(progress), Some(prepared)) = (self.progress.take(), &mut self.prepared) {
+            for id in progress.named {
+                prepared.add(id);
+            }
+        }
+    }
+
+    /// Reads the rest of a failed exchange. After a fatal error there is none, and the session does
+    /// not become ready.
+    async fn failed(&mut self, reported: Reported) -> ExchangeError {
+        let reported = Box::new(reported);
+        loop {
+            match self.wire.reply().await {
+                Ok(Message::ReadyForQuery(_)) => break,
+                Ok(_) => {}
+                Err(_) => return ExchangeError::Reported(reported),
+            }
+        }
+        let Progress { named, reuses, .. } = self.progress.take().unwrap_or_default();
+        match &mut self.prepared {
+            Some(_) if SHARED_SESSION.contains(&reported.code.as_str()) => self.prepared = None,
+            Some(prepared) if reuses && reported.code == OTHER_COLUMNS => {
+                for id in named {
+                    prepared.remove(id);
+                }
+            }
+            _ => return ExchangeError::Reported(reported),
+        }
+        ExchangeError::Unprepared(reported)
+    }
+}
+
+impl Progress {
+    fn described(&mut self, columns: Vec<(String, u32)>) -> Reply {
+        Reply::Described(Description { parameters: std::mem::take(&mut self.parameters), columns })
+    }
+}
+
+/// The number at the end of a tag such as `UPDATE 3`. 0 for a tag without one, such as `CALL`.
+fn count(tag: &str) -> u64 {
+    tag.rsplit(' ').next().and_then(|digits| digits.parse().ok()).unwrap_or(0)
+}
+
+impl From<io::Error> for ExchangeError {
+    fn from(error: io::Error) -> Self {
+        ExchangeError::Broken(error)
+    }
+}
+
+impl From<ExchangeError> for SessionError {
+    fn from(error: ExchangeError) -> Self {
+        match error {
+            ExchangeError::Reported(reported) | ExchangeError::Unprepared(reported) => reported.classified(),
+            ExchangeError::Broken(error) => SessionError::Unreachable(error.to_string()),
+        }
+    }
+}

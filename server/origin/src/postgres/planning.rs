@@ -1,0 +1,96 @@
+//! Asks the database about a group's queries, and makes their [`PostgresPlan`].
+
+use super::columns::{self, refuse_unfit_columns};
+use super::describe::Signature;
+use super::many;
+use super::plan::{self, Load, PostgresPlan, Wrapped};
+use super::session::PostgresSession;
+use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError};
+
+/// The most attempts to make a plan while migrations change its tables.
+const ATTEMPTS: usize = 3;
+
+/// The errors of a subquery that changes rows: "syntax error" and "feature not supported".
+const NO_SUBQUERY: [&str; 2] = ["42601", "0A000"];
+
+/// An error, with the name of the setting that has caused it.
+type SettingError = (&'static str, SessionError);
+
+impl PostgresSession {
+    /// Makes the statements for the group's queries, and lets the database check them.
+    pub(crate) async fn plan(&mut self, queries: &LoadQuery) -> Result<PostgresPlan, SettingError> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let signature = self.signature(&queries.query).await.map_err(of_load)?;
+            let plan = self.plan_with(queries, signature.clone()).await;
+            let has_answered = !matches!(plan, Err((_, SessionError::Unreachable(_) | SessionError::TooSlow)));
+            // Each question is a transaction of its own, so the answers may be about two schemas.
+            if !has_answered || attempts.next().is_none() || self.is_current(&signature).await.map_err(of_load)? {
+                return plan;
+            }
+        }
+    }
+
+    /// True if the group's queries still have the parameters and the columns of the plan.
+    pub(crate) async fn is_plan_current(&mut self, plan: &PostgresPlan) -> Result<bool, SessionError> {
+        for signature in &plan.many.as_ref().unwrap_or(&plan.single).signatures {
+            if !self.is_current(signature).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Starts the group's queries for no key. A query that changes rows cannot be tried.
+    pub(crate) async fn try_plan(&mut self, plan: &PostgresPlan) -> Result<(), SettingError> {
+        let many = plan.many.iter().map(|many| ("load_many", many));
+        for (setting, wrapped) in [("load", &plan.single)].into_iter().chain(many).collect::<Vec<_>>() {
+            match self.rows(&wrapped.trial, &[]).await {
+                Err(SessionError::Statement { code, .. }) if NO_SUBQUERY.contains(&code.as_str()) => {}
+                tried => drop(tried.map_err(|error| (setting, error))?),
+            }
+        }
+        Ok(())
+    }
+
+    async fn plan_with(&mut self, queries: &LoadQuery, signature: Signature) -> Result<PostgresPlan, SettingError> {
+        let mut plan = self.plan_load(queries, signature).await.map_err(of_load)?;
+        if let Some(many) = &queries.many {
+            plan.many = Some(self.plan_many(&plan.load, many).await.map_err(|error| ("load_many", error))?);
+        }
+        Ok(plan)
+    }
+
+    async fn plan_load(&mut self, queries: &LoadQuery, signature: Signature) -> Result<PostgresPlan, SessionError> {
+        let LoadQuery { query, shape, .. } = queries;
+        let parameters = plan::parameters(query, &signature)?;
+        let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
+        let columns = self.columns(&described).await?;
+        refuse_unfit_columns(*shape, &columns)?;
+        let load = Load { shape: *shape, signature, parameters, columns };
+        let single = load.single(query)?;
+        self.describe(&single.statement.sql).await?;
+        let batched = load.batched(query, &single);
+        let is_batched = !load.parameters.is_empty() && self.accepts(&batched.statement.sql).await?;
+        Ok(PostgresPlan { load, single, batched: is_batched.then_some(batched), many: None })
+    }
+
+    async fn plan_many(&mut self, load: &Load, many: &ManyQuery) -> Result<Wrapped, SessionError> {
+        let signature = self.signature(&many.query).await?;
+        let columns = self.columns(&signature.description).await?;
+        let wrapped = many::statement(load, many, signature, &columns)?;
+        self.describe(&wrapped.statement.sql).await.map_err(|error| many::cannot_be_matched(error, many))?;
+        Ok(wrapped)
+    }
+}
+
+impl PostgresPlan {
+    /// The columns of `load`.
+    pub(crate) fn columns(&self) -> Vec<LoadedColumn> {
+        columns::loaded(self.load.shape, &self.load.columns)
+    }
+}
+
+fn of_load(error: SessionError) -> SettingError {
+    ("load", error)
+}

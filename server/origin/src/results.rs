@@ -1,0 +1,152 @@
+//! The results of one query while its rows arrive, and the limits on their size.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::{SmallVec, smallvec};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::load::Value;
+use crate::session::SessionError;
+use crate::snapshot::Snapshot;
+
+/// The most bytes in the rows of a batch, whatever the limit on one value is. Larger batches save
+/// no more work, and their first keys wait for the last ones.
+const LARGEST_BATCH: usize = 8 << 20;
+
+/// The rows of a batch may have this share of the limit on one value, because all connections can
+/// read a batch at the same time.
+const BATCHES_PER_VALUE: usize = 4;
+
+/// A result with more bytes is read and stored by a background thread. A worker would keep its other
+/// clients waiting for more than half a millisecond.
+const LARGEST_ON_WORKER: usize = 64 << 10;
+
+/// A result for each key of a query.
+#[derive(Debug)]
+pub(crate) struct Results<'g> {
+    pub(crate) keys: SmallVec<[KeyResult; 1]>,
+    limits: QueryLimits<'g>,
+    /// The bytes of each key's rows, and their sum.
+    sizes: SmallVec<[usize; 1]>,
+    bytes: usize,
+    /// A place in [`QueryLimits::large_values`].
+    place: Option<SemaphorePermit<'g>>,
+}
+
+/// The time and the memory that one query may take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct QueryLimits<'g> {
+    pub(crate) time: Duration,
+    /// The most bytes in the rows of one key. `usize::MAX` for no limit.
+    pub(crate) value_bytes: usize,
+    /// If values have a limit, a value needs a place here before it grows beyond a batch's size.
+    pub(crate) large_values: &'g Semaphore,
+}
+
+/// A result that was given up because of its size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Oversize {
+    /// The index of the key with the most bytes, and their number.
+    pub(crate) largest: (usize, usize),
+    /// The bytes until then, and the number of keys that they belong to.
+    pub(crate) bytes: usize,
+    pub(crate) keys: usize,
+}
+
+/// The database's answer for one key.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Found {
+    /// `None` when the key is absent.
+    pub(crate) value: Option<Value>,
+    /// The snapshot of the statement. `None` from SQLite.
+    pub(crate) snapshot: Option<Arc<Snapshot>>,
+}
+
+/// Adds a row to the result for its key, whose value consists of many rows.
+pub(crate) fn add_row(result: &mut KeyResult, row: Result<Option<Value>, KeyProblem>) {
+    match (result, row) {
+        (Err(_), _) | (_, Ok(None)) => {}
+        (Ok(Found { value: Some(value), .. }), Ok(Some(row))) => value.append(row),
+        (Ok(found), Ok(row)) => found.value = row,
+        (result, Err(problem)) => *result = Err(problem),
+    }
+}
+
+/// The result for one key of a batch.
+pub(crate) type KeyResult = Result<Found, KeyProblem>;
+
+/// The error of one key of a batch. Other keys may have succeeded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KeyProblem {
+    /// The row does not fit the group's shape.
+    Shape(Arc<str>),
+    /// The query returned several rows. Contains SQL that aggregates the rows of a subquery
+    /// `each_row` to a JSON list, such as `jsonb_agg(each_row)`. The error message proposes a query
+    /// with this SQL.
+    SeveralRows(Cow<'static, str>),
+    /// The database refused the query for this key.
+    Query(Arc<str>),
+}
+
+impl<'g> Results<'g> {
+    /// The results of `keys` absent keys.
+    pub(crate) fn new(keys: usize, limits: QueryLimits<'g>) -> Self {
+        Results {
+            keys: smallvec![Ok(Found::default()); keys],
+            limits,
+            sizes: smallvec![0; keys],
+            bytes: 0,
+            place: None,
+        }
+    }
+
+    pub(crate) fn time_limit(&self) -> Duration {
+        self.limits.time
+    }
+
+    /// The bytes of all rows.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Counts a row of the key at `index`. Call it before the row is read.
+    ///
+    /// # Errors
+    /// When the value or the batch would be too large, or no place for a large value becomes free in
+    /// time. The rest of the result must not be read then.
+    pub(crate) async fn count(&mut self, index: usize, bytes: usize) -> Result<(), SessionError> {
+        self.sizes[index] += bytes;
+        self.bytes += bytes;
+        let QueryLimits { time, value_bytes, large_values } = self.limits;
+        let is_large = self.bytes > largest_batch(value_bytes);
+        if self.sizes[index] > value_bytes || is_large && self.sizes.len() > 1 {
+            return Err(SessionError::TooLarge(self.oversize()));
+        }
+        if is_large && value_bytes < usize::MAX && self.place.is_none() {
+            let place = Box::pin(tokio::time::timeout(time, large_values.acquire())).await;
+            self.place = place.map_err(|_| SessionError::TooSlow)?.ok();
+        }
+        if self.bytes > LARGEST_ON_WORKER {
+            forebay_inline::go_home().await;
+        }
+        Ok(())
+    }
+
+    fn oversize(&self) -> Oversize {
+        let largest = self.sizes.iter().copied().enumerate().max_by_key(|(_, size)| *size).unwrap_or_default();
+        Oversize { largest, bytes: self.bytes, keys: self.sizes.iter().filter(|size| **size > 0).count() }
+    }
+}
+
+impl KeyProblem {
+    pub(crate) fn of(error: &SessionError) -> Self {
+        KeyProblem::Query(error.to_string().into())
+    }
+}
+
+/// The most bytes in the rows of several keys, if one value may have `value_bytes`.
+pub(crate) fn largest_batch(value_bytes: usize) -> usize {
+    (value_bytes / BATCHES_PER_VALUE).min(LARGEST_BATCH)
+}
