@@ -7,6 +7,7 @@
 //! - [`database`] is a private Postgres that counts the statements of Forebay;
 //! - [`kafka`] runs Kafka brokers; [`small_disk`] is a file system that a test can fill up;
 //! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
+//! - [`memory_cap`] makes the system kill a process that takes too much memory;
 //! - [`connection`] sends bytes and reads exactly one reply; [`http`] sends HTTP requests;
 //! - [`herd`] is thousands of connections that send a request at the same moment;
 //! - [`near_cache`] is a client with a local cache that CLIENT TRACKING invalidates;
@@ -41,6 +42,7 @@ pub mod faulty_disk;
 pub mod herd;
 pub mod http;
 pub mod kafka;
+pub mod memory_cap;
 pub mod near_cache;
 pub mod probe;
 pub mod process;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::process::{eventually, free_ports};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, forebay_binary};
 
@@ -311,4 +311,25 @@ fn check_starts_the_feed_for_a_moment_and_leaves_nothing_behind() {
     let database = Database::start_with(TABLES, &[("max_wal_senders", "0")]);
     let checked = check(&database.url(), &groups);
     assert!(!checked.is_right && checked.complaints.contains("max_wal_senders"), "{}", checked.complaints);
+}
+
+#[test]
+fn check_never_prints_a_password() {
+    for parameters in [
+        "PASSWORD=hunter2",
+        "pass%77ord=hunter2",
+        "Password=hunter2&sslpassword=hunter2",
+        "pwd=hunter2",
+        "password%3Dhunter2",
+        "password=a&hunter2",
+        "sslmode=disable;password=hunter2",
+        "connect_timeout=1?password=hunter2",
+    ] {
+        // Nothing listens on this port, so the error names the URL.
+        let [port] = free_ports();
+        let checked =
+            check(&format!("postgres://app@127.0.0.1:{port}/shop?{parameters}"), &groups("'products(id)'", "wal"));
+        let output = format!("{}{}", checked.sql, checked.complaints);
+        assert!(!checked.is_right && output.contains("origin") && !output.contains("hunter2"), "{output}");
+    }
 }

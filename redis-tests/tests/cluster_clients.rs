@@ -250,6 +250,17 @@ fn one_missing_key_causes_one_query_in_the_whole_cluster() {
     }
 }
 
+#[test]
+fn the_misses_of_a_pipeline_are_one_query_at_each_owner() {
+    let origin = OriginDatabase::start(&LoadOptions::default());
+    let cluster = Cluster::start(ClusterOptions::default().in_front_of(&origin.database.url(), GROUPS));
+    let keys: Vec<String> = (1..=60).map(|id| format!("product:{id}")).collect();
+    let requests: Vec<Vec<String>> = keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect();
+    let replies = cluster.nodes[0].connect().pipeline(&requests).expect("the replies");
+    assert_eq!(replies, keys.iter().map(|key| Reply::bulk(&value_of(key))).collect::<Vec<_>>());
+    assert_eq!(origin.database.statement_count("FROM products"), cluster.nodes.len() as u64);
+}
+
 /// Replies and pipelines that exceed the largest message between nodes. They are served, and other
 /// requests on the same connections between nodes are not affected.
 #[test]

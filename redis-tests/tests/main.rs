@@ -57,6 +57,7 @@ mod herd;
 mod hosted;
 mod hostile;
 mod info_format;
+mod large_loads;
 mod large_requests;
 mod manual;
 mod memory;

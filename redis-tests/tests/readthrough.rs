@@ -47,6 +47,16 @@ ttl_jitter = 0.1
 "#;
 
 #[test]
+fn the_misses_of_a_pipeline_are_one_query_without_a_batch_window() {
+    let database = Database::start(SCHEMA);
+    let server = Forebay::with_database(&database, GROUPS, &[]);
+    for first in (1..1000).step_by(50) {
+        pipeline_from_many(&server, 1, first..first + 50);
+    }
+    assert_eq!(database.statement_count("SELECT name FROM products"), 20);
+}
+
+#[test]
 fn commands_read_through_to_the_database() {
     let database = Database::start(SCHEMA);
     let server = Forebay::with_database(&database, GROUPS, &[]);
