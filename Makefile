@@ -1,17 +1,17 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
+.PHONY: help setup build-tests test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
-	@echo "make test-cluster    run the tests of clusters and of memory limits, with a release build"
+	@echo "make test-cluster    run the tests of clusters and of memory limits, with an optimized build"
 	@echo "make test-deploy     check the Terraform and CloudFormation stacks, the dashboards and the alerts"
 	@echo "make test-databases  run the tests of loads, writes and feeds on PostgreSQL 14 to 18 and on Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
 	@echo "make test-applications  run programs in Python, Go and Java, with the default settings of their libraries, while nodes are killed"
 	@echo "make test-clients    run client libraries of Java, Go, Node and Python through all scenarios of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
 	@echo "make test-upgrade    upgrade clusters of earlier releases under load, downgrade them, and open their data (FROM=COMMIT for one release)"
-	@echo "make check           check the format and the generated code, and lint everything"
+	@echo "make check           check the format, the generated code and the minimum Rust version, and lint everything"
 	@echo "make proto           generate the Rust code from the .proto files"
 	@echo "make test-upstream   run Redis' own test suite against Forebay (UNIT=type/string for one unit)"
 	@echo "make show            test read-through under load, outages, hostile clients and memory pressure in full size, with figures"
@@ -27,14 +27,19 @@ help:
 setup:
 	redis-tests/scripts/setup
 
+build-tests: setup
+	cargo nextest run --workspace --no-run
+
 # Tests that take minutes have the attribute #[ignore]. The targets `show…` run them.
 test: setup
 	cargo nextest run --workspace --no-fail-fast
 
 RELEASE = FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/release/forebay"
+
+# Both commands select the whole workspace, so that their dependencies have the same features.
 test-cluster: setup
-	cargo build --release -p forebay
-	$(RELEASE) cargo nextest run --workspace --no-fail-fast --profile cluster
+	cargo build --profile quick --workspace --bin forebay --test end_to_end
+	cargo nextest run --cargo-profile quick --workspace --test end_to_end --no-fail-fast --profile cluster
 
 test-deploy: setup
 	deploy/aws/test
@@ -42,7 +47,7 @@ test-deploy: setup
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted readthrough tables writes writes_refused
+OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough tables writes writes_refused
 test-databases: setup
 	cargo nextest run --workspace --no-run
 	@failed=; \
@@ -82,10 +87,18 @@ test-upgrade: setup
 		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade upgrade_secret) || exit; \
 	done
 
-check: setup
+check: setup check-rust-version
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo run --quiet --locked --manifest-path $(GENERATOR) -- --check
+
+# `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.
+check-rust-version:
+	@stated=$$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml); \
+	needed=$$(cargo metadata --locked --all-features --filter-platform host-tuple --format-version 1 \
+		| sed 's/"rust_version":"/\n&/g' | sed -n 's/^"rust_version":"\([0-9.]*\).*/\1/p' | sed 's/\.0$$//' | sort -V | tail -n 1); \
+	[ "$$stated" = "$$needed" ] || { echo "the locked crates need Rust $$needed, but rust-version in Cargo.toml is $$stated"; exit 1; }; \
+	grep -qF "Rust](https://rustup.rs) $$stated " README.md || { echo "README.md does not name Rust $$stated"; exit 1; }
 
 GENERATOR = proto/generator/Cargo.toml
 proto:
