@@ -46,10 +46,10 @@ impl WTinyLfu {
     }
 
     fn demote(&mut self) {
-        if self.protected.len() > self.protected_capacity {
-            if let Some(key) = self.protected.pop_oldest() {
-                self.probation.push(key);
-            }
+        if self.protected.len() > self.protected_capacity
+            && let Some(key) = self.protected.pop_oldest()
+        {
+            self.probation.push(key);
         }
     }
 

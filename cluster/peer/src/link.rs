@@ -253,10 +253,10 @@ impl Link {
             return Err((call, CallError::TooLarge(length)));
         }
         let mut calls = self.calls.lock();
-        if let Some((at, reason)) = &calls.failed {
-            if at.elapsed() < RETRY {
-                return Err((call, CallError::Unreachable(reason.clone())));
-            }
+        if let Some((at, reason)) = &calls.failed
+            && at.elapsed() < RETRY
+        {
+            return Err((call, CallError::Unreachable(reason.clone())));
         }
         if calls.under_way.len() >= MAX_CALLS {
             return Err((call, CallError::Busy));

@@ -39,10 +39,10 @@ impl Node {
 
     /// Stores the address of a node that is a member of this node's cluster.
     fn store_address(&self, greeting: &Greeting) {
-        if let Some((cluster, number)) = greeting.identity {
-            if self.cluster() == Some(cluster) {
-                self.book.store(number, &greeting.description);
-            }
+        if let Some((cluster, number)) = greeting.identity
+            && self.cluster() == Some(cluster)
+        {
+            self.book.store(number, &greeting.description);
         }
     }
 
@@ -100,10 +100,11 @@ impl Node {
         {
             tracing::error!("cluster: another process, at {address}, has this node's identity, {}", self.me.id);
         }
-        if let (Some(ours), Some((theirs, _))) = (self.cluster(), greeting.identity) {
-            if ours != theirs && logged.other_clusters.insert(theirs) {
-                tracing::error!("cluster: {address} belongs to cluster {theirs}, and this node to cluster {ours}");
-            }
+        if let (Some(ours), Some((theirs, _))) = (self.cluster(), greeting.identity)
+            && ours != theirs
+            && logged.other_clusters.insert(theirs)
+        {
+            tracing::error!("cluster: {address} belongs to cluster {theirs}, and this node to cluster {ours}");
         }
         self.note_answer(greeting);
     }

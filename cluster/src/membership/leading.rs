@@ -61,10 +61,10 @@ impl Node {
             for change in changes {
                 self.propose_as_leader(change);
             }
-            if !is_changing.load(Ordering::Relaxed) {
-                if let Some((members, retain)) = next_change(&raft_node.metrics(), &state) {
-                    self.change_raft(members, retain, &is_changing);
-                }
+            if !is_changing.load(Ordering::Relaxed)
+                && let Some((members, retain)) = next_change(&raft_node.metrics(), &state)
+            {
+                self.change_raft(members, retain, &is_changing);
             }
         }
     }

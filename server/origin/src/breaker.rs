@@ -210,11 +210,11 @@ impl Breaker {
     }
 
     fn raise_limit(&mut self, now: Instant) {
-        if let Phase::Ramping { limit, raise_at, .. } = &mut self.phase {
-            if now >= *raise_at {
-                *limit = limit.saturating_mul(2);
-                *raise_at = now + self.config.ramp_step;
-            }
+        if let Phase::Ramping { limit, raise_at, .. } = &mut self.phase
+            && now >= *raise_at
+        {
+            *limit = limit.saturating_mul(2);
+            *raise_at = now + self.config.ramp_step;
         }
         self.close_at_the_cap();
     }

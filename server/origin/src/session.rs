@@ -296,7 +296,7 @@ impl Session {
         queries: &WriteQueries,
     ) -> Result<WritePlan, (&'static str, SessionError)> {
         match self {
-            Session::Postgres(session) => session.plan_writes(queries).await.map(WritePlan::Postgres),
+            Session::Postgres(session) => session.plan_writes(queries).await.map(Box::new).map(WritePlan::Postgres),
             Session::Sqlite(session) => session.plan_writes(queries).await.map(WritePlan::Sqlite),
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct WriteQueries {
 /// The statements, prepared by the database.
 #[derive(Debug)]
 pub(crate) enum WritePlan {
-    Postgres(PostgresWrites),
+    Postgres(Box<PostgresWrites>),
     Sqlite(SqliteWrites),
 }
 

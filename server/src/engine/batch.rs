@@ -285,10 +285,10 @@ impl<'b> Batch<'_, 'b> {
         let Some(command) = command else {
             return self.engine.refuse(session, args, reply);
         };
-        if session.ahead.is_some() {
-            if let Some(step) = self.engine.take_ahead(session, command, args, reply, clock) {
-                return step;
-            }
+        if session.ahead.is_some()
+            && let Some(step) = self.engine.take_ahead(session, command, args, reply, clock)
+        {
+            return step;
         }
         debug_assert!(!matches!(keys, Ok(KeysAt::Skipped)), "a request that runs here has hashed keys");
         let keys = keys.map(|place| self.keys_at(place));

@@ -75,10 +75,10 @@ pub(super) fn refusal_in_cluster(session: &Session, command: &Command, args: Arg
 /// # Errors
 /// When the request may not run.
 pub(super) async fn wait(node: &Node, command: &Command) -> Result<(), CommandError> {
-    if let Some(member) = node.member().filter(|_| command.spec.flags.contains(Flags::COLLECTION)) {
-        if !member.formats.are_agreed() {
-            member.agree_on_formats().await?;
-        }
+    if let Some(member) = node.member().filter(|_| command.spec.flags.contains(Flags::COLLECTION))
+        && !member.formats.are_agreed()
+    {
+        member.agree_on_formats().await?;
     }
     node.gates.unpaused(&node.clock).await;
     Ok(())

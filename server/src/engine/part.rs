@@ -47,12 +47,10 @@ impl Engine {
     /// Adds a part's writes to the session. The session's reply then also waits until replicas have
     /// acknowledged them.
     pub(super) fn absorb(&self, session: &mut Session, part: Session) {
-        if let (Some(member), Some(replicated)) = (self.node.member(), &part.replicated) {
-            if !replicated.written.is_empty() {
-                member
-                    .replication
-                    .remember(&mut session.replicated.get_or_insert_default().written, &replicated.written);
-            }
+        if let (Some(member), Some(replicated)) = (self.node.member(), &part.replicated)
+            && !replicated.written.is_empty()
+        {
+            member.replication.remember(&mut session.replicated.get_or_insert_default().written, &replicated.written);
         }
         session.absorb(part);
     }

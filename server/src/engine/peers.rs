@@ -348,6 +348,11 @@ impl Bundle {
     }
 }
 
+/// The client's node has checked the size of each request.
+fn of_peers() -> Limits {
+    Limits { bulk: usize::MAX, ..Limits::default() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -361,9 +366,4 @@ mod tests {
         buffers.recycle();
         assert!(SPARE.take().is_some_and(|spare| spare.reply.allocated() <= KEPT));
     }
-}
-
-/// The client's node has checked the size of each request.
-fn of_peers() -> Limits {
-    Limits { bulk: usize::MAX, ..Limits::default() }
 }

@@ -152,10 +152,10 @@ impl Engine {
         };
         let writes = flags.contains(Flags::WRITE);
         let is_owned_alone = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()));
-        if !is_owned_alone || (writes && self.node.writes_to_origin()) {
-            if let Some(step) = self.check_place(session, request, keys, &mut keyspace, reply)? {
-                return Ok(step);
-            }
+        if (!is_owned_alone || (writes && self.node.writes_to_origin()))
+            && let Some(step) = self.check_place(session, request, keys, &mut keyspace, reply)?
+        {
+            return Ok(step);
         }
         if flags.contains(Flags::OTHER_KEYS) && !self.owns_other_keys(request.topology) {
             // All slots are about to have the same owner.

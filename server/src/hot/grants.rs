@@ -345,10 +345,10 @@ impl Grants {
 
 impl LeasedKey {
     fn end_if_over(&mut self) {
-        if self.holders.is_empty() {
-            if let Some(running) = self.running.take() {
-                running.shared.end();
-            }
+        if self.holders.is_empty()
+            && let Some(running) = self.running.take()
+        {
+            running.shared.end();
         }
     }
 }

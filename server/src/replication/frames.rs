@@ -18,12 +18,12 @@ impl Assembler {
     /// # Errors
     /// When the announced length is 0 or above the limit.
     pub(super) fn next(&mut self, frame: &mut Bytes) -> Result<Option<Bytes>, Malformed> {
-        if self.begun.is_empty() {
-            if let Some(whole) = record_length(frame)?.filter(|whole| *whole <= frame.len()) {
-                let mut record = frame.split_to(whole);
-                record.advance(LENGTH);
-                return Ok(Some(record));
-            }
+        if self.begun.is_empty()
+            && let Some(whole) = record_length(frame)?.filter(|whole| *whole <= frame.len())
+        {
+            let mut record = frame.split_to(whole);
+            record.advance(LENGTH);
+            return Ok(Some(record));
         }
         loop {
             let wanted = record_length(&self.begun)?.unwrap_or(LENGTH) - self.begun.len();

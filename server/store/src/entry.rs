@@ -193,10 +193,10 @@ impl Entry {
     /// Lets readers share the memory of a long string again, after it was changed in place.
     #[inline]
     pub(crate) fn make_shareable(&mut self) {
-        if self.head().kind() == Kind::Big {
-            if let ValueMut::Big(string) = self.value_mut() {
-                string.make_shareable();
-            }
+        if self.head().kind() == Kind::Big
+            && let ValueMut::Big(string) = self.value_mut()
+        {
+            string.make_shareable();
         }
     }
 

@@ -229,10 +229,10 @@ impl<'e, 'c> ListMut<'e, 'c> {
     /// Moves the elements from the entry into chunks, unless `fits` returns true for the list's
     /// bytes and its number of elements.
     fn leave_entry_unless(&mut self, fits: impl FnOnce(usize, usize) -> bool) {
-        if let Form::Compact(packed, len) = self.as_ref().form {
-            if !fits(packed.len(), len) {
-                self.edit.replace_by_large(LargeCollection::List(Chunks::new(packed, len)));
-            }
+        if let Form::Compact(packed, len) = self.as_ref().form
+            && !fits(packed.len(), len)
+        {
+            self.edit.replace_by_large(LargeCollection::List(Chunks::new(packed, len)));
         }
     }
 

@@ -89,10 +89,10 @@ impl Store {
 
     #[inline(always)]
     fn unless_locked(&self, key: &Key<'_>, then: impl FnOnce(&Shard, &Table<Entry>)) {
-        if let Some(shard) = self.cell_of(key.slot()).try_lock() {
-            if let Some(table) = shard.table(key) {
-                then(&shard, table);
-            }
+        if let Some(shard) = self.cell_of(key.slot()).try_lock()
+            && let Some(table) = shard.table(key)
+        {
+            then(&shard, table);
         }
     }
 }

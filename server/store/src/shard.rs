@@ -425,10 +425,10 @@ impl Shard {
         if at < self.stats.next_death {
             self.stats_mut().next_death = at;
         }
-        if let Some(pass) = &mut self.pass {
-            if pass.is_of(db, slot) {
-                pass.note_survivor(at);
-            }
+        if let Some(pass) = &mut self.pass
+            && pass.is_of(db, slot)
+        {
+            pass.note_survivor(at);
         }
     }
 }

@@ -73,10 +73,10 @@ impl BigString {
 
     /// Lets readers share the string, if it is long enough.
     pub(crate) fn make_shareable(&mut self) {
-        if let BigString::Unique(bytes) = self {
-            if bytes.len() >= SHARED_MIN {
-                *self = BigString::Shared(Bytes::from(std::mem::take(bytes)));
-            }
+        if let BigString::Unique(bytes) = self
+            && bytes.len() >= SHARED_MIN
+        {
+            *self = BigString::Shared(Bytes::from(std::mem::take(bytes)));
         }
     }
 

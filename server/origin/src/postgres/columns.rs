@@ -55,13 +55,13 @@ pub(super) fn refuse_unfit_columns(shape: Shape, columns: &[Column]) -> Result<(
         return Err(SessionError::unfit("the query returns no columns", "select the value"));
     }
     refuse_other_count(shape, columns.len())?;
-    if let (Shape::SortedSet, Some(Column { name, type_name, .. })) = (shape, columns.get(1)) {
-        if !NUMBERS.contains(&type_name.as_str()) {
-            return Err(SessionError::unfit(
-                format!("the second column is the score, but \"{name}\" is {type_name}"),
-                "select the member first, and then a number",
-            ));
-        }
+    if let (Shape::SortedSet, Some(Column { name, type_name, .. })) = (shape, columns.get(1))
+        && !NUMBERS.contains(&type_name.as_str())
+    {
+        return Err(SessionError::unfit(
+            format!("the second column is the score, but \"{name}\" is {type_name}"),
+            "select the member first, and then a number",
+        ));
     }
     let mut seen = HashSet::new();
     if let Some(Column { name, .. }) = columns.iter().find(|column| !seen.insert(&column.name)) {

@@ -433,10 +433,10 @@ impl<T> Aged<T> {
             || self.order.front().is_some_and(|(_, at)| now.duration_since(*at) > REMEMBERED)
         {
             let Some((key, at)) = self.order.pop_front() else { return };
-            if self.by_key.get(&key).is_some_and(|(_, known)| *known == at) {
-                if let Some((key, (value, _))) = self.by_key.remove_entry(&key) {
-                    forget((key, value));
-                }
+            if self.by_key.get(&key).is_some_and(|(_, known)| *known == at)
+                && let Some((key, (value, _))) = self.by_key.remove_entry(&key)
+            {
+                forget((key, value));
             }
         }
     }

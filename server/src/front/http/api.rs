@@ -135,10 +135,10 @@ async fn run(engine: &Engine, connection: &Connection, arguments: &[&[u8]]) -> P
     let mut reply = Reply::new();
     // The step only says whether to close the client's RESP connection, and there is none.
     let _step = engine.execute(&mut session, Args::from(arguments), &mut reply).await;
-    if let Some(recorded) = session.take_unacknowledged() {
-        if !engine.acknowledged(&recorded).await {
-            return ParsedReply::Error(unsure::TOO_FEW_REPLICAS.to_owned());
-        }
+    if let Some(recorded) = session.take_unacknowledged()
+        && !engine.acknowledged(&recorded).await
+    {
+        return ParsedReply::Error(unsure::TOO_FEW_REPLICAS.to_owned());
     }
     match engine.still_owns(&mut session) {
         true => ParsedReply::read(reply),

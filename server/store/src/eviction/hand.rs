@@ -90,10 +90,10 @@ impl Hand {
         // The last iteration returns to the database in which the hand started, to search the slots
         // before the hand.
         for _ in 0..=databases {
-            if let Some(database) = shard.database(self.db) {
-                if self.find_slot_of(shard, database, filter) {
-                    return Some(database);
-                }
+            if let Some(database) = shard.database(self.db)
+                && self.find_slot_of(shard, database, filter)
+            {
+                return Some(database);
             }
             *self = Hand { db: (self.db + 1) % databases, slot: 0, position: 0 };
         }

@@ -199,10 +199,10 @@ impl<R> Bucket<R> {
     /// present block.
     pub(super) fn compact_link(&mut self, visit: &mut Visit<'_>) {
         let must_move = |next: &Bucket<R>| visit.must_move(std::ptr::from_ref(next).cast(), size_of::<Bucket<R>>());
-        if self.link().is_some_and(must_move) {
-            if let Some(next) = self.unlink() {
-                self.set_link(Box::new(*next));
-            }
+        if self.link().is_some_and(must_move)
+            && let Some(next) = self.unlink()
+        {
+            self.set_link(Box::new(*next));
         }
     }
 

@@ -118,10 +118,11 @@ impl Source for Follower {
     }
 
     fn failed(&mut self, error: &SessionError) {
-        if let SessionError::Statement { code, message, .. } = error {
-            if LOST.contains(&code.as_str()) && self.reported.is_some() {
-                self.discard(message.as_str().into());
-            }
+        if let SessionError::Statement { code, message, .. } = error
+            && LOST.contains(&code.as_str())
+            && self.reported.is_some()
+        {
+            self.discard(message.as_str().into());
         }
         self.outlet.note_failure(error, Feed::Wal, &self.address.user);
     }

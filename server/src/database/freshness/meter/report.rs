@@ -104,11 +104,11 @@ fn held(
     };
     // Only the node that loaded the entry knows the snapshot, and only if the entry was not
     // overwritten.
-    if let (KeyRole::Owner, Some(_)) = (role, stamp.filled_at) {
-        if let Some((snapshot, loaded)) = node.freshness.memory.load_of_entry(slot, name) {
-            held.sees = Some(snapshot.sees(xid));
-            held.loaded_ago = Some(loaded.elapsed());
-        }
+    if let (KeyRole::Owner, Some(_)) = (role, stamp.filled_at)
+        && let Some((snapshot, loaded)) = node.freshness.memory.load_of_entry(slot, name)
+    {
+        held.sees = Some(snapshot.sees(xid));
+        held.loaded_ago = Some(loaded.elapsed());
     }
     Some(held)
 }

@@ -236,11 +236,12 @@ impl Pages {
 
     /// Rewrites a long file if most of it is no longer needed.
     fn shorten(&mut self) {
-        if self.length > self.rewrite_from && self.length > REWRITE_SHARE * self.live_bytes {
-            if let Err(error) = self.rewrite() {
-                self.rewrite_from = self.length + REWRITE_AGAIN;
-                warn!(path = %self.path.display(), "the journal could not be rewritten, and keeps growing: {error}");
-            }
+        if self.length > self.rewrite_from
+            && self.length > REWRITE_SHARE * self.live_bytes
+            && let Err(error) = self.rewrite()
+        {
+            self.rewrite_from = self.length + REWRITE_AGAIN;
+            warn!(path = %self.path.display(), "the journal could not be rewritten, and keeps growing: {error}");
         }
     }
 
