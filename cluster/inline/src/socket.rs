@@ -1,8 +1,8 @@
 //! A socket whose replies wake the thread that has sent the request.
 //!
 //! A socket of tokio wakes a thread of its runtime. If a worker has sent the request and waits for
-//! the reply, that is a detour over two more wake-ups. So each write moves a [`Socket`] to the event
-//! queue of the writing thread: a worker's own queue, or else the runtime's.
+//! the reply, that is a detour over two more wake-ups. So each write moves a [`Socket`] to the
+//! event queue of the writing thread: a worker's own queue, or else the runtime's.
 //!
 //! **Invariant.** *A reader misses no bytes.* Exactly one queue watches the socket. A queue reports
 //! bytes that arrived before the socket was added. A worker that stops wakes the readers of its

@@ -2,8 +2,8 @@
 //!
 //! A miss is sent at once if the group has no query under way. Otherwise it begins a batch, which
 //! grows until that query ends, and then until a connection is free. So a busy database gets fewer
-//! and larger queries, and an idle one answers without delay. The task receives all misses of an MGET
-//! or a pipeline in one message, so that they share a query.
+//! and larger queries, and an idle one answers without delay. The task receives all misses of an
+//! MGET or a pipeline in one message, so that they share a query.
 //!
 //! | module | content |
 //! |---|---|

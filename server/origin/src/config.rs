@@ -10,7 +10,8 @@ use crate::feed::KafkaConfig;
 /// The name of [`OriginConfig::feed_origin`] in faults.
 pub(crate) const FEED_ORIGIN: &str = "feed origin";
 
-/// By default, a value may have this share of `maxmemory`. While it is read, it displaces other keys.
+/// By default, a value may have this share of `maxmemory`. While it is read, it displaces other
+/// keys.
 const SHARE_OF_VALUE: u64 = 16;
 
 /// The lowest default for the bytes of a value.

@@ -127,6 +127,11 @@ impl GroupLoad {
         session.columns(&plan).await.map_err(|error| ("load", error))
     }
 
+    /// False if each key needs a query of its own. `None` before the first plan.
+    pub(crate) fn is_batched(&self) -> Option<bool> {
+        self.plan.lock().as_ref().map(|(_, plan)| plan.is_batched())
+    }
+
     /// The limits of a query that may take this long.
     pub(crate) fn limits(&self, time: Duration) -> QueryLimits<'_> {
         QueryLimits { time, value_bytes: self.memory.max_value(), large_values: &self.large_values }
@@ -196,7 +201,7 @@ impl GroupLoad {
         let counters = &self.counters;
         GroupStatus {
             name: self.name.to_string(),
-            batched: self.plan.lock().as_ref().map(|(_, plan)| plan.is_batched()),
+            batched: self.is_batched(),
             loads: count(&counters.loads),
             waiting: self.waiting.load(Ordering::Relaxed),
             absent_unasked: count(&counters.absent_unasked),

@@ -9,8 +9,8 @@ const LONGEST_KEY: usize = 120;
 /// The most bytes of an error message. A database's message may quote a whole key or value.
 const LONGEST_MESSAGE: usize = 1024;
 
-/// A message of at most [`LONGEST_MESSAGE`] bytes. A longer one loses its middle, because the reason
-/// may follow the quoted text.
+/// A message of at most [`LONGEST_MESSAGE`] bytes. A longer one loses its middle, because the
+/// reason may follow the quoted text.
 pub(crate) fn shortened(message: &str) -> Cow<'_, str> {
     /// The bytes that stay at each end. The rest is room for the note between them.
     const END: usize = LONGEST_MESSAGE / 2 - 20;

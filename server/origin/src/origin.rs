@@ -215,8 +215,9 @@ impl Origin {
         self.memory.set_max_value(self.config.max_value_with(bytes));
     }
 
-    /// Counts a large reply with loaded values while it is being sent. Loads of large rows wait while
-    /// there are many such bytes, because the database can deliver them faster than clients read.
+    /// Counts a large reply with loaded values while it is being sent. Loads of large rows wait
+    /// while there are many such bytes, because the database can deliver them faster than clients
+    /// read.
     pub fn count_unsent(&self, bytes: usize) -> UnsentReply {
         self.memory.count_unsent(bytes)
     }

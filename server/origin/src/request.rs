@@ -17,7 +17,8 @@ pub(crate) struct LoadRequest {
     pub(crate) waiter: Waiter,
 }
 
-/// A caller that waits. If this is dropped without an answer, the caller gets [`LoadError::Closed`].
+/// A caller that waits. If this is dropped without an answer, the caller gets
+/// [`LoadError::Closed`].
 pub(crate) struct Waiter {
     /// No query begins for the caller after this time.
     pub(crate) deadline: Instant,

@@ -19,8 +19,8 @@ const LARGEST_BATCH: usize = 8 << 20;
 /// read a batch at the same time.
 const BATCHES_PER_VALUE: usize = 4;
 
-/// A result with more bytes is read and stored by a background thread. A worker would keep its other
-/// clients waiting for more than half a millisecond.
+/// A result with more bytes is read and stored by a background thread. A worker would keep its
+/// other clients waiting for more than half a millisecond.
 const LARGEST_ON_WORKER: usize = 64 << 10;
 
 /// A result for each key of a query.
@@ -33,6 +33,8 @@ pub(crate) struct Results<'g> {
     bytes: usize,
     /// A place in [`QueryLimits::large_values`].
     place: Option<SemaphorePermit<'g>>,
+    /// `None` if the values are kept. Otherwise the index of the key with the latest row.
+    latest_to_drop: Option<usize>,
 }
 
 /// The time and the memory that one query may take.
@@ -99,7 +101,14 @@ impl<'g> Results<'g> {
             sizes: smallvec![0; keys],
             bytes: 0,
             place: None,
+            latest_to_drop: None,
         }
+    }
+
+    /// As [`Self::new`], for a caller that only asks which keys have a value. Each row is dropped
+    /// when the next one arrives, so no size is too large.
+    pub(crate) fn without_values(keys: usize, limits: QueryLimits<'g>) -> Self {
+        Results { latest_to_drop: Some(0), ..Results::new(keys, limits) }
     }
 
     pub(crate) fn time_limit(&self) -> Duration {
@@ -114,9 +123,15 @@ impl<'g> Results<'g> {
     /// Counts a row of the key at `index`. Call it before the row is read.
     ///
     /// # Errors
-    /// When the value or the batch would be too large, or no place for a large value becomes free in
-    /// time. The rest of the result must not be read then.
+    /// When the value or the batch would be too large, or no place for a large value becomes free
+    /// in time. The rest of the result must not be read then.
     pub(crate) async fn count(&mut self, index: usize, bytes: usize) -> Result<(), SessionError> {
+        if let Some(latest) = &mut self.latest_to_drop {
+            if let Ok(Found { value: Some(value), .. }) = &mut self.keys[std::mem::replace(latest, index)] {
+                *value = Value::List(Vec::new());
+            }
+            return Ok(());
+        }
         self.sizes[index] += bytes;
         self.bytes += bytes;
         let QueryLimits { time, value_bytes, large_values } = self.limits;

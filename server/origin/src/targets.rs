@@ -123,12 +123,15 @@ impl Targets {
             AllowedTargets::Primary => self.all.iter().skip(1).map(|target| target.id).collect(),
         };
         let _turn_in_group = share.turns.take(allowed).await;
+        let mut turn = None;
         let mut lease = loop {
-            let freed = self.freed();
-            if share.is_empty() {
-                let _turn = self.turns.take(allowed).await;
-                break self.lease_except(share, &excluded).await?;
+            if turn.is_none() && share.is_empty() {
+                turn = Some(self.turns.take(allowed).await);
             }
+            let freed = self.freed();
+            // A group with a lease may wait for long, and must not keep other groups from the
+            // reserve.
+            turn.take_if(|_| !share.is_empty());
             match self.choose(share, &excluded) {
                 Choice::Granted(lease) => break lease,
                 Choice::Refused(reason) => return Err(reason),

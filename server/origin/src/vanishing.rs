@@ -116,7 +116,7 @@ async fn absent<'k>(
 ) -> Result<HashSet<&'k [u8]>, SessionError> {
     let plan = load.current_plan(session).await?;
     let (fit, unfit): (Vec<&MatchedKey>, Vec<&MatchedKey>) = keys.iter().partition(|key| plan.accepts(key));
-    let mut results = Results::new(fit.len(), load.limits(until.saturating_duration_since(Instant::now())));
+    let mut results = Results::without_values(fit.len(), load.limits(until.saturating_duration_since(Instant::now())));
     session.load(&plan, &fit, &mut results).await?;
     let without_row =
         fit.into_iter().zip(results.keys).filter(|(_, found)| matches!(found, Ok(Found { value: None, .. })));

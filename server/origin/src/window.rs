@@ -1,10 +1,10 @@
 //! A timer for batch windows. In a batch window, a miss waits for further misses, so that one query
 //! loads them all. By default there is no window, and no such timer.
 //!
-//! Tokio's timer has a resolution of one millisecond, and a batch window is often shorter. With that
-//! timer, a single miss would wait several times as long as its query takes. So one thread ends the
-//! windows of all groups, with the precision of the operating system. The number of windows is
-//! limited, because each [`Batcher`](crate::batch::Batcher) has at most one open window.
+//! Tokio's timer has a resolution of one millisecond, and a batch window is often shorter. With
+//! that timer, a single miss would wait several times as long as its query takes. So one thread
+//! ends the windows of all groups, with the precision of the operating system. The number of
+//! windows is limited, because each [`Batcher`](crate::batch::Batcher) has at most one open window.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -110,8 +110,8 @@ impl Flights {
         Flights { inner: Arc::new(Inner { node, background, tracker, by_key, under_way, admission: Admission::new() }) }
     }
 
-    /// Waits for the flights that have a task, and for detached work. The origin waits for the other
-    /// flights when it is closed.
+    /// Waits for the flights that have a task, and for detached work. The origin waits for the
+    /// other flights when it is closed.
     pub(super) async fn close(&self) {
         self.inner.tracker.close();
         self.inner.tracker.wait().await;

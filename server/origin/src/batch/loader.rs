@@ -19,12 +19,12 @@ use crate::results::Oversize;
 use crate::session::SessionError;
 use crate::targets::{AllowedTargets, Lease, Targets};
 
-/// The number of pieces into which a part with a bad key is split. Four needs as many queries as two
-/// to find one key, and a third fewer if all keys are bad.
+/// The number of pieces into which a part with a bad key is split. Four needs as many queries as
+/// two to find one key, and a third fewer if all keys are bad.
 pub(super) const PIECES: usize = 4;
 
-/// A query for large rows waits for at most this share of the load timeout until clients have read
-/// earlier ones. A client that reads nothing must not stop the loads.
+/// A query for large rows waits until clients have read earlier ones. If none of these replies ends
+/// in this share of the load timeout, their clients count as stuck.
 const WAIT_FOR_CLIENTS: u32 = 20;
 
 /// Loads the batches of one [`Batcher`](super::Batcher).
@@ -56,15 +56,13 @@ impl Loader {
 
     /// The most keys of the next batch.
     pub(super) fn max_keys(&self) -> usize {
-        self.limits.max_keys.min(self.group.keys_that_fit())
+        if self.group.is_batched() == Some(false) { 1 } else { self.limits.max_keys.min(self.group.keys_that_fit()) }
     }
 
     /// Waits for the right to run a query.
     pub(super) async fn lease(&self) -> Result<Lease, Arc<str>> {
         if self.group.has_large_rows() {
-            let sent =
-                tokio::time::timeout(self.limits.load_timeout / WAIT_FOR_CLIENTS, self.group.memory.replies_are_sent());
-            let _sent_or_stuck = Box::pin(sent).await;
+            Box::pin(self.group.memory.replies_are_sent(self.limits.load_timeout / WAIT_FOR_CLIENTS)).await;
         }
         self.targets.lease(&self.group.share, self.allowed).await
     }
@@ -87,9 +85,11 @@ impl Loader {
         !part.is_empty()
     }
 
-    /// Answers the keys of a failed query that have no other chance. Returns the parts to load next.
+    /// Answers the keys of a failed query that have no other chance. Returns the parts to load
+    /// next.
     pub(super) fn recover(&self, batch: &Batch, part: Part, error: QueryError) -> Vec<Part> {
         match error {
+            QueryError::Unbatched => return split(&part, part.len()).collect(),
             QueryError::OfKeys(_) if part.len() > 1 => return split(&part, PIECES).collect(),
             QueryError::OfKeys(error) => self.fail_key(batch, part[0], self.group.load_error(&error)),
             QueryError::TooLarge { largest, size } => return self.in_smaller_parts(batch, part, largest, size),

@@ -18,6 +18,9 @@ const GRACE: Duration = Duration::from_millis(250);
 /// The most new plans for one query, while migrations change its tables.
 const MOST_NEW_PLANS: usize = 3;
 
+/// The time of a query, or `None` if no key needed one.
+pub(super) type QueryResult = Result<Option<Duration>, QueryError>;
+
 /// The error of a query. None of its keys is answered.
 #[derive(Debug)]
 pub(super) enum QueryError {
@@ -29,6 +32,9 @@ pub(super) enum QueryError {
         size: Oversize,
     },
     OfQuery(SessionError),
+    /// Each key needs a query of its own. Such a query may change rows, and must not be repeated
+    /// because of another key.
+    Unbatched,
 }
 
 /// The keys of one query, and the time that the database gives it.
@@ -46,14 +52,14 @@ struct Answered<'g> {
 
 impl Loader {
     /// Loads the keys of `part` that are still wanted, and answers them. `limit` is the statement
-    /// timeout. Returns the time of the query, or `None` if no key needed one.
+    /// timeout.
     pub(super) async fn query(
         &self,
         batch: &Batch,
         part: &mut Part,
         lease: Option<Lease>,
         limit: Duration,
-    ) -> Result<Option<Duration>, QueryError> {
+    ) -> QueryResult {
         let mut lease = match lease {
             Some(lease) => lease,
             None if !self.keep_wanted(batch, part) => return Ok(None),
@@ -63,7 +69,8 @@ impl Loader {
         let (mut query, mut tried) = (Query { batch, part, limit }, Vec::new());
         while self.keep_wanted(batch, query.part) {
             let target = lease.target();
-            // The lease ends before the keys are answered, so that their callers' next loads find it.
+            // The lease ends before the keys are answered, so that their callers' next loads find
+            // it.
             let error = match self.query_at(&mut query, lease, deadline).await {
                 Ok(answered) => return Ok(self.deliver(&query, answered, target)),
                 Err(error @ QueryError::OfQuery(SessionError::Unreachable(_))) => error,
@@ -108,23 +115,26 @@ impl Loader {
         session: &mut Session,
         lease: &Lease,
     ) -> Result<Answered<'_>, QueryError> {
-        let mut new_plans = 0..MOST_NEW_PLANS;
+        let mut new_plans = 0;
         loop {
             let plan = self.group.plan_for(session, &query.keys()).await?;
             self.answer_unfit(query, &plan);
+            if query.part.len() > 1 && !plan.is_batched() {
+                return Err(QueryError::Unbatched);
+            }
             let error = match self.run(query, &plan, session, lease).await {
                 Ok(answered) => return Ok(answered),
                 Err(error) => error,
             };
-            // The first failure may come from a renamed type, which no description shows.
-            let is_outdated = match new_plans.next().filter(|_| error.may_be_schema_change()) {
-                None => false,
-                Some(0) => true,
-                Some(_) => !Box::pin(session.is_current(&plan)).await?,
-            };
-            if !is_outdated {
-                return Err(Box::pin(classify(error, query, &plan, session)).await);
+            let may_replan = error.may_be_schema_change() && new_plans < MOST_NEW_PLANS;
+            if !may_replan || Box::pin(session.is_current(&plan)).await? {
+                match Box::pin(classify(error, query, &plan, session)).await {
+                    // The cause may be a renamed type, which no description shows.
+                    QueryError::OfQuery(_) if may_replan && new_plans == 0 => {}
+                    error => return Err(error),
+                }
             }
+            new_plans += 1;
             Box::pin(self.group.new_plan(session)).await?;
         }
     }
@@ -190,10 +200,11 @@ impl<'q> Query<'q> {
 /// Finds out whether a key has caused the error. The SQLSTATE is not enough, because a cast or a
 /// function can raise any. The keys are the cause if the query works without them.
 async fn classify(error: SessionError, query: &Query<'_>, plan: &Plan, session: &mut Session) -> QueryError {
+    let needs_trial = query.part.len() > 1 || plan.is_batched() && error.may_be_schema_change();
     match error {
         SessionError::TooLarge(size) => QueryError::TooLarge { largest: query.part[size.largest.0], size },
         error if error.may_concern_one_key() => QueryError::OfKeys(error),
-        SessionError::Statement { .. } if query.part.len() > 1 => match session.try_plan(plan).await {
+        SessionError::Statement { .. } if needs_trial => match session.try_plan(plan).await {
             Ok(()) => QueryError::OfKeys(error),
             Err((_, error)) => QueryError::OfQuery(error),
         },

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
@@ -15,11 +16,11 @@ use tokio::sync::Semaphore;
 
 use super::keys::{Batch, Gathering, Part, split};
 use super::loader::{BatchLimits, Loader, PIECES};
-use super::query::QueryError;
+use super::query::{QueryError, QueryResult};
 use crate::session::SessionError;
 use crate::targets::Lease;
 
-/// The search begins after this share of the load timeout.
+/// The search begins after this share of the load timeout, or after twice the group's usual time.
 const SEARCH_AFTER: u32 = 4;
 
 /// A part of the search may take this share of the load timeout. One slow key among 512 costs five
@@ -46,7 +47,7 @@ pub(super) struct SlowKeys {
 struct State {
     /// When each key was found to be slow, by its hash, because a key can be long.
     found_at: HashMap<u64, Instant>,
-    /// The time of the latest query that needed no search.
+    /// The time of the latest query in which no key was slower than the others.
     usual: Duration,
 }
 
@@ -82,56 +83,84 @@ impl Loader {
         lease: Option<Lease>,
     ) -> Result<(), QueryError> {
         let limit = self.limits.load_timeout;
-        let searched = (part.len() > 1).then(|| part.clone());
+        let searched = (part.len() > 1).then(|| (part.clone(), self.slow_keys.state.lock().usual));
         let result = {
             let mut query = pin!(self.query(batch, part, lease, limit));
             match searched {
                 None => query.await,
-                Some(searched) => match tokio::time::timeout(limit / SEARCH_AFTER, &mut query).await {
-                    Ok(result) => result,
-                    Err(_) => return tokio::join!(query, Box::pin(self.search(batch, &searched))).0.map(drop),
-                },
+                Some((keys, usual)) => {
+                    match tokio::time::timeout((limit / SEARCH_AFTER).max(usual * 2), &mut query).await {
+                        Ok(result) => result,
+                        Err(_) => return Box::pin(self.search_beside(query, batch, &keys)).await,
+                    }
+                }
             }
         };
         self.learn(batch, part, &result);
         result.map(drop)
     }
 
-    /// Notes the group's usual time, and whether a key that was loaded alone is slow.
-    fn learn(&self, batch: &Batch, part: &[usize], result: &Result<Option<Duration>, QueryError>) {
+    /// Notes the group's usual time, and whether a known slow key is still slow. A new key that is
+    /// slow alone proves nothing, because its table may be locked.
+    fn learn(&self, batch: &Batch, part: &[usize], result: &QueryResult) {
         let mut state = self.slow_keys.state.lock();
         match (result, part) {
-            (Err(QueryError::OfQuery(SessionError::TooSlow)), [index]) => state.remember(&batch.key(*index).key),
-            (Ok(Some(took)), _) if *took < self.limits.load_timeout / SEARCH_AFTER => {
+            (Err(QueryError::OfQuery(SessionError::TooSlow)), [index]) => state.renew(&batch.key(*index).key),
+            (Ok(Some(took)), [index]) if *took < self.limits.load_timeout / SEARCH_AFTER => {
                 state.usual = *took;
-                if let [index] = part {
-                    state.forget(&batch.key(*index).key);
-                }
+                state.forget(&batch.key(*index).key);
             }
+            (Ok(Some(took)), [_, _, ..]) => state.usual = *took,
             _ => {}
         }
     }
 
+    /// Waits for a slow query, and searches meanwhile. A key counts as slow only if other keys were
+    /// fast, because a locked table makes all keys slow.
+    async fn search_beside(
+        &self,
+        query: impl Future<Output = QueryResult>,
+        batch: &Batch,
+        keys: &[usize],
+    ) -> Result<(), QueryError> {
+        let is_over = AtomicBool::new(false);
+        let query = async {
+            let result = query.await;
+            is_over.store(!matches!(result, Err(QueryError::OfQuery(SessionError::TooSlow))), Relaxed);
+            result
+        };
+        let (result, slow) = tokio::join!(query, self.search(batch, keys, &is_over));
+        let mut state = self.slow_keys.state.lock();
+        match (slow, &result) {
+            (Some(slow), _) => {
+                for index in slow {
+                    state.remember(&batch.key(index).key);
+                }
+            }
+            (None, Ok(Some(took))) => state.usual = *took,
+            (None, _) => {}
+        }
+        result.map(drop)
+    }
+
     /// Answers the keys that are fast without the others. Large parts come first, so that most keys
-    /// are answered early. A key counts as slow only if other keys were fast, because a locked table
-    /// makes all keys slow.
-    async fn search(&self, batch: &Batch, keys: &[usize]) {
-        let limit = (self.limits.load_timeout / PART_LIMIT).max(self.slow_keys.state.lock().usual * 2);
+    /// are answered early. Returns the slow keys, or `None` if no key was fast.
+    async fn search(&self, batch: &Batch, keys: &[usize], is_over: &AtomicBool) -> Option<Part> {
+        let usual = self.slow_keys.state.lock().usual;
+        let limit = (self.limits.load_timeout / PART_LIMIT).max(usual * 2).min(self.limits.load_timeout);
         let mut parts: VecDeque<Part> = split(keys, PIECES).collect();
         let (mut slow, mut has_fast) = (Vec::new(), false);
-        while let Some(mut part) = parts.pop_front() {
+        while let Some(mut part) = parts.pop_front().filter(|_| !is_over.load(Relaxed)) {
             match self.query(batch, &mut part, None, limit).await {
                 Ok(took) => has_fast |= took.is_some(),
                 Err(QueryError::OfQuery(SessionError::TooSlow)) if part.len() == 1 => slow.extend(part),
                 Err(QueryError::OfQuery(SessionError::TooSlow)) => parts.extend(split(&part, PIECES)),
                 // The first query may still succeed.
-                Err(QueryError::OfQuery(_)) => break,
+                Err(QueryError::OfQuery(_) | QueryError::Unbatched) => break,
                 Err(error) => parts.extend(self.recover(batch, part, error)),
             }
         }
-        for index in slow.into_iter().filter(|_| has_fast) {
-            self.slow_keys.state.lock().remember(&batch.key(index).key);
-        }
+        has_fast.then_some(slow)
     }
 }
 
@@ -144,6 +173,12 @@ impl State {
         let hash = self.hash(key);
         if self.found_at.len() < MOST_KEYS || self.found_at.contains_key(&hash) {
             self.found_at.insert(hash, Instant::now());
+        }
+    }
+
+    fn renew(&mut self, key: &[u8]) {
+        if let Some(found_at) = self.found_at.get_mut(&self.hash(key)) {
+            *found_at = Instant::now();
         }
     }
 

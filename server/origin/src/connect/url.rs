@@ -79,6 +79,7 @@ pub(crate) fn without_password(url: &str) -> String {
         Some((path, query)) => (path, query),
         None => (tail, ""),
     };
+    let path = path.find(['&', ';']).filter(|_| has_password(path)).map_or(path, |end| &path[..end]);
     let shown: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty() && !may_be_secret(scheme, pair)).collect();
     let mark = if shown.is_empty() { "" } else { "?" };
     format!("{scheme}://{authority}{path}{mark}{}", shown.join("&"))
@@ -147,6 +148,7 @@ mod tests {
             ("postgres://db/shop?PASSWORD=secret&pass%77ord=secret&port=1", "postgres://db/shop?port=1"),
             ("postgres://db/shop?pwd=secret&password%3Dsecret&password=se&cret", "postgres://db/shop"),
             ("postgres://db/shop?user=ann;password=secret&sslkey=-----BEGIN+%50RIVATE", "postgres://db/shop"),
+            ("postgres://db/shop&password=secret", "postgres://db/shop"),
             ("sqlite://shop.db?mode=ro&Password=secret", "sqlite://shop.db?mode=ro"),
             ("sqlite:///var/lib/shop.db", "sqlite:///var/lib/shop.db"),
             ("nonsense", "nonsense"),

@@ -37,7 +37,7 @@ pub(super) enum Step<'s> {
     /// schema until the exchange ends.
     Describe(&'s str),
     Run(&'s Statement, &'s [Bytes]),
-    /// As [`Step::Run`], for SQL that is too rare to stay prepared.
+    /// As [`Step::Run`], for SQL that does not stay prepared.
     RunOnce(&'s str, &'s [Bytes]),
 }
 

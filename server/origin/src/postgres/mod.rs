@@ -1,10 +1,11 @@
 //! Loads from Postgres, and writes to it.
 //!
 //! Each load and each batch of writes is one *exchange*: messages of the extended protocol in one
-//! write, with one `Sync` and without `BEGIN`. Postgres runs them as one transaction. Keys and values
-//! are bound parameters. Behind a pooler, an exchange sets all that it needs for its transaction
-//! only, and leaves nothing in the session. So the pooler may send each exchange to another server
-//! process, in any of its modes. Only a session without a pooler keeps statements prepared.
+//! write, with one `Sync` and without `BEGIN`. Postgres runs them as one transaction. Keys and
+//! values are bound parameters. Behind a pooler, an exchange sets all that it needs for its
+//! transaction only, and leaves nothing in the session. So the pooler may send each exchange to
+//! another server process, in any of its modes. Only a session without a pooler keeps statements
+//! prepared.
 //!
 //! | module | content |
 //! |---|---|

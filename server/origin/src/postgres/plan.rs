@@ -1,8 +1,8 @@
 //! Makes the statements that load a group's keys. Each statement wraps the group's query, and also
 //! returns its own snapshot.
 //!
-//! A result has one *head row* beside the rows of the keys, so there is a snapshot even if the query
-//! finds no row. The prefix `__forebay_` avoids collisions with names in the query.
+//! A result has one *head row* beside the rows of the keys, so there is a snapshot even if the
+//! query finds no row. The prefix `__forebay_` avoids collisions with names in the query.
 //!
 //! | Column | In the head row | In the row of a key |
 //! |---|---|---|

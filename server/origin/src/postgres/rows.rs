@@ -20,8 +20,8 @@ use crate::results::{Found, KeyProblem, Results, add_row};
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 
-/// The first bytes of a message that [`place_of`] needs: the tag, the length, the number of columns,
-/// and the first column with its length.
+/// The first bytes of a message that [`place_of`] needs: the tag, the length, the number of
+/// columns, and the first column with its length.
 pub(super) const PLACE_BYTES: usize = 32;
 
 /// Collects the rows of one statement. [`super::plan`] describes them.
@@ -98,8 +98,8 @@ impl<'p> RowReader<'p> {
     /// Gives each key the snapshot. Returns the time of the statement's analysis.
     ///
     /// The snapshot is from a standby if the statement says so, or if the server was a standby when
-    /// the connection was opened. The statement alone is not enough: it takes its snapshot first and
-    /// asks for the server's role later, and the standby may be promoted in between.
+    /// the connection was opened. The statement alone is not enough: it takes its snapshot first
+    /// and asks for the server's role later, and the standby may be promoted in between.
     pub(super) fn finish(self, results: &mut Results<'_>, of_standby: bool) -> Result<Bytes, SessionError> {
         if self.is_outdated {
             return Err(SessionError::outdated());

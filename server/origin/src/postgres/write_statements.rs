@@ -30,12 +30,15 @@ use crate::write_plan::PreparedWrite;
 /// message repeats the word.
 pub(super) const TOO_LATE: &str = "forebay_too_late";
 
+/// Postgres turns these words in a literal into a time when it analyses a statement.
+const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
+
 /// The database's clock, in milliseconds since 1970.
 pub(super) const CLOCK: &str = "(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::int8";
 
 /// `$1` is the deadline, as [`CLOCK`]. `$2` is the time limit that holds even if the database's
-/// clock is set back. The third column is a JSON array with `[rows, code, message]` for each write of
-/// a batch.
+/// clock is set back. The third column is a JSON array with `[rows, code, message]` for each write
+/// of a batch.
 pub(super) static GATE: LazyLock<Statement> = LazyLock::new(|| {
     Statement::new(format!(
         "SELECT pg_catalog.pg_current_snapshot(), pg_catalog.pg_current_xact_id_if_assigned(), \
@@ -66,6 +69,10 @@ pub(super) struct WriteStatement {
     /// of two types cannot be compared. It never runs. `None` if the statement cannot be a part of
     /// WITH, such as a CALL. Then its types are checked in an exchange of their own.
     pub(super) guard: Option<String>,
+    /// True for a CALL. Outside of a DO block, its procedure could commit before the second gate.
+    pub(super) is_call: bool,
+    /// True if the statement has one of the [`RELATIVE_TIMES`], so that it must not stay prepared.
+    pub(super) has_relative_time: bool,
 }
 
 #[derive(Debug)]
@@ -161,7 +168,9 @@ impl WriteStatement {
             format!("(${}::{}::{})", index + 1, parameters[index].sent_as.sql(), signature.types[index].declared)
         });
         let guard = Some(guard(&signature));
-        Ok(WriteStatement { statement: Statement::new(sql), signature, parameters, guard })
+        let (is_call, has_relative_time) =
+            (query.begins_with("call"), query.tokens().into_iter().any(is_relative_time));
+        Ok(WriteStatement { statement: Statement::new(sql), signature, parameters, guard, is_call, has_relative_time })
     }
 
     /// The arguments of the statement for one write.
@@ -172,6 +181,11 @@ impl WriteStatement {
         };
         self.parameters.iter().map(argument).collect()
     }
+}
+
+fn is_relative_time(token: &str) -> bool {
+    let is_word = |word: &str| RELATIVE_TIMES.iter().any(|time| word.eq_ignore_ascii_case(time));
+    token.ends_with(['\'', '$']) && token.split(|sign: char| !sign.is_ascii_alphabetic()).any(is_word)
 }
 
 fn guard(Signature { sql, types, .. }: &Signature) -> String {

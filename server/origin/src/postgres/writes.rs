@@ -124,9 +124,14 @@ impl PostgresSession {
         let gate = Step::Run(&GATE, &deadline);
         match (writes, &used[..]) {
             ([_], []) => Ok(vec![Err(WriteError::NoStatement)]),
-            ([write], [statement]) => {
+            ([write], [statement]) if !(statement.is_call && plan.takes_batches) => {
                 let arguments = statement.arguments(write, statements.captures);
-                self.commit(guards, &[gate, Step::Run(&statement.statement, &arguments), gate], false).await
+                let write = if statement.has_relative_time {
+                    Step::RunOnce(&statement.statement.sql, &arguments)
+                } else {
+                    Step::Run(&statement.statement, &arguments)
+                };
+                self.commit(guards, &[gate, write, gate], false).await
             }
             _ => {
                 let (settings, arguments) = statements.settings(writes).map_err(Failure::before)?;

@@ -66,22 +66,23 @@ impl Lease {
     pub(crate) async fn connection(&mut self) -> Result<Connection, SessionError> {
         let now = Instant::now();
         let is_fit = |idle: &Connection| idle.reader_until.is_none_or(|until| now < until && !self.needs_primary);
-        let idle = self.idle.take().filter(is_fit);
-        let Some(mut idle) = idle else {
+        let Some(mut idle) = self.idle.take() else {
             return Box::pin(self.connect()).await;
         };
-        let is_fresh = now.duration_since(idle.idle_since) < TRUSTED_IDLE;
-        if is_fresh || Box::pin(within(self.database().limits.timeout, idle.session.ping())).await.is_ok() {
+        let (is_fresh, limit) = (now.duration_since(idle.idle_since) < TRUSTED_IDLE, self.database().limits.timeout);
+        if is_fit(&idle) && (is_fresh || Box::pin(within(limit, idle.session.ping())).await.is_ok()) {
             return Ok(idle);
         }
-        drop(idle);
+        // The other idle connections are older, and probably no better.
+        let others = std::mem::take(&mut self.database().state.lock().idle);
+        drop((idle, others));
         Box::pin(self.connect()).await
     }
 
     /// Waits for a new connection, or for one that another lease returns. If there is no open
     /// connection, an error counts as a failure of the database.
     pub(super) async fn connect(&mut self) -> Result<Connection, SessionError> {
-        let (limit, mut refusal) = (self.database().limits.load_timeout(), None);
+        let (limit, mut refusal) = (self.database().login_limit(), None);
         let error = match within(limit, self.targets.next_connection(self.index, &mut refusal)).await {
             Ok(connection) => return Ok(connection),
             Err(error) => refusal.unwrap_or(error),

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use super::Targets;
 use super::target::{Connection, Place, Target};
 use crate::session::SessionError;
+use crate::status::Role;
 
 impl Targets {
     /// Waits for a connection to the database at `index`. The caller must set a time limit.
@@ -75,18 +76,20 @@ impl Targets {
 
 impl Target {
     /// True if waiting for another connection is better than failing with the error of a login. A
-    /// server that refuses a login is up, so other logins under way count, too.
+    /// server that refuses a login is up, so other logins under way count, too. A replica that
+    /// does not answer is left, because another database can take its loads.
     pub(super) fn may_free_a_connection(&self, error: &SessionError) -> bool {
         match error {
             SessionError::Statement { .. } => self.open_connections() > 0,
-            _ => self.established_connections() > 0,
+            _ => self.role() == Role::Primary && self.established_connections() > 0,
         }
     }
 
     fn note_refusal(&self, error: &SessionError) {
-        if self.may_free_a_connection(error) {
-            self.state.lock().refused_at = Some(Instant::now());
+        if !self.may_free_a_connection(error) {
+            return;
         }
+        self.state.lock().refused_at = Some(Instant::now());
         if self.established_connections() > 0 {
             self.report_refusal(error);
         }

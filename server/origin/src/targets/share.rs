@@ -1,7 +1,8 @@
 //! Keeps one group from taking all connections to a database.
 //!
 //! A quarter of the connections is a reserve. Only a group without a lease may take one of them. So
-//! a group whose table is locked stops at three quarters, and other groups find a connection at once.
+//! a group whose table is locked stops at three quarters, and other groups find a connection at
+//! once.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -11,7 +12,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::AllowedTargets;
 
-/// The reserve is this share of the connections, and at least one.
+/// The reserve is this share of the connections, rounded up.
 const RESERVE: usize = 4;
 
 /// The leases of one group's loads and writes.
@@ -26,8 +27,8 @@ pub(crate) struct Share {
 #[derive(Debug)]
 pub(super) struct Held(Arc<Share>);
 
-/// The caller that has the turn gets the next free lease. Without turns, the newest caller would get
-/// most of the free leases, and older ones would time out.
+/// The caller that has the turn gets the next free lease. Without turns, the newest caller would
+/// get most of the free leases, and older ones would time out.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     all: Mutex<()>,
@@ -41,7 +42,7 @@ impl Share {
 
     /// The connections that must stay free after the group's next lease.
     pub(super) fn reserve(&self, connections: usize) -> usize {
-        if self.is_empty() { 0 } else { (connections / RESERVE).max(1) }
+        if self.is_empty() { 0 } else { connections.div_ceil(RESERVE) }
     }
 
     pub(super) fn enter(self: &Arc<Self>) -> Held {

@@ -142,12 +142,15 @@ impl Target {
         (is_needed && has_room && !is_paused).then(|| Place { _counted: Arc::clone(&self.places) })
     }
 
+    /// No other database can replace the primary, so its hosts get all of a load's time.
+    pub(super) fn login_limit(&self) -> Duration {
+        if self.role() == Role::Primary { self.limits.load_timeout() } else { self.limits.timeout }
+    }
+
     /// Opens a connection for leases.
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == Role::Primary;
-        // No other database can replace the primary, so its hosts get all of a load's time.
-        let limit = if is_primary { self.limits.load_timeout() } else { self.limits.timeout };
-        let session = within(limit, self.connect()).await?;
+        let session = within(self.login_limit(), self.connect()).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
         let _established = Arc::clone(&self.established);

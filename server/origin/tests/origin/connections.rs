@@ -161,3 +161,14 @@ async fn a_write_leaves_a_connection_that_has_become_read_only() {
     assert_eq!(text(&origin, "port:1").await, Some(new.port().to_string()));
     origin.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_succeeds_after_the_server_has_closed_all_idle_connections() {
+    let postgres = TestPostgres::start().await;
+    postgres.sql("postgres", "CREATE ROLE app LOGIN; ALTER ROLE app SET idle_session_timeout = '2s'").await;
+    let origin = slow_origin(&postgres).await;
+    while backends(&origin).await.len() < 2 {}
+    while postgres.sql("postgres", "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'").await != "0" {}
+    assert!(text(&origin, "slow:0").await.is_some());
+    origin.close().await;
+}

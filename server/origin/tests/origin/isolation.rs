@@ -223,3 +223,15 @@ async fn only_values_above_the_limit_are_refused() {
         origin.close().await;
     }
 }
+
+#[tokio::test]
+async fn a_load_that_changes_rows_is_not_repeated_because_of_a_slow_key() {
+    let postgres = shop::postgres().await;
+    let query =
+        "UPDATE products SET price = price + 1 WHERE id = $1 RETURNING price || pg_sleep((id = 4)::int * 2)::text";
+    let config = OriginConfig { load_timeout: Duration::from_secs(6), ..shop::config(&postgres) };
+    let origin = shop::origin(config, vec![group("price", "price:{id}", query, "string")]).await;
+    let prices: Vec<String> = load_together(&origin, &keys("price", [2, 4, 6])).await.iter().map(string).collect();
+    assert_eq!((prices.join(" ").as_str(), origin.status().groups[0].queries), ("4.00 7.00 10.00", 3));
+    origin.close().await;
+}

@@ -110,3 +110,28 @@ async fn a_write_that_stalls_between_its_statements_is_not_committed_after_its_t
     assert_eq!(postgres.sql("postgres", "SELECT v FROM secrets").await, "in time");
     origin.close().await;
 }
+
+#[tokio::test]
+async fn the_literal_now_in_a_save_is_the_time_of_each_write() {
+    let postgres = postgres().await;
+    let timed = GROUP.replace("VALUES ($1, $2)", "VALUES ($1, $2 || 'now'::timestamptz)");
+    let origin = shop::origin(shop::long_timeout(&postgres), groups(&timed)).await;
+    for key in ["secret:1", "secret:2", "secret:3"] {
+        save(&origin, key, whole("at ")).await.unwrap();
+    }
+    assert_eq!(postgres.sql("postgres", "SELECT count(DISTINCT v) FROM secrets").await, "3");
+    origin.close().await;
+}
+
+#[tokio::test]
+async fn a_procedure_cannot_commit_a_write_by_itself() {
+    let postgres = postgres().await;
+    let procedure = "CREATE PROCEDURE keep(id text, v text) LANGUAGE plpgsql AS \
+                     'BEGIN INSERT INTO secrets VALUES (id, v); COMMIT; END'";
+    postgres.sql("postgres", procedure).await;
+    let calling = format!("{}save = 'CALL keep($1, $2)'", GROUP.split("save =").next().unwrap());
+    let origin = shop::origin(shop::long_timeout(&postgres), groups(&calling)).await;
+    save(&origin, "secret:1", whole("v")).await.unwrap_err();
+    assert_eq!(postgres.sql("postgres", "SELECT count(*) FROM secrets").await, "0");
+    origin.close().await;
+}

@@ -1,7 +1,7 @@
 //! Hands new flights to the origin, and resumes them with its answers.
 //!
-//! A flight has no task while it waits for its first query. The origin's thread stores the value and
-//! wakes the requests. Only a flight that must wait again gets a task.
+//! A flight has no task while it waits for its first query. The origin's thread stores the value
+//! and wakes the requests. Only a flight that must wait again gets a task.
 //!
 //! A worker thread gathers the flights that it starts, and sends them before it looks for further
 //! events. So the misses of a pipeline share a query, and so do those of several connections.

@@ -55,8 +55,8 @@ const BLOCK_SIZE: usize = 256;
 const POLLS_PER_ROUND: usize = 8;
 
 /// With up to this many events in a round, the thread has time to send loads, and to send and
-/// apply changes of replicas, itself ([`inline`]). One client's SET and GET cause up to three: a request, a change
-/// from another node, and a wake-up.
+/// apply changes of replicas, itself ([`inline`]). One client's SET and GET cause up to three: a
+/// request, a change from another node, and a wake-up.
 const QUIET_EVENTS: usize = 3;
 
 /// A scheduler before it runs.
@@ -137,7 +137,8 @@ impl Scheduler {
     }
 
     /// Runs on this thread until the future that `main` creates is done. Calls `end_round` after
-    /// each pass over the woken tasks. It must call [`inline::run`]. Tasks that are left at the end are dropped.
+    /// each pass over the woken tasks. `end_round` must call [`inline::run`]. Tasks that are left
+    /// at the end are dropped.
     ///
     /// # Errors
     /// If the system cannot report events.

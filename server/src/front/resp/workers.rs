@@ -96,7 +96,8 @@ impl Workers {
                 if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), end_round) {
                     tracing::error!(%error, "a worker thread stops, because it cannot wait for events on its sockets");
                 }
-                // The last connection may have left loads behind, which other threads' requests share.
+                // The last connection may have left loads behind, which other threads' requests
+                // share.
                 inline::begin_round(false);
                 end_round();
             })?;
