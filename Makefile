@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
+.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
@@ -34,12 +34,14 @@ build-tests: setup
 test: setup
 	cargo nextest run --workspace --no-fail-fast
 
-RELEASE = FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/release/forebay"
+TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
+RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
 
-# Both commands select the whole workspace, so that their dependencies have the same features.
-test-cluster: setup
-	cargo build --profile quick --workspace --bin forebay --test end_to_end
-	cargo nextest run --cargo-profile quick --workspace --test end_to_end --no-fail-fast --profile cluster
+build-quick:
+	cargo build --profile quick -p forebay
+
+test-cluster: setup build-quick
+	FOREBAY_BIN="$(TARGET)/quick/forebay" cargo nextest run --workspace --no-fail-fast --profile cluster
 
 test-deploy: setup
 	deploy/aws/test
@@ -90,7 +92,7 @@ test-upgrade: setup
 check: setup check-rust-version
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
-	cargo run --quiet --locked --manifest-path $(GENERATOR) -- --check
+	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
 
 # `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.
 check-rust-version:
@@ -102,7 +104,7 @@ check-rust-version:
 
 GENERATOR = proto/generator/Cargo.toml
 proto:
-	cargo run --quiet --locked --manifest-path $(GENERATOR)
+	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR)
 
 UNIT ?=
 test-upstream:
@@ -150,7 +152,7 @@ show-dashboards: setup
 	$(RELEASE) deploy/monitoring/trial
 
 # Only these two targets build the AWS SDK, because that takes long.
-DEBUG = FOREBAY_BIN="$(abspath $(or $(CARGO_TARGET_DIR),target))/debug/forebay"
+DEBUG = FOREBAY_BIN="$(TARGET)/debug/forebay"
 show-aws: setup
 	cargo build -p forebay --features cloudmap
 	$(DEBUG) deploy/aws/trial
