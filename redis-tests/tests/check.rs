@@ -332,4 +332,11 @@ fn check_never_prints_a_password() {
         let output = format!("{}{}", checked.sql, checked.complaints);
         assert!(!checked.is_right && output.contains("origin") && !output.contains("hunter2"), "{output}");
     }
+    // Here the password is a part of a name, which the server quotes.
+    let database = Database::start(TABLES);
+    let url = database.url();
+    for url in [format!("{url}&password=hunter2"), url.replace("postgres@", "app%3Ahunter2@")] {
+        let complaints = check(&url, &groups("'products(id)'", "wal")).complaints;
+        assert!(complaints.contains("does not exist") && !complaints.contains("hunter2"), "{complaints}");
+    }
 }

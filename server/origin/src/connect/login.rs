@@ -11,6 +11,7 @@ use super::database::Purpose;
 use super::encryption::Tls;
 use super::parameters::{Host, Parameters};
 use super::relay;
+use super::url::without_password_in;
 use super::wire::{DialError, Wire, broken};
 use crate::invalidation::literal;
 use crate::session::SessionError;
@@ -124,7 +125,10 @@ async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpo
         DialError::Handshake(error) => Refusal { error, may_be_encryption: true },
     })?;
     let has_alternative = host.socket().is_none() && (wire.is_encrypted || tls == Tls::Off);
-    let announced = start(&mut wire, host, parameters, purpose).await.map_err(|error| {
+    let announced = start(&mut wire, host, parameters, purpose).await.map_err(|mut error| {
+        if let SessionError::Statement { message, .. } | SessionError::Unreachable(message) = &mut error {
+            *message = without_password_in(&parameters.user, &without_password_in(&parameters.database, message));
+        }
         // Postgres refuses by pg_hba.conf. PgBouncer says "SSL required" with another SQLSTATE.
         let is_refused = matches!(&error, SessionError::Statement { code, message, .. }
             if code == NOT_AUTHORIZED || message.contains("SSL"));

@@ -72,7 +72,7 @@ pub(crate) fn without_password(url: &str) -> String {
     };
     let (authority, tail) = rest.split_at(authority_end);
     let authority = match authority.rsplit_once('@') {
-        Some((user, host)) => format!("{}@{host}", user.split(':').next().unwrap_or_default()),
+        Some((user, host)) => format!("{}@{host}", &user[..password_start(user).unwrap_or(user.len())]),
         None => authority.to_owned(),
     };
     let (path, query) = match tail.split_once('?') {
@@ -96,6 +96,27 @@ fn may_be_secret(scheme: &str, pair: &str) -> bool {
 /// True if a text contains a further parameter with a password, as after `;` in place of `&`.
 pub(super) fn has_password(text: &str) -> bool {
     text.to_lowercase().contains("password=")
+}
+
+/// Where a password may begin in the name of a user or a database. It gets there by a mistake in
+/// the URL, as in `ann%3Asecret` or `shop&password=secret`.
+fn password_start(name: &str) -> Option<usize> {
+    let name = name.to_ascii_lowercase();
+    [":", "%3a", "password="].iter().filter_map(|mark| name.find(mark)).min()
+}
+
+/// A message of the server without the password that `name` may contain. The server quotes only the
+/// beginning of a long name.
+pub(super) fn without_password_in(name: &str, message: &str) -> String {
+    let Some(start) = password_start(name) else { return message.to_owned() };
+    let (public, secret) = (&name[..=start], &name[start + 1..]);
+    let mut pieces = message.split(public);
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |shown, piece| {
+        let same = piece.chars().zip(secret.chars()).take_while(|(quoted, given)| quoted == given);
+        let quoted: usize = same.map(|(quoted, _)| quoted.len_utf8()).sum();
+        format!("{shown}{}…{}", &name[..start], &piece[quoted..])
+    })
 }
 
 #[cfg(test)]
@@ -134,6 +155,17 @@ mod tests {
     }
 
     #[test]
+    fn a_password_in_a_name_is_removed_from_the_message_of_the_server() {
+        for (name, message, shown) in [
+            ("ann", r#"role "ann" does not exist"#, r#"role "ann" does not exist"#),
+            ("ann:sécret", r#""ann:sécret" or "ann:séc" fails"#, r#""ann…" or "ann…" fails"#),
+            ("shop;Password=secret", r#"no "shop;Password=secret""#, r#"no "shop;…""#),
+        ] {
+            assert_eq!(without_password_in(name, message), shown);
+        }
+    }
+
+    #[test]
     fn passwords_are_not_shown() {
         for (url, shown) in [
             ("postgres://ann:secret@db:5432/shop?sslmode=require", "postgres://ann@db:5432/shop?sslmode=require"),
@@ -149,6 +181,7 @@ mod tests {
             ("postgres://db/shop?pwd=secret&password%3Dsecret&password=se&cret", "postgres://db/shop"),
             ("postgres://db/shop?user=ann;password=secret&sslkey=-----BEGIN+%50RIVATE", "postgres://db/shop"),
             ("postgres://db/shop&password=secret", "postgres://db/shop"),
+            ("postgres://ann%3Asecret@db/shop", "postgres://ann@db/shop"),
             ("sqlite://shop.db?mode=ro&Password=secret", "sqlite://shop.db?mode=ro"),
             ("sqlite:///var/lib/shop.db", "sqlite:///var/lib/shop.db"),
             ("nonsense", "nonsense"),
