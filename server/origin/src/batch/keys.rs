@@ -103,6 +103,10 @@ impl Batch {
         (0..self.keys.len()).collect()
     }
 
+    pub(super) fn is_answered(&self, index: usize) -> bool {
+        self.waiters.lock()[index].is_empty()
+    }
+
     /// Removes the answered keys from `part`. Also removes the keys whose callers have all given up
     /// by `now`, and returns them.
     pub(super) fn keep_wanted(&self, part: &mut Part, now: Instant) -> Part {

@@ -96,7 +96,7 @@ impl Loader {
             QueryError::OfQuery(SessionError::Unreachable(reason)) => {
                 self.fail_part_unreachable(batch, &part, reason.into())
             }
-            QueryError::OfQuery(SessionError::TooSlow) => self.fail_query(batch, &part, &self.timeout()),
+            QueryError::OfQuery(SessionError::TooSlow) => self.fail_slow_query(batch, part),
             QueryError::OfQuery(error) => self.fail_query(batch, &part, &self.group.load_error(&error)),
         }
         Vec::new()
@@ -130,6 +130,17 @@ impl Loader {
         }
         self.fail_key(batch, largest, LoadError::TooLarge { group: Arc::clone(&self.group.name), limit });
         vec![part]
+    }
+
+    /// A known slow key is logged by its name. The keys that the search has answered have not failed.
+    fn fail_slow_query(&self, batch: &Batch, mut part: Part) {
+        part.retain(|index| !batch.is_answered(*index));
+        for index in part.extract_if(.., |index| self.slow_keys.contains(&batch.key(*index).key)) {
+            self.fail_key(batch, index, self.timeout());
+        }
+        if !part.is_empty() {
+            self.fail_query(batch, &part, &self.timeout());
+        }
     }
 
     fn fail_query(&self, batch: &Batch, part: &[usize], error: &LoadError) {

@@ -56,6 +56,11 @@ impl SlowKeys {
         let connections = (limits.max_connections / SHARE_OF_CONNECTIONS).max(1);
         SlowKeys { state: Mutex::default(), connections: Semaphore::new(connections as usize) }
     }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let state = self.state.lock();
+        state.found_at.contains_key(&state.hash(key))
+    }
 }
 
 impl Loader {

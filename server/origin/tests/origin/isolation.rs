@@ -176,6 +176,7 @@ async fn a_slow_key_holds_up_no_other_key_and_stays_out_of_later_batches() {
         if is_known {
             assert_eq!((status().queries - before.queries, status().keys - before.keys), (2, 50));
         }
+        assert_eq!(status().failing_for, None, "one slow key is no failure of its group");
     }
     origin.close().await;
 }
