@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 use forebay_redis_tests::sizes;
@@ -63,9 +64,13 @@ fn assert_follows(case: &str, database: &Database, client: &mut Connection) {
     // These changes have transaction ids that the node has seen before.
     database.sql("UPDATE counters SET count = -id");
     database.await_same_values(client, VALUES);
-    let loads = client.figure("forebay", "loads");
-    database.await_same_values(client, VALUES);
-    assert!(client.figure("forebay", "loads") - loads <= 100, "{case}: the loaded values are not stored");
+    // The feed may still be behind, and invalidate the new values once more.
+    let are_all_hits = || {
+        let loads = client.figure("forebay", "loads");
+        database.await_same_values(client, VALUES);
+        client.figure("forebay", "loads") == loads
+    };
+    assert!(eventually(PROMISED, are_all_hits), "{case}: the loaded values are not stored");
 }
 
 #[test]
