@@ -210,7 +210,8 @@ as = "string"
 invalidated_by = ["products(id)"]
 "#;
     let database = Database::start(SCHEMA);
-    let server = start(&database, groups, &[]);
+    // With the default timeout, the search for slow keys would begin, and could read the new rows.
+    let server = start(&database, groups, &["--origin-load-timeout", "30s"]);
     let mut waiting = server.connect();
     let waiter = thread::spawn(move || waiting.command("MGET slow:7 slow:8 slow:9999"));
     database.await_asleep("pg_sleep");
