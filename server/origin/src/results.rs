@@ -11,8 +11,8 @@ use crate::load::Value;
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 
-/// The most bytes in the rows of a batch, whatever the limit on one value is. Larger batches save
-/// no more work, and their first keys wait for the last ones.
+/// The most bytes in the rows of a batch, even if one value may be larger. Larger batches save no
+/// more work, and their first keys wait for the last ones.
 const LARGEST_BATCH: usize = 8 << 20;
 
 /// The rows of a batch may have this share of the limit on one value, because all connections can

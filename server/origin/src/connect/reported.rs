@@ -35,7 +35,7 @@ impl Reported {
         reported
     }
 
-    /// The error as the refusal of a statement or a login, whatever its cause.
+    /// Treats any error as the refusal of a statement or a login.
     pub(crate) fn into_refusal(self) -> SessionError {
         SessionError::Statement { code: self.code, message: self.message, hint: self.hint }
     }

@@ -1,6 +1,6 @@
 //! Keeps a burst of large loads from displacing the whole cache.
 //!
-//! Eviction samples entries, whatever their size. So each large value evicts many small ones, even
+//! Eviction ignores the size of an entry. So each large value evicts many small ones, even
 //! if they are used more often. Therefore a cache that is nearly full stores a large value only
 //! when a request asks for it again.
 
