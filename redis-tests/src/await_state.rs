@@ -13,6 +13,12 @@ use crate::server::{Forebay, forebay_binary};
 /// The longest that a test waits for an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Each transaction in which Forebay writes calls this function once.
+const WRITE_STATEMENT: &str = "pg_current_xact_id_if_assigned";
+
+/// Write-behind pauses for at least this time between two rounds.
+const BETWEEN_ROUNDS: Duration = Duration::from_millis(200);
+
 impl Connection {
     /// Returns a field of a section of `INFO`, or `None` if the section lacks it.
     ///
@@ -129,6 +135,22 @@ impl Database {
     pub fn await_confirmation(&self) {
         let now = self.sql("SELECT pg_current_wal_insert_lsn()");
         self.await_sql(&format!("SELECT bool_and(confirmed_flush_lsn >= '{now}') FROM pg_replication_slots"), "t");
+    }
+
+    /// Runs `write`, and waits until the database has all of its `behind` writes. They must arrive
+    /// in one transaction for each round of write-behind. A busy machine needs more rounds, so the
+    /// limit follows from the time that has passed.
+    ///
+    /// # Panics
+    /// When there is no transaction, or there are more than that.
+    pub fn assert_writes_are_combined(&self, client: &mut Connection, write: impl FnOnce(&mut Connection)) {
+        self.reset_statistics();
+        let began = Instant::now();
+        write(client);
+        client.await_figure("behind_pending_keys", 0);
+        let rounds = began.elapsed().div_duration_f64(BETWEEN_ROUNDS) as u64 + 2;
+        let transactions = self.statement_count(WRITE_STATEMENT);
+        assert!((1..=rounds).contains(&transactions), "{transactions} transactions in at most {rounds} rounds");
     }
 
     /// Repeats a query until it returns the expected result.

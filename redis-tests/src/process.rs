@@ -18,8 +18,9 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// stopped.
 const END_LIMIT: Duration = Duration::from_secs(20);
 
-/// The pause between two checks of a condition.
+/// The shortest and the longest pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(5);
+const LONGEST_POLL: Duration = Duration::from_millis(100);
 
 /// The number of attempts to start a process. An attempt can fail because another process takes a
 /// free port before the server binds it.
@@ -256,16 +257,19 @@ pub fn processor_time(id: u32) -> Duration {
 }
 
 /// Repeats `condition` until it is true or `limit` has passed. Returns its last result.
+///
+/// Many conditions start `psql`. So the pauses grow with the wait, or a long wait would take a
+/// whole core from the other tests.
 pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        if began.elapsed() >= limit {
             return false;
         }
-        thread::sleep(POLL);
+        thread::sleep((began.elapsed() / 4).clamp(POLL, LONGEST_POLL));
     }
 }
 

@@ -15,9 +15,6 @@ use forebay_redis_tests::server::Forebay;
 /// Time limit for each wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each transaction in which Forebay writes calls this function once.
-const STATEMENT: &str = "pg_current_xact_id_if_assigned";
-
 const SCHEMA: &str = "
 CREATE TABLE counters (id int PRIMARY KEY, hits bigint NOT NULL CHECK (hits <> 13), note text NOT NULL DEFAULT '');
 INSERT INTO counters SELECT n, n FROM generate_series(1, 10) n;
@@ -62,24 +59,19 @@ fn many_writes_of_a_key_cause_few_statements() {
     let database = Database::start(SCHEMA);
     let server = start(&database, &[]);
     let mut client = server.connect();
-    database.reset_statistics();
-    for count in 1..=1000 {
-        assert_eq!(client.command("INCR counter:1"), Reply::Integer(1 + count));
-    }
-    database.await_sql("SELECT hits FROM counters WHERE id = 1", "1001");
-    let statements = database.statement_count(STATEMENT);
-    println!("1000 increments of a key cause {statements} statements");
-    assert!((1..=20).contains(&statements));
+    database.assert_writes_are_combined(&mut client, |client| {
+        for count in 1..=1000 {
+            assert_eq!(client.command("INCR counter:1"), Reply::Integer(1 + count));
+        }
+    });
+    assert_eq!(database.sql("SELECT hits FROM counters WHERE id = 1"), "1001");
     // Writes of many keys are combined, too.
-    database.reset_statistics();
-    for id in 100..600 {
-        assert_eq!(client.command(&format!("SET counter:{id} {id}")), Reply::ok());
-    }
-    database.await_sql("SELECT count(*) FROM counters WHERE id >= 100 AND hits = id", "500");
-    let statements = database.statement_count(STATEMENT);
-    println!("writes of 500 keys cause {statements} statements");
-    assert!((1..=20).contains(&statements));
-    client.await_figure("behind_pending_keys", 0);
+    database.assert_writes_are_combined(&mut client, |client| {
+        for id in 100..600 {
+            assert_eq!(client.command(&format!("SET counter:{id} {id}")), Reply::ok());
+        }
+    });
+    assert_eq!(database.sql("SELECT count(*) FROM counters WHERE id >= 100 AND hits = id"), "500");
     // A written value stays in the cache, so the read needs no load. When another client of the
     // database changes the row, reads get the new value.
     await_feed(&database, &mut client, "all");

@@ -22,9 +22,6 @@ const MANUAL: &str = include_str!("../../docs/writes.md");
 /// The heading of the manual's section with the examples.
 const SECTION: &str = "## Lists, sets and sorted sets\n";
 
-/// Each transaction in which Forebay writes calls this function once.
-const STATEMENT: &str = "pg_current_xact_id_if_assigned";
-
 /// Rows, and a log of the rows that are written afterwards.
 const ROWS: &str = "
 INSERT INTO scores VALUES ('eu', 'ann', 1500), ('eu', 'bob', 900), ('us', 'joe', 1);
@@ -288,17 +285,13 @@ fn a_member_that_the_database_refuses_is_not_cached() {
 fn many_writes_of_a_leaderboard_cause_few_statements() {
     let (database, server) = start("behind");
     let mut client = server.connect();
-    database.reset_statistics();
-    for count in 0..1000 {
-        let reply = client.command(&format!("ZINCRBY board:eu 1 player{}", count % 10));
-        assert_eq!(reply, Reply::bulk(&(count / 10 + 1).to_string()));
-    }
-    assert_eq!(client.command("ZREM board:eu player0 bob"), Reply::Integer(2));
-    client.await_figure("behind_pending_keys", 0);
-    let statements = database.statement_count(STATEMENT);
-    println!("1000 increments of a leaderboard cause {statements} statements");
-    // On a busy machine, the increments take longer, and need more statements.
-    assert!((1..=100).contains(&statements));
+    database.assert_writes_are_combined(&mut client, |client| {
+        for count in 0..1000 {
+            let reply = client.command(&format!("ZINCRBY board:eu 1 player{}", count % 10));
+            assert_eq!(reply, Reply::bulk(&(count / 10 + 1).to_string()));
+        }
+        assert_eq!(client.command("ZREM board:eu player0 bob"), Reply::Integer(2));
+    });
     let rows = "SELECT count(*), sum(points) FROM scores WHERE region = 'eu' AND player LIKE 'player%'";
     assert_eq!(database.sql(rows), "9|900");
     assert_eq!(database.sql("SELECT count(*) FROM log WHERE what LIKE '%ann%'"), "0");

@@ -40,6 +40,10 @@ const UNPRIVILEGED_USER: &str = "postgres";
 /// The database user, which has no password.
 const SUPERUSER: &str = "postgres";
 
+/// A file system in memory, and the free bytes that it needs for the largest tests.
+const IN_MEMORY: &str = "/dev/shm";
+const ROOM_IN_MEMORY: u64 = 8 << 30;
+
 /// A running instance, stopped and removed on drop.
 #[derive(Debug)]
 pub struct TestPostgres {
@@ -272,7 +276,7 @@ impl Drop for TestPostgres {
                 std::thread::sleep(Duration::from_millis(5));
             }
         }
-        // A directory that cannot be removed stays in the system's temporary directory.
+        // A directory that cannot be removed stays until the machine restarts.
         let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
@@ -294,10 +298,17 @@ pub async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 fn own_directory() -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let directory = std::env::temp_dir().join(format!("forebay-postgres-{}-{number}", std::process::id()));
+    let directory = parent_directory().join(format!("forebay-postgres-{}-{number}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("a temporary directory can be made");
     std::fs::set_permissions(&directory, std::fs::Permissions::from_mode(0o777)).expect("its permissions can be set");
     directory
+}
+
+/// The directory for all instances. An instance has a thousand files, and a file system in memory
+/// copies and removes them several times faster than a disk.
+fn parent_directory() -> PathBuf {
+    let has_room = rustix::fs::statvfs(IN_MEMORY).is_ok_and(|space| space.f_bavail * space.f_frsize >= ROOM_IN_MEMORY);
+    if has_room { PathBuf::from(IN_MEMORY) } else { std::env::temp_dir() }
 }
 
 /// A data directory that new instances copy, because creating one takes ten times as long. It is

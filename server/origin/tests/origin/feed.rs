@@ -362,9 +362,11 @@ async fn a_dropped_slot_is_a_gap() {
     shop.until_done(&format!("SELECT {END_READER}, pg_drop_replication_slot(slot_name) FROM pg_replication_slots"))
         .await;
     let received = gap(&mut feed).await;
-    // If the slot is dropped just before the next stream starts, the reason is the server's error.
-    let reasons = ["the slot was dropped".to_owned(), format!("replication slot \"{slot}\" does not exist")];
-    assert!(reasons.contains(&received.reason) && received.groups.len() == 3, "{received:?}");
+    // The reason depends on the step that notices the loss: the next connection, the start of its
+    // stream, or the periodic check of the slot.
+    let reasons = ["the slot was dropped", &format!("slot \"{slot}\" does not exist"), "has dropped the slot"];
+    assert!(reasons.iter().any(|reason| received.reason.contains(reason)), "{received:?}");
+    assert_eq!(received.groups.len(), 3, "{received:?}");
     assert_ne!(received.memory.as_ref(), Some(&memory), "the feed must create another slot");
     assert_eq!(
         shop.sql(&format!("SELECT count(*), count(*) FILTER (WHERE slot_name = '{slot}') FROM pg_replication_slots"))
