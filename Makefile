@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-freshness fuzz bench
+.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-eviction show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
@@ -17,6 +17,7 @@ help:
 	@echo "make show            test read-through under load, outages, hostile clients and memory pressure in full size, with figures"
 	@echo "make show-cluster    test clusters under kills, partitions, joins, drains and restarts in full size, with figures"
 	@echo "make show-freshness  look for stale values for ten minutes. Then switch off each guard against them in turn, to check that stale values are found"
+	@echo "make show-eviction   compare the hit ratios of one node and three, and run a mixed application at its memory limit for twice ten minutes"
 	@echo "make show-disks      damage each file of a node in each way, and print the table of docs/damaged-disks.md (needs root)"
 	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
 	@echo "make show-aws        run the containers of the AWS stack with a local stand-in for Cloud Map, and replace one"
@@ -37,11 +38,14 @@ test: setup
 TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
 RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
 
+# Only a build of tests enables the same features of the dependencies as `make test` does, and can
+# use them again. The test `serving` is small, and needs the binary.
 build-quick:
-	cargo build --profile quick -p forebay
+	cargo test --workspace --no-run --test serving --config .config/quick.toml \
+		--config 'build.build-dir="$(TARGET)"' --target-dir "$(TARGET)/quick"
 
 test-cluster: setup build-quick
-	FOREBAY_BIN="$(TARGET)/quick/forebay" cargo nextest run --workspace --no-fail-fast --profile cluster
+	FOREBAY_BIN="$(TARGET)/quick/debug/forebay" cargo nextest run --workspace --no-fail-fast --profile cluster
 
 test-deploy: setup
 	deploy/aws/test
@@ -49,7 +53,7 @@ test-deploy: setup
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough tables writes writes_refused
+OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough tables writes writes_held_up writes_refused
 test-databases: setup
 	cargo nextest run --workspace --no-run
 	@failed=; \
@@ -128,7 +132,7 @@ show:
 	FOREBAY_HERD=10000 FOREBAY_HERD_RATIO=3 FOREBAY_KEYS=1000000 FOREBAY_READERS=1000 FOREBAY_LARGE=64 FOREBAY_LIMIT=256 \
 		$(call IN_FULL_SIZE,$(SHOW))
 
-SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_replica_lag cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6
+SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_replica_lag cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6 cluster_replicas cluster_lost_disks
 show-cluster:
 	redis-tests/scripts/setup
 	cargo build --release -p forebay
@@ -141,6 +145,10 @@ show-freshness:
 	cargo build --release -p forebay
 	FOREBAY_CHECK_SECONDS=600 FOREBAY_CHECK_READERS=48 FOREBAY_CHECK_COMMITS=240 FOREBAY_FAULTS=all FOREBAY_OUTAGE_SECONDS=60 FOREBAY_RESTARTS=100 FOREBAY_CLAIMS=1 \
 		$(call IN_FULL_SIZE,$(SHOW_FRESHNESS))
+
+show-eviction: setup
+	cargo build --release -p forebay
+	FOREBAY_CHECK_SECONDS=600 $(call IN_FULL_SIZE,cluster_eviction)
 
 show-disks: setup
 	cargo build --release -p forebay
