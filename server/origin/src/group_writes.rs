@@ -13,8 +13,8 @@ use crate::placeholder::{Query, QueryError};
 use crate::session::{MatchedKey, Session, SessionError};
 use crate::targets::{AllowedTargets, Targets};
 use crate::vanishing::{KnownFields, refuse_unsaved};
-use crate::write::{Write, WriteChange, WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WritePlan, WriteQueries};
+use crate::write::{Obstacle, Write, WriteChange, WriteError, Written};
+use crate::write_plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
 
 /// The most writes in one batch. Postgres usually gets a batch as one statement.
 const MAX_WRITES_OF_STATEMENT: usize = 500;
@@ -38,6 +38,7 @@ pub(crate) struct GroupWrites {
     shape: Shape,
     queries: WriteQueries,
     plan: Mutex<Option<Arc<Planned>>>,
+    pub(crate) fields: KnownFields,
 }
 
 /// The facts that a group's writes have learnt from the database.
@@ -45,7 +46,6 @@ pub(crate) struct GroupWrites {
 struct Planned {
     at: Instant,
     statements: WritePlan,
-    fields: KnownFields,
 }
 
 /// The surroundings of one call of [`GroupWrites::write`].
@@ -55,6 +55,8 @@ pub(crate) struct Sending<'s> {
     /// The time limit for getting a connection, and again for each batch.
     pub(crate) limit: Duration,
     pub(crate) load: &'s GroupLoad,
+    /// As [`WriteLimits::lock_wait`].
+    pub(crate) lock_wait: Option<Duration>,
     /// Is called before each batch. The batch fails if the result is false.
     pub(crate) may_begin: &'s (dyn Fn() -> bool + Sync),
 }
@@ -70,7 +72,8 @@ impl GroupWrites {
         let (save, remove) = (read(&group.save)?, read(&group.remove)?);
         let queries = WriteQueries { save, remove, captures };
         let has_any = queries.save.is_some() || queries.remove.is_some();
-        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan: Mutex::new(None) })))
+        let fields = KnownFields::new(group.as_, &queries);
+        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan: Mutex::new(None), fields })))
     }
 
     pub(crate) fn is_like(&self, other: &GroupWrites) -> bool {
@@ -87,6 +90,28 @@ impl GroupWrites {
             wrong.extend(session.plan_writes(&queries).await.err());
         }
         wrong
+    }
+
+    /// The error of a change that sets only unknown fields. `None` also if the database does not
+    /// name its columns in time.
+    pub(crate) async fn refusal_of_all_fields(&self, sending: Sending<'_>, change: &WriteChange) -> Option<WriteError> {
+        let is_unknown = |(name, value): &(Bytes, Option<Bytes>)| value.is_some() && self.fields.is_unknown(name);
+        let are_all_unknown = || !change.fields().is_empty() && change.fields().iter().all(is_unknown);
+        if !are_all_unknown() {
+            return None;
+        }
+        let learning = async {
+            let mut lease = sending.targets.lease(&sending.load.share, AllowedTargets::Primary).await.ok()?;
+            let mut connection = lease.connection().await.ok()?;
+            let learnt = self.fields.learn_columns(&mut connection.session, sending.load).await;
+            match &learnt {
+                Err(error @ SessionError::Unreachable(_)) => lease.failed(error),
+                _ => lease.answered(connection),
+            }
+            learnt.ok()
+        };
+        tokio::time::timeout(sending.limit, learning).await.ok()??;
+        are_all_unknown().then(|| self.fields.refusal(&[change.fields()[0].0.clone()]))?
     }
 
     /// Makes changes in the primary, in order, and returns the result of each. The writes are sent
@@ -145,7 +170,7 @@ impl GroupWrites {
     }
 
     async fn write_part(&self, sending: Sending<'_>, part: &[PreparedWrite]) -> Sent {
-        let Sending { targets, limit, load, may_begin } = sending;
+        let Sending { targets, limit, load, lock_wait, may_begin } = sending;
         let leasing = tokio::time::timeout(limit, targets.lease(&load.share, AllowedTargets::Primary));
         let leased = leasing.await.unwrap_or_else(|_| Err(format!("the primary was busy for {limit:?}").into()));
         let mut lease = match leased {
@@ -162,7 +187,7 @@ impl GroupWrites {
         }
         let began = Instant::now();
         let deadline = began + limit;
-        let writing = self.write_by(&mut connection.session, load, part, deadline);
+        let writing = self.write_by(&mut connection.session, load, part, WriteLimits { until: deadline, lock_wait });
         let late = |_| Sent::failed(part.len(), Failure::unknown(format!("no answer within {limit:?}")));
         let sent = tokio::time::timeout_at((deadline + GRACE).into(), writing).await.unwrap_or_else(late);
         match &sent.failure {
@@ -177,12 +202,18 @@ impl GroupWrites {
     }
 
     /// Sends the writes with the known plan, and once more with a new plan if it was outdated.
-    async fn write_by(&self, session: &mut Session, load: &GroupLoad, part: &[PreparedWrite], until: Instant) -> Sent {
+    async fn write_by(
+        &self,
+        session: &mut Session,
+        load: &GroupLoad,
+        part: &[PreparedWrite],
+        limits: WriteLimits,
+    ) -> Sent {
         let known = self.plan.lock().clone().filter(|known| known.at.elapsed() < PLAN_LIFETIME);
         if let Some(known) = known {
             let refuses_some = part.iter().any(|write| known.statements.refuses(write).is_some());
             match if refuses_some { session.are_writes_current(&known.statements).await } else { Ok(true) } {
-                Ok(true) => match self.send(session, load, &known, part, until).await {
+                Ok(true) => match self.send(session, load, &known, part, limits).await {
                     sent if sent.needs_new_plan() => {}
                     sent => return sent,
                 },
@@ -191,7 +222,7 @@ impl GroupWrites {
             }
         }
         match self.new_plan(session).await {
-            Ok(plan) => self.send(session, load, &plan, part, until).await,
+            Ok(plan) => self.send(session, load, &plan, part, limits).await,
             Err(error) => Sent::failed(part.len(), Failure::before(error)),
         }
     }
@@ -202,9 +233,9 @@ impl GroupWrites {
         load: &GroupLoad,
         plan: &Planned,
         part: &[PreparedWrite],
-        until: Instant,
+        limits: WriteLimits,
     ) -> Sent {
-        let mut unfit = match plan.fields.refusals(session, load, part).await {
+        let mut unfit = match self.fields.refusals(session, load, part).await {
             Ok(refusals) => refusals,
             Err(error) => return Sent::failed(part.len(), Failure::before(error)),
         };
@@ -213,12 +244,12 @@ impl GroupWrites {
         }
         let fit = part.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).map(|(write, _)| write.clone());
         let fit: Vec<PreparedWrite> = fit.collect();
-        let mut sent = write_all_or_parts(session, &plan.statements, &fit, until).await;
+        let mut sent = write_all_or_parts(session, &plan.statements, &fit, limits).await;
         if sent.failure.is_some() {
             // The schema may have changed.
             *self.plan.lock() = None;
         }
-        let unanswered = refuse_unsaved(session, load, &fit, &mut sent.results, until).await.err();
+        let unanswered = refuse_unsaved(session, load, &fit, &mut sent.results, limits.until).await.err();
         let mut given = sent.results.into_iter();
         let results = unfit.into_iter().filter_map(|unfit| unfit.map(Err).or_else(|| given.next())).collect();
         Sent { results, failure: unanswered.or(sent.failure) }
@@ -226,8 +257,8 @@ impl GroupWrites {
 
     async fn new_plan(&self, session: &mut Session) -> Result<Arc<Planned>, SessionError> {
         let statements = session.plan_writes(&self.queries).await.map_err(|(_, error)| error)?;
-        let fields = KnownFields::new(self.shape, &self.queries);
-        let plan = Arc::new(Planned { at: Instant::now(), statements, fields });
+        self.fields.forget_columns();
+        let plan = Arc::new(Planned { at: Instant::now(), statements });
         *self.plan.lock() = Some(Arc::clone(&plan));
         Ok(plan)
     }
@@ -261,8 +292,14 @@ impl Sent {
 /// Sends a batch of writes as one transaction. If the database refuses it, a second transaction
 /// repeats the writes with a savepoint for each, so that a refused write does not stop the others.
 /// Some refusals still end the transaction, such as those of a deferred constraint or of row-level
-/// security. Then the batch is split in half.
-async fn write_all_or_parts(session: &mut Session, plan: &WritePlan, writes: &[PreparedWrite], until: Instant) -> Sent {
+/// security. Then the batch is split in half. With a limit for locks, the savepoints also let the
+/// batch skip locked rows.
+async fn write_all_or_parts(
+    session: &mut Session,
+    plan: &WritePlan,
+    writes: &[PreparedWrite],
+    limits: WriteLimits,
+) -> Sent {
     let mut results = Vec::with_capacity(writes.len());
     let mut parts: Vec<(&[PreparedWrite], bool)> = match plan.takes_batches() {
         true => vec![(writes, false)],
@@ -272,7 +309,7 @@ async fn write_all_or_parts(session: &mut Session, plan: &WritePlan, writes: &[P
         if part.is_empty() {
             continue;
         }
-        match session.write(plan, part, each_by_itself, until).await {
+        match session.write(plan, part, each_by_itself, limits).await {
             Ok(given) => results.extend(given),
             Err(Failure { error: error @ WriteError::Refused { .. }, .. }) if part.len() == 1 => {
                 results.push(Err(error));
@@ -281,6 +318,16 @@ async fn write_all_or_parts(session: &mut Session, plan: &WritePlan, writes: &[P
             Err(Failure { error: WriteError::Refused { .. }, .. }) => {
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([(second, true), (first, true)]);
+            }
+            Err(Failure { error: WriteError::TryAgain { obstacle: Obstacle::Lock, reason }, .. })
+                if limits.lock_wait.is_some() =>
+            {
+                match (part.len(), each_by_itself) {
+                    (1, _) => results.push(Err(WriteError::held_up(Obstacle::Lock, &reason))),
+                    (_, false) => parts.push((part, true)),
+                    // The lock is of the table, or of a deferred constraint.
+                    (writes, true) => results.extend(vec![Err(WriteError::held_up(Obstacle::Batch, &reason)); writes]),
+                }
             }
             Err(failure) => {
                 // Earlier parts are committed.

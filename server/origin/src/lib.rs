@@ -108,4 +108,4 @@ pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, Role, TargetStatus};
 pub use tables::{Following, SelectionError, ServedTables, TableSelection, TablesError, UNFOLLOWED_TTL, serve_tables};
 pub use text_file::{TextFileError, read_text_file};
-pub use write::{NewValue, Write, WriteChange, WriteError, Written};
+pub use write::{NewValue, Obstacle, Write, WriteChange, WriteError, Written};

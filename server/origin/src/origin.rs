@@ -8,7 +8,7 @@ pub(crate) use parsed_config::ParsedConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use crate::fault::Fault;
 use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover};
 use crate::feed_origin;
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
-use crate::group_writes::{Sending, with_captures};
+use crate::group_writes::{GroupWrites, Sending, with_captures};
 use crate::groups::{Groups, Queue, Rules, Served};
 use crate::key_columns;
 use crate::load::{LoadError, Loaded, TargetId};
@@ -348,18 +348,60 @@ impl Origin {
         writes: Vec<Write>,
         may_begin: &'w (dyn Fn() -> bool + Sync),
     ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
+        self.send_writes(group, writes, None, may_begin)
+    }
+
+    /// As [`Origin::write_all`], but the writes of a batch together wait for locks for at most
+    /// `lock_wait`. A write that gets no lock fails, and the others are made, even later writes of
+    /// the same key.
+    pub fn write_unlocked<'w>(
+        &'w self,
+        group: GroupId,
+        writes: Vec<Write>,
+        lock_wait: Duration,
+        may_begin: &'w (dyn Fn() -> bool + Sync),
+    ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
+        self.send_writes(group, writes, Some(lock_wait), may_begin)
+    }
+
+    fn send_writes<'w>(
+        &'w self,
+        group: GroupId,
+        writes: Vec<Write>,
+        lock_wait: Option<Duration>,
+        may_begin: &'w (dyn Fn() -> bool + Sync),
+    ) -> BoxFuture<'w, Vec<Result<Written, WriteError>>> {
         async move {
-            // An invalidation gives the group a new id, but must not make its writes fail.
-            let key = writes.first().map_or(&[][..], |write| &write.key);
-            let served = self.groups.load().successor(group, key).map(Arc::clone);
-            let Some((writing, served)) = served.and_then(|served| Some((served.writes.clone()?, served))) else {
+            let Some((writing, served)) = self.writing(group, writes.first().map_or(&[], |write| &write.key)) else {
                 return vec![Err(WriteError::NoStatement); writes.len()];
             };
             let (targets, limit) = (&self.targets, self.config.load_timeout);
-            let sending = Sending { targets, limit, load: &served.load, may_begin };
+            let sending = Sending { targets, limit, load: &served.load, lock_wait, may_begin };
             writing.write(sending, with_captures(&served.rules.group, writes)).await
         }
         .boxed()
+    }
+
+    /// The error of a change of a hash that the database would drop entirely, because it sets only
+    /// fields that no column has. `None` also if the database cannot be asked now.
+    pub async fn refusal_of_all_fields(&self, group: GroupId, key: &[u8], change: &WriteChange) -> Option<WriteError> {
+        let (writing, served) = self.writing(group, key)?;
+        let (targets, limit) = (&self.targets, self.config.load_timeout);
+        let sending = Sending { targets, limit, load: &served.load, lock_wait: None, may_begin: &|| true };
+        writing.refusal_of_all_fields(sending, change).boxed().await
+    }
+
+    /// True if no column has this field of the key's hash. Call it after a write was refused,
+    /// because the columns are up to date then.
+    pub fn is_unknown_field(&self, group: GroupId, key: &[u8], field: &[u8]) -> bool {
+        self.writing(group, key).is_some_and(|(writing, _)| writing.fields.is_unknown(field))
+    }
+
+    /// The write side of the key's group, and the group.
+    fn writing(&self, group: GroupId, key: &[u8]) -> Option<(Arc<GroupWrites>, Arc<Served>)> {
+        // An invalidation gives the group a new id, but must not make its writes fail.
+        let served = self.groups.load().successor(group, key).map(Arc::clone)?;
+        Some((served.writes.clone()?, served))
     }
 
     /// The current health and counters.

@@ -1,6 +1,6 @@
 //! A connection to Postgres or SQLite, and its errors.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use sqlx::sqlite::SqliteConnectOptions;
@@ -13,7 +13,7 @@ use crate::postgres::{Catalog, PostgresConnector, PostgresPlan, PostgresSession}
 use crate::results::{Oversize, Results};
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
 use crate::write::{WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WritePlan, WriteQueries};
+use crate::write_plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
 
 /// The options for connecting to one database.
 #[derive(Debug)]
@@ -316,14 +316,14 @@ impl Session {
         plan: &WritePlan,
         writes: &[PreparedWrite],
         each_by_itself: bool,
-        until: Instant,
+        limits: WriteLimits,
     ) -> Result<Vec<Result<Written, WriteError>>, Failure> {
         match (self, plan) {
             (Session::Postgres(session), WritePlan::Postgres(plan)) => {
-                session.write(plan, writes, each_by_itself, until).await
+                session.write(plan, writes, each_by_itself, limits).await
             }
             (Session::Sqlite(session), WritePlan::Sqlite(plan)) => {
-                session.write(plan, writes, each_by_itself, until).await
+                session.write(plan, writes, each_by_itself, limits.until).await
             }
             _ => Err(Failure::try_again("the targets are databases of different kinds")),
         }

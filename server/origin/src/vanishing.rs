@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::group::Shape;
@@ -32,6 +33,11 @@ impl KnownFields {
         KnownFields { saved, columns: Mutex::default() }
     }
 
+    /// Lets the next use ask the database for the columns, because one may have been dropped.
+    pub(crate) fn forget_columns(&self) {
+        self.columns.lock().clear();
+    }
+
     /// The error of each write that sets an unknown field. The database is asked for the columns
     /// before a write is refused, because a column may be new.
     pub(crate) async fn refusals(
@@ -40,23 +46,32 @@ impl KnownFields {
         load: &GroupLoad,
         writes: &[PreparedWrite],
     ) -> Result<Vec<Option<WriteError>>, SessionError> {
-        if let Some(saved) = self.saved.as_ref().filter(|_| writes.iter().any(|write| self.refusal(write).is_some())) {
-            let plan = load.current_plan(session).await?;
-            let loaded = session.columns(&plan).await?;
-            let mut columns: HashSet<String> = loaded.into_iter().map(|column| column.name).collect();
-            if saved.has_row_type {
-                columns.extend(session.columns_of_tables(&saved.names).await?);
-            }
-            *self.columns.lock() = columns;
+        if writes.iter().any(|write| self.refusal(&write.set_fields).is_some()) {
+            self.learn_columns(session, load).await?;
         }
-        Ok(writes.iter().map(|write| self.refusal(write)).collect())
+        Ok(writes.iter().map(|write| self.refusal(&write.set_fields)).collect())
     }
 
-    fn refusal(&self, write: &PreparedWrite) -> Option<WriteError> {
-        let (saved, columns) = (self.saved.as_ref()?, self.columns.lock());
-        let mut fields = write.set_fields.iter().map(|field| String::from_utf8_lossy(field));
-        let unknown =
-            fields.find(|field| !columns.contains(&**field) && !saved.names.iter().any(|name| name == field))?;
+    pub(crate) async fn learn_columns(&self, session: &mut Session, load: &GroupLoad) -> Result<(), SessionError> {
+        let plan = load.current_plan(session).await?;
+        let loaded = session.columns(&plan).await?;
+        let mut columns: HashSet<String> = loaded.into_iter().map(|column| column.name).collect();
+        if let Some(saved) = self.saved.as_ref().filter(|saved| saved.has_row_type) {
+            columns.extend(session.columns_of_tables(&saved.names).await?);
+        }
+        *self.columns.lock() = columns;
+        Ok(())
+    }
+
+    /// True if `save` cannot use the field, judging by the columns that the database named last.
+    pub(crate) fn is_unknown(&self, field: &[u8]) -> bool {
+        let Some(saved) = &self.saved else { return false };
+        let field = String::from_utf8_lossy(field);
+        !saved.names.iter().any(|name| *name == field) && !self.columns.lock().contains(&*field)
+    }
+
+    pub(crate) fn refusal(&self, fields: &[Bytes]) -> Option<WriteError> {
+        let unknown = String::from_utf8_lossy(fields.iter().find(|field| self.is_unknown(field))?);
         let problem =
             format!("no column has the field \"{unknown}\": `load` does not return it, and `save` does not use it");
         Some(WriteError::refused("", problem))

@@ -70,6 +70,8 @@ pub enum WriteError {
     TryAgain {
         /// The reason, for logs and error messages.
         reason: Arc<str>,
+        /// Says whether other writes would fail, too.
+        obstacle: Obstacle,
     },
     /// After the write was sent, the connection was lost or the time limit passed. So the write may
     /// or may not be committed. Repeat the write if writing twice does no harm, as with an upsert
@@ -84,13 +86,28 @@ pub enum WriteError {
     NoStatement,
 }
 
+/// The cause of a [`WriteError::TryAgain`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The database or the group's statement. Other writes of the group would fail, too.
+    Database,
+    /// Another session holds a lock that this write needs.
+    Lock,
+    /// Some write of the same batch is slow or blocked. A smaller batch may succeed.
+    Batch,
+}
+
 impl WriteError {
     pub(crate) fn refused(code: &str, message: impl AsRef<str>) -> Self {
         WriteError::Refused { code: code.into(), message: shortened(message.as_ref()).into() }
     }
 
     pub(crate) fn try_again(reason: &str) -> Self {
-        WriteError::TryAgain { reason: shortened(reason).into() }
+        WriteError::held_up(Obstacle::Database, reason)
+    }
+
+    pub(crate) fn held_up(obstacle: Obstacle, reason: &str) -> Self {
+        WriteError::TryAgain { reason: shortened(reason).into(), obstacle }
     }
 }
 

@@ -1,12 +1,14 @@
 //! A group's statements for writes to any kind of database, and the errors of a write.
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 
 use crate::placeholder::Query;
 use crate::postgres::PostgresWrites;
 use crate::session::{MatchedKey, SessionError};
 use crate::sqlite::SqliteWrites;
-use crate::write::WriteError;
+use crate::write::{Obstacle, WriteError};
 
 /// A group's statements for writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +36,16 @@ pub(crate) struct PreparedWrite {
     pub(crate) set_fields: Vec<Bytes>,
     /// True if the key must have a value afterwards, and the statement reports its rows.
     pub(crate) leaves_value: bool,
+}
+
+/// The time limits of a batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WriteLimits {
+    /// The database ends the batch by this time.
+    pub(crate) until: Instant,
+    /// The time for which the writes together may wait for locks. If it is set, a write that gets
+    /// no lock does not stop the others.
+    pub(crate) lock_wait: Option<Duration>,
 }
 
 /// The error of a whole batch of writes. No write of the batch is known to be committed.
@@ -90,6 +102,10 @@ impl Failure {
 
     pub(crate) fn try_again(reason: &str) -> Self {
         Failure { error: WriteError::try_again(reason), is_broken: false, is_outdated: false, is_read_only: false }
+    }
+
+    pub(crate) fn held_up(obstacle: Obstacle, reason: &str) -> Self {
+        Failure { error: WriteError::held_up(obstacle, reason), ..Failure::try_again(reason) }
     }
 
     pub(crate) fn outdated(reason: &str) -> Self {

@@ -7,6 +7,7 @@
 use super::exchange::ExchangeError;
 use super::write_statements::TOO_LATE;
 use crate::connect::Reported;
+use crate::write::Obstacle;
 use crate::write_plan::Failure;
 
 /// The SQLSTATE classes with which Postgres reports faults of a statement, of the schema or of the
@@ -17,9 +18,14 @@ pub(super) const NOT_ONLY_OF_VALUES: [&str; 28] = [
 ];
 
 /// Errors that pass, even if a trigger raises them: 40 "transaction rollback", 53 "insufficient
-/// resources", 57 "operator intervention", 58 "system error", a lock that is not available, and a
-/// read-only transaction.
-const TRANSIENT: [&str; 6] = ["40", "53", "57", "58", "55P03", READ_ONLY];
+/// resources", 57 "operator intervention", and 58 "system error".
+const TRANSIENT: [&str; 4] = ["40", "53", "57", "58"];
+
+/// SQLSTATE "lock not available".
+pub(super) const LOCKED: &str = "55P03";
+
+/// SQLSTATE "query canceled", usually by the statement timeout.
+const CANCELED: &str = "57014";
 
 /// SQLSTATE "read-only SQL transaction".
 const READ_ONLY: &str = "25006";
@@ -58,6 +64,8 @@ pub(super) fn write_failure(error: ExchangeError) -> Failure {
         () if is_of(&UNKNOWN) => Failure::unknown(message.to_owned()),
         () if is_too_late => Failure::outdated("the write reached the database after its time limit"),
         () if code == READ_ONLY => Failure { is_read_only: true, ..Failure::try_again(message) },
+        () if code == LOCKED => Failure::held_up(Obstacle::Lock, message),
+        () if code == CANCELED => Failure::held_up(Obstacle::Batch, message),
         () if is_of(&TRANSIENT) => Failure { is_broken: is_of(&BROKEN), ..Failure::try_again(message) },
         () if !is_of(&NOT_ONLY_OF_VALUES) || is_of_one_value(&reported) => Failure::refused(code, message),
         () if is_of(&["42"]) => Failure::outdated(message),

@@ -8,6 +8,8 @@
 //!    each write. The block reads its input from the settings, because it can have no parameters.
 //! 5. The gate runs again, and returns the transaction's id and the results of a batch.
 //!
+//! With write-behind, [`LOCK_TIMEOUT`] comes first, so that a locked row holds up no other write.
+//!
 //! A pooler or the network may deliver the steps after this node has given up. The deadline is a
 //! time on the database's clock, so they write nothing then. The gate runs twice, because Postgres
 //! runs each step as it arrives, and the delay can begin between two steps.
@@ -20,7 +22,7 @@ use super::argument::SentAs;
 use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
-use super::write_errors::NOT_ONLY_OF_VALUES;
+use super::write_errors::{LOCKED, NOT_ONLY_OF_VALUES};
 use crate::invalidation::literal;
 use crate::placeholder::Query;
 use crate::session::SessionError;
@@ -47,6 +49,10 @@ pub(super) static GATE: LazyLock<Statement> = LazyLock::new(|| {
          FROM (SELECT $1::text::int8 - {CLOCK} AS remaining) AS __forebay_t"
     ))
 });
+
+/// `$1` is the time for which the transaction waits for each lock, in milliseconds.
+pub(super) static LOCK_TIMEOUT: LazyLock<Statement> =
+    LazyLock::new(|| Statement::new("SELECT pg_catalog.set_config('lock_timeout', $1::text, true)".to_owned()));
 
 /// A group's statements for writes.
 #[derive(Debug)]
@@ -111,8 +117,9 @@ impl Statements {
     }
 
     /// The PL/pgSQL that makes the writes of a batch. If `each_by_itself` is true, each write has a
-    /// subtransaction, so that most refusals do not affect the other writes.
-    pub(super) fn block(&self, each_by_itself: bool) -> String {
+    /// subtransaction, so that most refusals do not affect the other writes. With `skips_locked`,
+    /// neither does a lock that a write cannot get.
+    pub(super) fn block(&self, each_by_itself: bool, skips_locked: bool) -> String {
         let variables = self.all().flat_map(|(letter, _, statement)| {
             statement.parameters.iter().zip(1..).map(move |(parameter, place)| {
                 format!("{letter}{place} {}[] := current_setting('forebay.{letter}{place}');", parameter.sent_as.sql())
@@ -127,8 +134,9 @@ impl Statements {
         if each_by_itself {
             // PL/pgSQL does not show where an error comes from. So errors that may have another
             // cause than the value end the transaction, and this node examines them.
+            let unless_locked = if skips_locked { format!(" AND SQLSTATE <> '{LOCKED}'") } else { String::new() };
             run = format!(
-                "BEGIN {run} EXCEPTION WHEN OTHERS THEN IF left(SQLSTATE, 2) IN ('{}') THEN RAISE; END IF; \
+                "BEGIN {run} EXCEPTION WHEN OTHERS THEN IF left(SQLSTATE, 2) IN ('{}'){unless_locked} THEN RAISE; END IF; \
                  results[n] := json_build_array(0, SQLSTATE, SQLERRM); END;",
                 NOT_ONLY_OF_VALUES.join("', '")
             );

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use super::argument::SentAs;
 use super::exchange::{Answer, Step};
 use super::session::{PostgresSession, milliseconds};
-use super::write_errors::write_failure;
-use super::write_statements::{CLOCK, GATE, Statements, WriteStatement};
+use super::write_errors::{LOCKED, write_failure};
+use super::write_statements::{CLOCK, GATE, LOCK_TIMEOUT, Statements, WriteStatement};
 use crate::placeholder::Query;
 use crate::session::SessionError;
 use crate::snapshot::{Snapshot, Xid};
-use crate::write::{WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WriteQueries};
+use crate::write::{Obstacle, WriteError, Written};
+use crate::write_plan::{Failure, PreparedWrite, WriteLimits, WriteQueries};
 
 /// The age at which the database's clock is read again. Two clocks drift apart by some milliseconds
 /// at most in this time.
@@ -108,18 +108,22 @@ impl PostgresSession {
         Ok(self.rows(sql, &[names]).await?.concat())
     }
 
-    /// Makes the writes in one transaction, which the database ends by `until`. If `each_by_itself`
-    /// is true, most refusals of a write do not affect the others.
+    /// Makes the writes in one transaction. If `each_by_itself` is true, most refusals of a write
+    /// do not affect the others.
     pub(crate) async fn write(
         &mut self,
         plan: &PostgresWrites,
         writes: &[PreparedWrite],
         each_by_itself: bool,
-        until: Instant,
+        WriteLimits { until, lock_wait }: WriteLimits,
     ) -> Result<Results, Failure> {
         let statements = &plan.statements;
         let used = statements.used_by(writes);
-        let guards = self.guards(&used).await?;
+        // A timeout of 0 would mean no limit.
+        let for_each_lock = |wait: Duration| (wait / writes.len().max(1) as u32).as_millis().max(1);
+        let lock_timeout = lock_wait.map(|wait| [Bytes::from(for_each_lock(wait).to_string())]);
+        let mut guards: Vec<_> = lock_timeout.iter().map(|millis| Step::Run(&LOCK_TIMEOUT, millis)).collect();
+        guards.extend(self.guards(&used).await?);
         let deadline = self.deadline(until).await.map_err(Failure::before)?;
         let gate = Step::Run(&GATE, &deadline);
         match (writes, &used[..]) {
@@ -135,7 +139,7 @@ impl PostgresSession {
             }
             _ => {
                 let (settings, arguments) = statements.settings(writes).map_err(Failure::before)?;
-                let block = statements.block(each_by_itself);
+                let block = statements.block(each_by_itself, lock_wait.is_some());
                 self.commit(guards, &[Step::Run(&settings, &arguments), gate, Step::RunOnce(&block, &[]), gate], true)
                     .await
             }
@@ -198,6 +202,7 @@ fn results(answers: &[Answer], is_batch: bool) -> Option<Results> {
     let reported: Vec<(u64, Option<String>, Option<String>)> =
         if is_batch { serde_json::from_str(of_batch).ok()? } else { vec![(written.count, None, None)] };
     let result = |(rows, code, message): (u64, Option<String>, Option<String>)| match code {
+        Some(code) if code == LOCKED => Err(WriteError::held_up(Obstacle::Lock, &message.unwrap_or_default())),
         Some(code) => Err(WriteError::refused(&code, message.unwrap_or_default())),
         None => Ok(Written { xid, snapshot: snapshot.clone(), rows }),
     };

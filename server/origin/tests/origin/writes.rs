@@ -286,7 +286,7 @@ async fn the_error_says_whether_a_write_may_have_been_committed() {
         .await;
     let docs = ["x", "forbidden", "conflict", "y"].map(|doc| ("doc:1".to_owned(), Some(doc.to_owned())));
     let outcomes = write_all(&origin, docs).await;
-    let reason = WriteError::TryAgain { reason: "deadlock".into() };
+    let reason = WriteError::TryAgain { reason: "deadlock".into(), obstacle: forebay_origin::Obstacle::Database };
     assert!(outcomes.iter().all(|outcome| *outcome == Err(reason.clone())), "{outcomes:?}");
     assert_eq!(postgres.sql("postgres", "SELECT doc FROM docs WHERE id = 1").await, "b");
     // The server ends the session during a write. It reports the end, so Forebay knows that nothing
