@@ -69,7 +69,7 @@ use crate::{Access, Listener};
 pub use self::disk::{DiskError, FILE as LOG_FILE};
 pub use self::lease::Lease;
 pub use self::proposing::ProposeError;
-pub use self::recovery::SAVED_GROUPS;
+pub use self::recovery::{SAVED_GROUPS, Succession};
 pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
 pub use self::summary::id_of_log;
 pub use self::timing::Timing;
@@ -92,6 +92,11 @@ pub struct MembershipConfig {
     pub copies: u8,
     /// How a new cluster places its slots.
     pub placement: Placement,
+    /// The number of nodes that must have a write. If a slot has fewer because a member is down,
+    /// the leader gives the member's slots to other nodes at once.
+    pub min_acks: u8,
+    /// Set if the node gives up its cluster, and forms a new one alone.
+    pub succession: Option<Succession>,
     pub access: Access,
     pub timing: Timing,
 }
@@ -141,6 +146,7 @@ impl Role {
 pub struct Membership {
     node: Arc<Node>,
     tasks: Vec<JoinHandle<()>>,
+    former_cluster: Option<ClusterId>,
 }
 
 /// The time limit of `leave`, for the announcement and for the transfer of the leadership. Another
@@ -167,8 +173,10 @@ impl Membership {
         async move {
             config.timing.check().map_err(MembershipError::Timing)?;
             let (directory, id) = (config.data_dir.clone(), config.me.id.clone());
-            let opened = tokio::task::spawn_blocking(move || recovery::open(directory.as_deref(), &id)).await;
-            let Opened { disk, contents, summary } = opened.map_err(std::io::Error::other)??;
+            let abandoned = config.succession.as_ref().map(|succession| succession.summary(&id));
+            let opened =
+                tokio::task::spawn_blocking(move || recovery::open(directory.as_deref(), &id, abandoned)).await;
+            let Opened { disk, contents, summary, former_cluster } = opened.map_err(std::io::Error::other)??;
             if let Some(identity) = contents.identity.as_ref().filter(|identity| identity.id != config.me.id) {
                 let (theirs, ours) = (identity.id.to_string(), config.me.id.to_string());
                 return Err(MembershipError::NotOurDirectory { path: disk.path().to_owned(), theirs, ours });
@@ -180,9 +188,12 @@ impl Membership {
             if let Some(lost) = node.lost_log_of_several() {
                 node.candidates.lock().join_only(lost.cluster, lost.others.clone());
             }
+            if node.succession.is_some() {
+                node.candidates.lock().form_alone();
+            }
             let port = serve(&node, raft_listener);
             let life = tokio::spawn(Arc::clone(&node).run(contents, summary));
-            Ok(Membership { node, tasks: vec![port, life] })
+            Ok(Membership { node, tasks: vec![port, life], former_cluster })
         }
         .boxed()
     }
@@ -230,6 +241,18 @@ impl Membership {
     /// Otherwise the process should end.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.node.failure.subscribe()
+    }
+
+    /// The cluster that the data directory belonged to at the start, as far as its Raft log or the
+    /// log's summary showed.
+    pub fn former_cluster(&self) -> Option<ClusterId> {
+        self.former_cluster
+    }
+
+    /// Waits until an operator asks this node to form a new cluster
+    /// ([`Admin::recover`](admin::Admin::recover)).
+    pub async fn recovery_requested(&self) {
+        self.node.recovery_requested.notified().await;
     }
 
     /// This node's status, with its view of the cluster.
@@ -320,6 +343,10 @@ impl Membership {
                 )
                 .await;
             }
+            // While the votes change, the next leader still needs this node's vote.
+            let has_settled =
+                metrics.wait_until(|metrics| metrics.membership_config.membership().get_joint_config().len() == 1);
+            let _in_time = tokio::time::timeout_at(deadline.into(), has_settled).await;
         }
         .boxed()
     }
@@ -403,8 +430,11 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
         timing: config.timing,
         me: config.me,
         seeds: config.seeds,
-        copies: config.copies,
-        placement: config.placement,
+        copies: config.succession.as_ref().map_or(config.copies, |succession| succession.former.copies() as u8),
+        placement: config.succession.as_ref().map_or(config.placement, |succession| succession.former.placement()),
+        min_acks: config.min_acks,
+        succession: config.succession,
+        recovery_requested: Default::default(),
         channels: Arc::new(Channels::new(config.access)),
         book: Arc::new(AddressBook::default()),
         lease: Arc::new(Lease::none()),

@@ -13,7 +13,7 @@ use crate::server::{Forebay, forebay_binary};
 /// The longest that a test waits for an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Each transaction in which Forebay writes calls this function once.
+/// Each transaction in which Forebay writes calls this function before and after the writes.
 const WRITE_STATEMENT: &str = "pg_current_xact_id_if_assigned";
 
 /// Write-behind pauses for at least this time between two rounds.
@@ -149,7 +149,7 @@ impl Database {
         write(client);
         client.await_figure("behind_pending_keys", 0);
         let rounds = began.elapsed().div_duration_f64(BETWEEN_ROUNDS) as u64 + 2;
-        let transactions = self.statement_count(WRITE_STATEMENT);
+        let transactions = self.statement_count(WRITE_STATEMENT) / 2;
         assert!((1..=rounds).contains(&transactions), "{transactions} transactions in at most {rounds} rounds");
     }
 

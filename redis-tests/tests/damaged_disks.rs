@@ -52,9 +52,11 @@ const SUMMARY: &str = "raft.redb.summary";
 const LOG_MARK: &str = "raft.redb.mark";
 const JOURNAL: &str = "pending-writes";
 const JOURNAL_MARK: &str = "pending-writes.mark";
+const JOURNAL_CLUSTER: &str = "pending-writes.cluster";
 const LETTERS: &str = "dead-letters.jsonl";
 const LETTERS_MARK: &str = "dead-letters.jsonl.mark";
-const FILES: [&str; 9] = [JOURNAL, JOURNAL_MARK, LETTERS, LETTERS_MARK, LOG, SUMMARY, LOG_MARK, NODE_ID, RELEASE];
+const FILES: [&str; 10] =
+    [JOURNAL, JOURNAL_MARK, JOURNAL_CLUSTER, LETTERS, LETTERS_MARK, LOG, SUMMARY, LOG_MARK, NODE_ID, RELEASE];
 
 /// In place of a file's name.
 const ALL: &str = "*";
@@ -165,7 +167,7 @@ fn expected(file: &str, damage: Damage) -> (bool, &'static str) {
         (JOURNAL_MARK | LOG_MARK | LETTERS | LETTERS_MARK, ReadOnly | NoPermission) => (true, "denied"),
         (ALL, _) => (false, "Read-only file system"),
         (NODE_ID, Removed) => (true, "is missing"),
-        (_, Flipped) | (SUMMARY | NODE_ID | RELEASE, Cut) => (true, "is damaged"),
+        (_, Flipped) | (JOURNAL_CLUSTER | SUMMARY | NODE_ID | RELEASE, Cut) => (true, "is damaged"),
         (_, NoSpace) => (true, "No space left"),
         // Nothing is lost: the file is not needed, or the node writes it again.
         _ => (true, ""),

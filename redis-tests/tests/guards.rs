@@ -61,7 +61,7 @@ fn disabled_commands_are_refused_alone_in_pipelines_and_in_transactions() {
     assert!(replies[1].is_error("ERR") && replies[4].is_error("EXECABORT"), "{replies:?}");
     assert_eq!(replies[5..], [Reply::ok(), Reply::bulk("v")]);
     let deleted = http::request(loopback(node.ports().http), "DELETE", "/api?key=k", "").expect("a response");
-    assert!(deleted.body.contains("--disable-commands"), "{deleted:?}");
+    assert!(deleted.status == 403 && deleted.body.contains("--disable-commands"), "{deleted:?}");
     assert_eq!(client.command("GET k"), Reply::bulk("v"));
 }
 

@@ -81,7 +81,8 @@ fn with_behind_refused_writes_become_dead_letters_and_a_missing_privilege_makes_
     let database = Database::start(SCHEMA);
     let mut server = start(&database, "behind");
     let mut client = server.connect();
-    let refused = refused(&database);
+    // A write of only unknown fields is refused at once.
+    let refused: Vec<_> = refused(&database).into_iter().filter(|(_, reason)| !reason.contains("field")).collect();
     for command in refused.iter().map(|(command, _)| command.as_str()).chain(["HSET user:7 name Eva"]) {
         assert!(!client.command(command).is_error(""), "{command}");
     }

@@ -16,6 +16,7 @@ const CLUSTER: &str = "forebay-cluster";
 const NODE: &str = "forebay-node";
 const INCARNATION: &str = "forebay-incarnation";
 const EPOCH: &str = "forebay-epoch";
+const ADDRESSEE: &str = "forebay-to";
 
 /// How a node or a frontend identifies itself when it opens a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub enum CallerRefusal {
     Cluster { theirs: ClusterId, ours: ClusterId },
     #[error("this node is not a member of a cluster yet")]
     NotYet,
+    #[error("the stream is meant for node {0}, which no longer has this address")]
+    Addressee(NodeNumber),
     #[error("the caller does not identify itself ({0})")]
     Unidentified(&'static str),
 }
@@ -61,11 +64,20 @@ impl Hello {
         request
     }
 
+    /// As [`Self::request`], for a stream that only the member `to` may accept. After a restart,
+    /// another member may have its address.
+    pub(crate) fn request_for<T>(&self, to: NodeNumber, message: T) -> Request<T> {
+        let mut request = self.request(message);
+        request.metadata_mut().insert(ADDRESSEE, to.0.into());
+        request
+    }
+
     /// Reads the caller's identity, and checks that it belongs to this cluster.
     ///
     /// # Errors
-    /// When the caller belongs to another cluster, speaks another version, or does not identify
-    /// itself. Also when this node is not a member of a cluster yet (`here` is `None`).
+    /// When the caller belongs to another cluster, speaks another version, does not identify
+    /// itself, or means another member. Also when this node is not a member of a cluster yet
+    /// (`here` is `None`).
     pub(crate) fn read(metadata: &MetadataMap, here: Option<&Hello>) -> Result<Hello, CallerRefusal> {
         let version = text(metadata, PROTOCOL)?;
         if version.parse() != Ok(PEER_PROTOCOL) {
@@ -75,6 +87,10 @@ impl Hello {
         let ours = here.ok_or(CallerRefusal::NotYet)?.cluster;
         if cluster != ours {
             return Err(CallerRefusal::Cluster { theirs: cluster, ours });
+        }
+        let addressee = metadata.get(ADDRESSEE).map(|_| number(metadata, ADDRESSEE)).transpose()?.map(NodeNumber);
+        if let Some(other) = addressee.filter(|meant| here.and_then(|here| here.number) != Some(*meant)) {
+            return Err(CallerRefusal::Addressee(other));
         }
         Ok(Hello {
             cluster,

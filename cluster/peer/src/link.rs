@@ -13,6 +13,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use forebay_proto::peer::Batch;
 use forebay_proto::peer::peer_client::PeerClient;
+use forebay_slots::NodeNumber;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -422,14 +423,14 @@ impl Link {
     }
 
     /// Opens a replication feed to the node.
-    pub(crate) async fn open_feed(&self) -> Result<Feed, FeedError> {
+    pub(crate) async fn open_feed(&self, to: NodeNumber) -> Result<Feed, FeedError> {
         let hello = (*self.settings.hello.lock()).ok_or(FeedError::NotYet)?;
         let channel = self.channel().await.map_err(|error| FeedError::Unreachable(in_words(&error)))?;
         let mut client = limited(PeerClient::new(channel));
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
         let stream =
-            client.feed(hello.request(feed::outgoing(frames))).await.map_err(|status| match status.code() {
+            client.feed(hello.request_for(to, feed::outgoing(frames))).await.map_err(|status| match status.code() {
                 Code::PermissionDenied | Code::FailedPrecondition => FeedError::Refused(status.message().to_owned()),
                 _ => FeedError::Unreachable(refusal::of(&status, self.settings.access.tls.is_some())),
             })?;

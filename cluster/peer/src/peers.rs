@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
+use forebay_slots::NodeNumber;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -80,13 +81,13 @@ impl Peers {
         }
     }
 
-    /// Opens a replication feed to the node at `address`.
+    /// Opens a replication feed to the member `to` at `address`.
     ///
     /// # Errors
-    /// When the node cannot be reached, or refuses the feed. Also when this node has no identity
-    /// yet ([`Self::introduce`]).
-    pub fn open_feed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Feed, FeedError>> {
-        async move { self.link(&self.links, address, false).open_feed().await }.boxed()
+    /// When the node cannot be reached, is another member, or refuses the feed. Also when this node
+    /// has no identity yet ([`Self::introduce`]).
+    pub fn open_feed<'a>(&'a self, to: NodeNumber, address: &'a str) -> BoxFuture<'a, Result<Feed, FeedError>> {
+        async move { self.link(&self.links, address, false).open_feed(to).await }.boxed()
     }
 
     /// The statistics of the calls of all threads, by the address of the node. An address begins

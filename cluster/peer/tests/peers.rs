@@ -21,6 +21,9 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
+/// The member that `serve` starts.
+const SERVER: NodeNumber = NodeNumber(2);
+
 fn hello(cluster: ClusterId, number: u32) -> Hello {
     Hello { cluster, number: Some(NodeNumber(number)), incarnation: Incarnation(u64::from(number)), epoch: 1 }
 }
@@ -213,14 +216,14 @@ async fn a_node_of_another_cluster_is_refused_with_the_reason() {
         panic!("the node answered a caller of another cluster");
     };
     assert!(reason.contains(&CLUSTER.to_string()) && reason.contains(&ClusterId([8; 16]).to_string()), "{reason}");
-    assert!(matches!(within(stranger.open_feed(&address)).await, Err(FeedError::Refused(_))));
+    assert!(matches!(within(stranger.open_feed(SERVER, &address)).await, Err(FeedError::Refused(_))));
 }
 
 #[tokio::test]
 async fn frames_arrive_in_order_and_both_ends_close_together() {
     let (address, mut server) = serve().await;
     let peers = peers(CLUSTER, 1);
-    let mut feed = within(peers.open_feed(&address)).await.expect("a feed");
+    let mut feed = within(peers.open_feed(SERVER, &address)).await.expect("a feed");
     for number in 0..1_000u32 {
         let frame = Bytes::copy_from_slice(&number.to_le_bytes());
         within(feed.outgoing.send(frame.clone())).await.expect("sent");
@@ -234,6 +237,13 @@ async fn frames_arrive_in_order_and_both_ends_close_together() {
 #[tokio::test]
 async fn a_refused_feed_names_the_reason() {
     let (address, _server) = serve().await;
-    let refused = within(peers(CLUSTER, 9).open_feed(&address)).await.expect_err("refused");
+    let refused = within(peers(CLUSTER, 9).open_feed(SERVER, &address)).await.expect_err("refused");
     assert_eq!(refused.to_string(), "the node refuses: no feeds of node 9");
+}
+
+#[tokio::test]
+async fn a_feed_for_another_member_is_refused() {
+    let (address, _server) = serve().await;
+    let refused = within(peers(CLUSTER, 1).open_feed(NodeNumber(77), &address)).await.expect_err("refused");
+    assert!(refused.to_string().contains("meant for node 77"), "{refused}");
 }

@@ -199,6 +199,35 @@ impl ClusterState {
         usize::from(self.copies)
     }
 
+    /// The number of nodes that can store each slot: [`Self::copies`], or fewer in a smaller
+    /// cluster. A lost member counts, because no operator has decided that the cluster should be
+    /// smaller.
+    pub fn wanted_copies(&self) -> usize {
+        let stays = |member: &&Member| !matches!(member.standing, Standing::Draining | Standing::Drained);
+        self.copies().min(self.members().filter(|member| member.description.weight > 0).filter(stays).count())
+    }
+
+    /// The members that are down, and without which the planned placement has fewer than `needed`
+    /// nodes for some slot. Empty if too few members are up to replace them.
+    pub fn missed_members(&self, needed: usize) -> Vec<NodeNumber> {
+        let down: Vec<_> =
+            self.members().filter(|member| member.standing == Standing::Down).map(|member| member.number).collect();
+        let up = self.members().filter(|member| member.standing == Standing::Up && member.is_assignable()).count();
+        if down.is_empty() || needed < 2 || up < needed {
+            return Vec::new();
+        }
+        let is_missed = |number: &NodeNumber| {
+            let mut planned = self.target.iter().map(|(_, holders)| holders).filter(|holders| holders.contains(number));
+            planned.any(|holders| holders.iter().filter(|holder| !down.contains(holder)).count() < needed)
+        };
+        down.iter().copied().filter(is_missed).collect()
+    }
+
+    /// True if the cluster has two members. Only one of them votes, so it cannot be replaced.
+    pub fn is_a_pair(&self) -> bool {
+        self.members().filter(|member| member.standing != Standing::Drained).count() == 2
+    }
+
     /// All members, in the order of their numbers.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()

@@ -165,6 +165,12 @@ impl Topology {
         self.at(self.owners[usize::from(slot)])
     }
 
+    /// The position of the slot's owner in [`Self::nodes`].
+    #[inline]
+    pub fn owner_index(&self, slot: u16) -> Option<usize> {
+        Some(self.owners[usize::from(slot)]).filter(|index| *index != NO_OWNER).map(usize::from)
+    }
+
     /// The node that serves `slot`, or the one that will probably serve it soon. `CLUSTER SLOTS`
     /// and similar replies name this node, because they cannot list a slot without one.
     pub fn owner_or_heir_of(&self, slot: u16) -> Option<&Node> {

@@ -105,17 +105,22 @@ impl Admin {
     }
 
     /// Finds the member that `name` stands for: its number, its id or the beginning of its id, or
-    /// the `host:port` of its peer port.
+    /// the `host:port` of its peer port. If several members have had the address, it stands for
+    /// the newest one.
     ///
     /// # Errors
     /// As [`Admin::status`]. Also when no member matches, or several do.
     pub async fn find(&self, name: &str) -> Result<Member, AdminError> {
+        self.find_all(name).await?.pop().ok_or_else(|| no_node(name))
+    }
+
+    /// The members that `name` stands for, the oldest first. They all have the same address.
+    async fn find_all(&self, name: &str) -> Result<Vec<Member>, AdminError> {
         let state = self.status().await?.state;
-        let mut found = state.members().filter(|member| is_meant(member, name));
-        match (found.next(), found.next()) {
-            (Some(member), None) => Ok(member.clone()),
-            (Some(_), Some(_)) => Err(AdminError::Refused(format!("{name} matches several nodes"))),
-            (None, _) => Err(AdminError::Refused(format!("there is no node {name}"))),
+        let found: Vec<_> = state.members().filter(|member| is_meant(member, name)).cloned().collect();
+        match found.len() < 2 || found.iter().all(|member| member.description.peer_address() == name) {
+            true => Ok(found),
+            false => Err(AdminError::Refused(format!("{name} matches several nodes"))),
         }
     }
 
@@ -128,13 +133,27 @@ impl Admin {
         self.propose(Change::Drain { number }).await
     }
 
-    /// Removes a member, which must be drained, down or lost.
+    /// Removes a member, which must be drained, down or lost. If several members have had an
+    /// address, it stands for the oldest one.
     ///
     /// # Errors
     /// As [`Admin::find`] and [`Admin::propose`].
     pub async fn remove(&self, name: &str) -> Result<Applied, AdminError> {
-        let number = self.find(name).await?.number;
+        let number = self.find_all(name).await?.first().ok_or_else(|| no_node(name))?.number;
         self.propose(Change::Remove { number }).await
+    }
+
+    /// Asks the node to give up its cluster, and to form a new one with its data.
+    ///
+    /// # Errors
+    /// As [`Admin::status`]. Also when the node's cluster works.
+    pub fn recover(&self) -> BoxFuture<'_, Result<(), AdminError>> {
+        async move {
+            let reply = service::client(self.channel.clone()).recover(service::request(None, &())).await;
+            let refusal: Result<Option<String>, _> = reply.and_then(|reply| wire::decode(&reply.into_inner().content));
+            refusal.map_err(|status| self.unreachable(&status))?.map_or(Ok(()), |why| Err(AdminError::Refused(why)))
+        }
+        .boxed()
     }
 
     /// Begins to distribute the slots anew.
@@ -265,6 +284,10 @@ fn unreachable(address: &str, status: &tonic::Status, has_tls: bool) -> AdminErr
         Some(_) => AdminError::Refused(format!("{address}: {problem}")),
         None => AdminError::Unreachable { address: address.to_owned(), problem },
     }
+}
+
+fn no_node(name: &str) -> AdminError {
+    AdminError::Refused(format!("there is no node {name}"))
 }
 
 fn is_meant(member: &Member, name: &str) -> bool {

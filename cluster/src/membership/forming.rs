@@ -201,6 +201,11 @@ impl Candidates {
         heard.chain(self.reported.values()).chain(former).cloned().collect()
     }
 
+    /// Decides to form a cluster, regardless of other nodes.
+    pub(super) fn form_alone(&mut self) {
+        self.forms = Some(ClusterId(rand::random()));
+    }
+
     /// The next step. A decision to form a cluster is part of every greeting from now on, and is
     /// never changed.
     pub(super) fn next(&mut self) -> Next {

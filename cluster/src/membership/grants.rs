@@ -224,6 +224,11 @@ impl Grants {
         older(&self.down_since, self.timing.lose_after, now)
     }
 
+    /// True if the member has been lost for so long that it would be lost in any cluster.
+    pub(super) fn is_long_lost(&self, number: NodeNumber, now: Instant) -> bool {
+        older(&self.lost_since, self.timing.lose_after, now).contains(&number)
+    }
+
     /// The members to be removed, because they have been lost, or drained and silent, for too long.
     pub(super) fn forgotten(&self, now: Instant) -> Vec<NodeNumber> {
         let away = [&self.lost_since, &self.drained_since];

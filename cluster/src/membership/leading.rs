@@ -17,7 +17,7 @@ use super::node::{Node, RaftNode};
 use super::raft::{Command, Metrics, number_of, raft_id};
 use super::voters::{self, Elector};
 use crate::slots::NodeNumber;
-use crate::state::{Change, ClusterState};
+use crate::state::{Change, ClusterState, Standing};
 
 type Members = ChangeMembers<u64, BasicNode>;
 
@@ -54,15 +54,20 @@ impl Node {
                 }
                 let silent = grants.newly_silent(&state, now).into_iter();
                 let down = silent.map(|(number, incarnation)| Change::Down { number, incarnation });
-                let lost = grants.lost(now).into_iter().map(|number| Change::Lose { number });
+                let missed = state.missed_members(usize::from(self.min_acks).min(state.copies()));
+                let lost: BTreeSet<_> = grants.lost(now).into_iter().chain(missed).collect();
+                let lost = lost.into_iter().map(|number| Change::Lose { number });
                 let forgotten = grants.forgotten(now).into_iter().map(|number| Change::Remove { number });
                 down.chain(lost).chain(forgotten).collect::<Vec<_>>()
             };
             for change in changes {
                 self.propose_as_leader(change);
             }
+            // A member that was lost early, for the sake of writes, may be back soon. Until then,
+            // the cluster keeps its number of votes.
+            let may_return = |number| self.min_acks > 1 && !raft_node.grants.lock().is_long_lost(number, now);
             if !is_changing.load(Ordering::Relaxed)
-                && let Some((members, retain)) = next_change(&raft_node.metrics(), &state)
+                && let Some((members, retain)) = next_change(&raft_node.metrics(), &state, &may_return)
             {
                 self.change_raft(members, retain, &is_changing);
             }
@@ -74,7 +79,8 @@ impl Node {
         let (mut roles, mut states) = (raft_node.raft.server_metrics(), self.state.subscribe());
         let leads = roles.borrow_and_update().state == ServerState::Leader;
         let state = Arc::clone(&states.borrow_and_update());
-        let is_alone = || state.members().count() == 1 && next_change(&raft_node.metrics(), &state).is_none();
+        let is_alone =
+            || state.members().count() == 1 && next_change(&raft_node.metrics(), &state, &|_| false).is_none();
         if !leads || is_alone() {
             tokio::select! {
                 _ = roles.changed() => {}
@@ -123,8 +129,12 @@ impl Node {
 
 /// The next change that brings Raft's members and voters in line with the members of the cluster.
 /// `None` if there is nothing to change. The flag is true if voters that lose their vote stay as
-/// learners, which still receive the log.
-fn next_change(metrics: &Metrics, state: &ClusterState) -> Option<(Members, bool)> {
+/// learners, which still receive the log. A lost member that `may_return` counts as down.
+fn next_change(
+    metrics: &Metrics,
+    state: &ClusterState,
+    may_return: &dyn Fn(NodeNumber) -> bool,
+) -> Option<(Members, bool)> {
     let membership = metrics.membership_config.membership();
     let present: BTreeSet<NodeNumber> = membership.nodes().map(|(id, _)| number_of(*id)).collect();
     let missing = state.members().filter(|member| !present.contains(&member.number));
@@ -133,7 +143,12 @@ fn next_change(metrics: &Metrics, state: &ClusterState) -> Option<(Members, bool
     if !missing.is_empty() {
         return Some((ChangeMembers::AddNodes(missing), true));
     }
-    let electors: Vec<Elector> = state.members().map(|member| elector(metrics, member)).collect();
+    let mut electors: Vec<Elector> = state.members().map(|member| elector(metrics, member)).collect();
+    for elector in &mut electors {
+        if elector.standing == Standing::Lost && may_return(elector.number) {
+            elector.standing = Standing::Down;
+        }
+    }
     let voters: BTreeSet<u64> = voters::choose(&electors).into_iter().map(raft_id).collect();
     let present_voters: BTreeSet<u64> = membership.voter_ids().collect();
     let is_joint = membership.get_joint_config().len() > 1;
@@ -158,9 +173,8 @@ impl RaftNode {
     /// is none.
     pub(super) async fn transfer_leadership(&self, state: &ClusterState) {
         let metrics = self.metrics();
-        let others = state
-            .members()
-            .filter(|member| member.standing == crate::state::Standing::Up && member.number != self.identity.number);
+        let others =
+            state.members().filter(|member| member.standing == Standing::Up && member.number != self.identity.number);
         let voters = others.filter(|member| is_voter(&metrics, member.number)).map(|member| raft_id(member.number));
         let matched = |id: &u64| {
             metrics.replication.as_ref().and_then(|all| all.get(id)).copied().flatten().map(|matched| matched.index)

@@ -181,18 +181,26 @@ impl Node {
             }
         }
         self.raise_first_level(raft_node, copies).await;
-        self.restore_groups(raft_node).await;
+        self.restore(raft_node).await;
         Ok(())
     }
 
-    /// Applies the groups of a lost log again. This comes before the node joins and gets slots,
-    /// because pending writes without a group would become dead letters.
-    async fn restore_groups(&self, raft_node: &RaftNode) {
-        let Some(groups) = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref()) else { return };
-        let change = Change::SetGroups { text: groups.text.clone(), over: Some(0) };
-        let command = Command::Change { id: rand::random(), change };
-        while !matches!(self.write(raft_node, command.clone(), self.timing.proposal).await, AttemptResult::Applied(_)) {
-            tokio::time::sleep(self.timing.heartbeat).await;
+    /// Applies the groups of a lost log again, and the checkpoints of a former cluster. This comes
+    /// before the node joins and gets slots, because pending writes without a group would become
+    /// dead letters.
+    async fn restore(&self, raft_node: &RaftNode) {
+        let groups = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref());
+        let groups = groups.map(|groups| Change::SetGroups { text: groups.text.clone(), over: Some(0) });
+        let checkpoints = self.succession.as_ref().map(|succession| succession.checkpoints.clone());
+        let checkpoints = checkpoints.map(|memories| Change::CallIn { groups: Vec::new(), memories });
+        for change in groups.into_iter().chain(checkpoints) {
+            let command = Command::Change { id: rand::random(), change };
+            while !matches!(
+                self.write(raft_node, command.clone(), self.timing.proposal).await,
+                AttemptResult::Applied(_)
+            ) {
+                tokio::time::sleep(self.timing.heartbeat).await;
+            }
         }
     }
 

@@ -31,6 +31,10 @@ pub(super) struct Node {
     pub(super) seeds: Seeds,
     pub(super) copies: u8,
     pub(super) placement: Placement,
+    /// See [`MembershipConfig`](super::MembershipConfig) for these two.
+    pub(super) min_acks: u8,
+    pub(super) succession: Option<super::Succession>,
+    pub(super) recovery_requested: tokio::sync::Notify,
     pub(super) channels: Arc<Channels>,
     pub(super) book: Arc<AddressBook>,
     pub(super) lease: Arc<Lease>,

@@ -12,35 +12,69 @@
 //! 4. Without a summary, the node cannot know which rule applies. It then refuses to start.
 //!
 //! A missing log is not damage: an operator removes the log to start the node as a new one.
+//!
+//! An operator can also let a node give up its cluster ([`Succession`]). The node then forms a new
+//! cluster, as an only member does after its log was damaged. The new cluster has another id, so it
+//! refuses nodes with a log of the former one.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 
 use tracing::{error, warn};
 
 use super::disk::{self, Contents, Disk, DiskError};
 use super::summary::Summary;
 use crate::files::{self, Watermark};
+use crate::state::{ClusterId, ClusterState};
 use crate::topology::NodeId;
 
 /// The groups of a lost log are saved as `raft.redb.groups-TIME`.
 pub const SAVED_GROUPS: &str = "groups";
+
+/// The parts of a cluster that a new one takes over.
+#[derive(Debug)]
+pub struct Succession {
+    /// The new cluster gets the groups, the placement and the number of copies of this state.
+    pub former: Arc<ClusterState>,
+    /// The checkpoints to keep, so that the change feeds go on with their replication slots.
+    pub checkpoints: Vec<(String, String)>,
+}
+
+impl Succession {
+    pub(super) fn summary(&self, id: &NodeId) -> Summary {
+        Summary::abandoned(id, &self.former)
+    }
+}
 
 /// The open log, and its summary.
 pub(super) struct Opened {
     pub(super) disk: Disk,
     pub(super) contents: Contents,
     pub(super) summary: Option<Summary>,
+    /// The cluster of the log or of the summary, even if they are replaced now.
+    pub(super) former_cluster: Option<ClusterId>,
 }
 
-/// Opens or creates the log of the node `id`. Without a directory, the log is in memory. Blocks.
-pub(super) fn open(directory: Option<&Path>, id: &NodeId) -> Result<Opened, DiskError> {
+/// Opens or creates the log of the node `id`. Without a directory, the log is in memory. With
+/// `abandoned`, an existing log is removed first, and this summary takes its place. Blocks.
+pub(super) fn open(directory: Option<&Path>, id: &NodeId, abandoned: Option<Summary>) -> Result<Opened, DiskError> {
     let Some(directory) = directory else {
-        return Disk::open(None).map(|(disk, contents)| Opened { disk, contents, summary: None });
+        return Disk::open(None).map(|(disk, contents)| Opened {
+            disk,
+            contents,
+            summary: abandoned,
+            former_cluster: None,
+        });
     };
     let path = directory.join(disk::FILE);
+    if let Some(summary) = abandoned {
+        summary.store(directory).map_err(failure(&Summary::path(directory)))?;
+        remove(&path)?;
+    }
     let mut summary = read_summary(directory)?;
+    let of_summary = summary.as_ref().map(|summary| summary.cluster);
     if !path.try_exists().map_err(failure(&path))? {
         if let Some(summary) = summary.take_if(|summary| !summary.is_log_lost) {
             forget(directory, &summary)?;
@@ -54,7 +88,8 @@ pub(super) fn open(directory: Option<&Path>, id: &NodeId) -> Result<Opened, Disk
         }
         (opened, _) => opened?,
     };
-    Ok(Opened { disk, contents, summary })
+    let former_cluster = contents.identity.as_ref().map(|identity| identity.cluster).or(of_summary);
+    Ok(Opened { disk, contents, summary, former_cluster })
 }
 
 /// Opens the log. redb takes a file without content for a new one, but the summary knows better.
@@ -118,10 +153,13 @@ fn save_groups(log: &Path, summary: &Summary) -> Result<String, DiskError> {
 }
 
 fn remove_watermark(log: &Path) -> Result<(), DiskError> {
-    let path = Watermark::path_of(log);
-    match fs::remove_file(&path) {
+    remove(&Watermark::path_of(log))
+}
+
+fn remove(path: &Path) -> Result<(), DiskError> {
+    match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| files::sync_directory_of(&path)).map_err(failure(&path)),
+        removed => removed.and_then(|()| files::sync_directory_of(path)).map_err(failure(path)),
     }
 }
 

@@ -76,6 +76,19 @@ pub struct Status {
     pub state: ClusterState,
 }
 
+impl Status {
+    /// The reason why the node must not give up its cluster, if there is one.
+    pub fn refusal_to_recover(&self) -> Option<String> {
+        if self.number.is_none() {
+            return Some(format!("this node is not a member of a cluster: {}", self.phase));
+        }
+        let is_in_touch = self.lease.is_none_or(|left| !left.is_zero());
+        is_in_touch.then(|| {
+            "this node's cluster works, so there is nothing to recover\n  hint: take a lost node out with `forebay cluster remove`".to_owned()
+        })
+    }
+}
+
 impl Node {
     pub(super) fn status(&self) -> Status {
         let now = Instant::now();
@@ -213,6 +226,16 @@ impl MembershipService for MembershipHandler {
     async fn list_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
         self.open(request)?;
         Ok(Response::new(reply(&self.groups()?.list())))
+    }
+
+    async fn recover(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.check_password(&Credentials::of(&request)?)?;
+        self.open(request)?;
+        let refusal = self.node.status().refusal_to_recover();
+        if refusal.is_none() {
+            self.node.recovery_requested.notify_one();
+        }
+        Ok(Response::new(reply(&refusal)))
     }
 
     async fn watch(&self, request: Request<MembershipRequest>) -> Result<Response<Self::WatchStream>, tonic::Status> {

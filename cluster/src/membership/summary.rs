@@ -28,6 +28,13 @@ pub(super) struct Summary {
 }
 
 impl Summary {
+    /// The summary of a node that gives up its cluster. It lists no other members, so the node does
+    /// not wait for them.
+    pub(super) fn abandoned(id: &NodeId, state: &ClusterState) -> Summary {
+        let (cluster, epoch, groups) = (state.cluster(), state.epoch(), state.groups().cloned());
+        Summary { id: id.clone(), cluster, epoch, others: Vec::new(), groups, is_log_lost: true }
+    }
+
     pub(super) fn path(directory: &Path) -> PathBuf {
         files::with_suffix(&directory.join(disk::FILE), "summary")
     }

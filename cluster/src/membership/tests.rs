@@ -104,6 +104,8 @@ impl NodeSetup {
             bootstrap_expect: expect,
             copies: 2,
             placement: Default::default(),
+            min_acks: 1,
+            succession: None,
             access: Access::default(),
             timing: self.timing,
         };

@@ -1,6 +1,6 @@
 //! A node as a process that the test starts, kills, pauses and restarts.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -110,9 +110,20 @@ impl Node {
         assert!(self.child.is_none(), "{self} runs");
         let (old, new) = (std::mem::replace(&mut self.program, program.to_owned()), program.as_os_str());
         // Within a network namespace, the program is an argument of `ip`.
-        let replaced = |word: &OsStr| if word == old { new.to_owned() } else { word.to_owned() };
-        let mut command = Command::new(replaced(self.command.get_program()));
-        command.args(self.command.get_args().map(replaced)).stdin(Stdio::null());
+        self.change_words(|_, word| if word == old { new.to_owned() } else { word.to_owned() });
+    }
+
+    /// Replaces the value of a flag, from the next start on.
+    pub fn replace_arg(&mut self, flag: &str, value: &str) {
+        self.change_words(|before, word| if before == flag { value.into() } else { word.to_owned() });
+    }
+
+    /// Replaces each word of the command. `change` also gets the word before it.
+    fn change_words(&mut self, change: impl Fn(&OsStr, &OsStr) -> OsString) {
+        let program = self.command.get_program();
+        let mut command = Command::new(change(OsStr::new(""), program));
+        let pairs = std::iter::once(program).chain(self.command.get_args()).zip(self.command.get_args());
+        command.args(pairs.map(|(before, word)| change(before, word))).stdin(Stdio::null());
         for (name, value) in self.command.get_envs() {
             match value {
                 Some(value) => command.env(name, value),
@@ -155,6 +166,20 @@ impl Node {
     /// True if `/ready` returns 200.
     pub fn is_ready(&self) -> bool {
         http::status(socket(self.address, PORTS.http), "/ready") == Some(200)
+    }
+
+    /// Waits until `/settled` returns 200.
+    ///
+    /// # Panics
+    /// When the time limit is over before that.
+    pub fn await_settled(&self) {
+        let is_settled = || http::status(socket(self.address, PORTS.http), "/settled") == Some(200);
+        assert!(eventually(TIMEOUT, is_settled), "{self} does not settle");
+    }
+
+    /// Sends SIGHUP.
+    pub fn hang_up(&self) {
+        self.signal(Signal::HUP);
     }
 
     /// The reason that `/ready` gives while the node is not ready.

@@ -4,6 +4,7 @@
 mod drain;
 mod groups;
 mod placement;
+mod recover;
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -14,6 +15,7 @@ use forebay_cluster::state::{Applied, Change, ClusterState, Member, Placement};
 use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
+use crate::cluster::health::PAIR;
 use crate::config::{ClusterAction, Config};
 
 pub use groups::administer_groups;
@@ -40,7 +42,9 @@ pub enum AdministerError {
     #[error("{0}")]
     Refused(String),
     /// `forebay cluster status` has printed what the node knows, which may be out of date.
-    #[error("{node} is cut off from its cluster\n  hint: name another node with --node")]
+    #[error(
+        "{node} is cut off from its cluster\n  hint: name another node with --node. If most nodes have lost their disks, see `forebay cluster recover`"
+    )]
     CutOff { node: String },
 }
 
@@ -60,6 +64,7 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
         ClusterAction::Remove { node } => print_result(&admin.remove(node).await?),
         ClusterAction::Rebalance => print_result(&admin.rebalance().await?),
         ClusterAction::Place(placement) => placement::place(&admin, *placement).await,
+        ClusterAction::Recover { is_confirmed } => recover::recover(&admin, config, *is_confirmed).await,
         ClusterAction::FinishUpgrade => {
             let release = admin.finish_upgrade().await?;
             Ok(writeln!(
@@ -128,6 +133,9 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
         (orphaned, syncing) => {
             writeln!(out, "{syncing} replicas of slots are being filled, {orphaned} slots have no owner")?;
         }
+    }
+    if state.is_a_pair() {
+        writeln!(out, "warning: {PAIR}")?;
     }
     match unfinished_upgrade(state) {
         Some(step) => writeln!(out, "the upgrade is not finished: {step}"),

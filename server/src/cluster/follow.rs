@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use forebay_cluster::membership::Membership;
@@ -25,14 +26,23 @@ pub async fn follow(node: Arc<Node>, membership: Arc<Membership>, replication: A
     let mut groups = Follower::new(Arc::clone(&node));
     // The number and the state that were applied last.
     let mut before: Option<(NodeNumber, Arc<ClusterState>)> = None;
+    let mut is_adopted = false;
     loop {
-        let state = Arc::clone(&states.borrow_and_update());
+        // In this order, the state is at least as new as the one that gave the node its number.
         let number = *numbers.borrow_and_update();
+        let state = Arc::clone(&states.borrow_and_update());
         // This comes before the roles, so that the node serves its new slots by this state's
         // groups.
         groups.take(&state).await;
+        if number.is_some() && !std::mem::replace(&mut is_adopted, true) {
+            behind::adopt(&node.writes.behind, state.cluster(), membership.former_cluster()).await;
+        }
         node.writes.behind.follow(&state);
-        node.member().into_iter().for_each(|member| member.follow_level(&state));
+        if let Some(member) = node.member() {
+            member.follow_level(&state);
+            let needed = usize::from(member.min_acks).min(state.wanted_copies());
+            replication.needed_replicas.store(needed.saturating_sub(1), Relaxed);
+        }
         match number {
             Some(number) => {
                 let old = before.as_ref().filter(|(known, _)| *known == number).map(|(_, state)| &**state);

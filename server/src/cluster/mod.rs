@@ -10,8 +10,10 @@ mod follow;
 mod formats;
 mod former;
 mod frontend;
+pub mod health;
 pub mod replication;
 mod start;
+pub mod survivor;
 mod thread;
 
 use std::sync::Arc;
@@ -59,6 +61,7 @@ pub struct Member {
     pub replication: Arc<Replication>,
     pub hot: Hot,
     pub formats: Formats,
+    pub health: health::Health,
     /// The time for which this node may serve its slots.
     pub lease: Arc<Lease>,
     /// `--min-acks`: the number of nodes, including the owner, that must have a write before it is

@@ -10,7 +10,7 @@ use forebay_cluster::membership::Membership;
 use forebay_cluster::peer;
 use forebay_cluster::state::Change;
 use forebay_resp::{Args, Reply};
-use forebay_store::{EvictionObserver, Garbage, Keyspace, Store, UnixMillis};
+use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
 use tracing::debug;
 
 use crate::client::clients::Client;
@@ -19,7 +19,8 @@ use crate::command::call::Call;
 use crate::command::spec::Run;
 use crate::command::table::Table;
 use crate::node::Node;
-use crate::replication::{Feed, Host, Opener, Replication};
+use crate::replication::{Feed, Host, Opener, Replication, Shortage};
+use crate::upkeep::eviction;
 
 /// The owner proposes that the cluster counts complete replicas as in sync. This is the pause
 /// between two proposals. All replicas on a node that become complete during the pause share one
@@ -74,6 +75,14 @@ impl Host for ReplicationHost {
         let mut garbage = garbage;
         self.node.reclaimer.take_over(&mut garbage);
     }
+
+    fn shortage(&self, owner: NodeNumber) -> Option<Shortage> {
+        eviction::shortage(&self.node, owner)
+    }
+
+    fn relieve(&self, peer: NodeNumber, shortage: Shortage) {
+        eviction::relieve(&self.node, peer, shortage);
+    }
 }
 
 /// Opens the streams of effects (the changes that replicas apply) to other members.
@@ -91,7 +100,7 @@ impl FeedOpener {
 impl Opener for FeedOpener {
     async fn open(&self, to: NodeNumber) -> Option<Feed> {
         let address = self.node.topology.load().node(to)?.peer_address.clone();
-        match self.node.cluster.as_ref()?.peers.open_feed(&address).await {
+        match self.node.cluster.as_ref()?.peers.open_feed(to, &address).await {
             Ok(feed) => Some(feed.into()),
             Err(error) => {
                 debug!(%to, %error, "no changes can be sent to the replicas on the node for now");
@@ -137,22 +146,5 @@ pub async fn propose_complete_replicas(replication: Arc<Replication>, membership
             let _either = tokio::time::timeout(PROPOSAL_INTERVAL, states.changed()).await;
             tokio::time::sleep(PROPOSAL_INTERVAL).await;
         }
-    }
-}
-
-/// Sends evictions to the replicas. Entries of slots that this node does not serve are evicted only
-/// if no other slot of the same shard (a part of the store) has an entry to evict.
-pub struct Evictions<'n> {
-    pub node: &'n Node,
-    pub replication: &'n Replication,
-}
-
-impl EvictionObserver for Evictions<'_> {
-    fn may_evict(&self, slot: u16) -> bool {
-        self.node.roles.get(slot).serves()
-    }
-
-    fn evicted(&mut self, slot: u16, db: u16, key: &[u8]) {
-        self.replication.record_eviction(slot, db, key);
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::discovery::Seeds;
 use forebay_cluster::listener::PeerPort;
-use forebay_cluster::membership::{Membership, MembershipConfig, Timing};
+use forebay_cluster::membership::{Membership, MembershipConfig, Succession, Timing};
 use forebay_cluster::peer::{Hello, PeerService, Peers};
 use forebay_cluster::state::{Description, Incarnation};
 use forebay_cluster::{Access, Listener, Release};
@@ -62,10 +62,11 @@ pub async fn join(
     ports: Ports,
     listeners: ClusterListeners,
     access: &Access,
+    succession: Option<Succession>,
 ) -> Result<(JoiningMember, Cluster), StartError> {
     let peer_port = listeners.peer.port();
     let seeds = Seeds::new(cluster.join.clone(), cluster.discover.as_ref(), peer_port, cluster.dns_server)?;
-    let is_alone = seeds.is_none();
+    let is_alone = seeds.is_none() || succession.is_some();
     let me = Description {
         id: address.id.clone(),
         host: address.host.clone(),
@@ -86,6 +87,8 @@ pub async fn join(
         bootstrap_expect: cluster.bootstrap_expect,
         copies: cluster.copies,
         placement: cluster.placement,
+        min_acks: cluster.min_acks,
+        succession,
         access: access.clone(),
         timing: Timing::default(),
     };
@@ -97,6 +100,7 @@ pub async fn join(
         replication: Arc::new(Replication::new(Arc::clone(&hot.grants))),
         hot,
         formats: Default::default(),
+        health: Default::default(),
         lease: membership.lease(),
         membership: Arc::clone(&membership),
         min_acks: cluster.min_acks,
@@ -200,6 +204,8 @@ fn start_tasks(node: &Arc<Node>, membership: &Arc<Membership>, tasks: &mut JoinS
     let host = Arc::new(ReplicationHost::new(node()));
     let feeding = replication().keep_feeds(Arc::clone(&host) as Arc<dyn Host>, Arc::new(FeedOpener::new(node())));
     tasks.spawn_on(feeding, background);
+    let watching = super::health::watch(node());
+    tasks.spawn_on(async move { match watching.await {} }, background);
     let revoking = hot::revoke(node());
     tasks.spawn_on(async move { match revoking.await {} }, background);
     let audited = replication();

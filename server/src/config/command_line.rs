@@ -15,6 +15,9 @@ const NODE: &str = "member";
 /// The argument of `forebay cluster placement`. The setting `--placement` has the same values.
 const PLACEMENT: &str = "new-placement";
 
+/// The flag of `forebay cluster recover`.
+const YES: &str = "yes";
+
 /// Arguments of `forebay groups`. No setting has these names.
 const FILE: &str = "groups-file";
 const UNCHECKED: &str = "unchecked";
@@ -82,6 +85,7 @@ fn cluster_task(action: &str, matches: &ArgMatches) -> Task {
             ClusterAction::Place(name.and_then(|name| Placement::of(name)).unwrap_or_default())
         }
         "finish-upgrade" => ClusterAction::FinishUpgrade,
+        "recover" => ClusterAction::Recover { is_confirmed: matches.get_flag(YES) },
         _ => ClusterAction::Status,
     })
 }
@@ -171,6 +175,13 @@ fn cluster() -> Command {
             "finish-upgrade",
             "Use the new features of the nodes' release; earlier releases cannot join any more",
         ))
+        .subcommand(
+            action(
+                "recover",
+                "After most nodes have lost their disks, make the node at --node a new cluster with its data",
+            )
+            .arg(Arg::new(YES).long(YES).action(ArgAction::SetTrue).help("Do not ask for confirmation")),
+        )
 }
 
 fn groups() -> Command {

@@ -83,7 +83,8 @@ pub struct Config {
     pub maxclients: usize,
     /// Bytes; 0 for no limit.
     pub maxmemory: u64,
-    pub maxmemory_policy: EvictionPolicy,
+    /// `None` for the default.
+    pub maxmemory_policy: Option<EvictionPolicy>,
     pub databases: u16,
     pub origin: Option<OriginConfig>,
     pub groups: Vec<GroupConfig>,
@@ -232,7 +233,7 @@ impl Config {
             threads: reader.optional("threads", parse::at_least_one).unwrap_or_else(cores),
             maxclients: reader.value("maxclients", parse::at_least_one),
             maxmemory: reader.value("maxmemory", parse::size),
-            maxmemory_policy: reader.value("maxmemory-policy", parse::policy),
+            maxmemory_policy: reader.optional("maxmemory-policy", parse::policy),
             databases: reader.value("databases", parse::databases),
             origin,
             groups,

@@ -246,7 +246,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "maxmemory-policy",
         "NAME",
         "allkeys-lrfu",
-        "The eviction policy: allkeys-lrfu keeps the keys used most often or most recently; Redis' policies work, too",
+        "The eviction policy: allkeys-lrfu evicts loaded rows and keys with a ttl first; noeviction evicts only loaded rows; Redis' other policies work, too",
     )
     .of_nodes(NO_DATA),
     Setting::new(

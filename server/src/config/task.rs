@@ -41,12 +41,22 @@ pub enum FeedAction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterAction {
     Status,
-    Drain { node: String },
-    Undrain { node: String },
-    Remove { node: String },
+    Drain {
+        node: String,
+    },
+    Undrain {
+        node: String,
+    },
+    Remove {
+        node: String,
+    },
     Rebalance,
     Place(Placement),
     FinishUpgrade,
+    /// Without `is_confirmed`, the command asks first.
+    Recover {
+        is_confirmed: bool,
+    },
 }
 
 /// An action of `forebay groups`.

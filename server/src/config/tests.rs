@@ -40,7 +40,7 @@ fn every_default_is_valid() {
     assert_eq!((config.listeners.port, config.listeners.direct_port), (6379, Some(6380)));
     assert_eq!((config.listeners.http_port, config.listeners.metrics_port), (Some(9999), Some(2112)));
     assert_eq!(config.grace, Duration::from_secs(30));
-    assert_eq!(config.maxmemory_policy, EvictionPolicy::default());
+    assert_eq!(config.maxmemory_policy, None);
     assert_eq!(config.maxclients, 10_000);
     assert!(config.origin.is_none() && config.requirepass.is_none());
 }

@@ -23,6 +23,9 @@ use crate::command::table::Command;
 use crate::hot::Grant;
 use crate::node::clock::Instant;
 
+/// Begins as Redis' reply does.
+const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer than --min-acks nodes have the key's slot; nothing was changed";
+
 /// The event that a request waits for.
 pub enum Wait {
     /// Loads of its keys.
@@ -58,6 +61,9 @@ pub enum Wait {
     /// another node has forwarded the request by a newer topology than this node's. The request is
     /// routed again when the topology reaches this epoch, or after a short time.
     Unsettled { epoch: u64 },
+    /// Replicas, because a write's slot has too few for `--min-acks`. Otherwise as
+    /// [`Wait::Unsettled`].
+    NoReplicas { epoch: u64 },
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
     /// the command's time.
     Sleep(SleepTime),
@@ -144,11 +150,15 @@ impl Engine {
         let command = self.resolved(args);
         let mut clock = self.node.clock.instant();
         match wait {
-            Wait::Unsettled { epoch } => {
+            Wait::Unsettled { epoch } | Wait::NoReplicas { epoch } => {
                 let is_settled = self.wait_for_epoch(epoch, patience).await;
                 session.now = self.node.clock.unix_millis();
                 match (is_settled, session.entry_port) {
                     (true, _) => self.run_again(session, args, reply, load_results),
+                    (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
+                        self.answer_error(&CommandError::text(NO_REPLICAS), reply);
+                        Step::Done
+                    }
                     (false, EntryPort::Peer) => Step::Misplaced { epoch: self.node.topology.load().epoch() },
                     (false, EntryPort::Open | EntryPort::Direct) => {
                         self.answer_error(&CommandError::Down, reply);

@@ -32,6 +32,9 @@ const EVICTIONS_PER_REQUEST: usize = 1024;
 /// too small to make enough room.
 const OVERSHOOT: u64 = 16;
 
+/// The end of the error for a command that `--disable-commands` names.
+pub(crate) const DISABLED: &str = "it is disabled by --disable-commands";
+
 /// The flags of commands that not every client may call, or not at any time.
 const RESTRICTED: Flags = Flags::INTERNAL.union(Flags::PROTECTED).union(Flags::COLLECTION).union(Flags::CLUSTER_MODE);
 
@@ -152,7 +155,7 @@ fn check_unproven_peer(node: &Node, command: &Command) -> Result<(), CommandErro
 /// Begins as ElastiCache's reply does, because client libraries go on without CONFIG after it.
 #[cold]
 fn disabled(command: &Command) -> CommandError {
-    CommandError::from(format!("ERR unknown command '{}', it is disabled by --disable-commands", command.full_name))
+    CommandError::from(format!("ERR unknown command '{}', {DISABLED}", command.full_name))
 }
 
 fn may_debug(node: &Node, session: &Session) -> bool {
@@ -165,7 +168,7 @@ fn may_debug(node: &Node, session: &Session) -> bool {
 
 /// Evicts entries until memory is below `maxmemory`, but at most [`EVICTIONS_PER_REQUEST`]. Returns
 /// true if there is room. Loads call this, too, and do not store the loaded value if there is no
-/// room. If they stored it, reads would fill the memory under `noeviction`.
+/// room.
 #[inline]
 pub(crate) fn make_room(node: &Node, now: UnixMillis) -> bool {
     match node.settings.memory_budget() {
@@ -177,16 +180,22 @@ pub(crate) fn make_room(node: &Node, now: UnixMillis) -> bool {
 /// Evicts a little more than necessary, so that the next requests need not evict.
 #[cold]
 fn evict(node: &Node, budget: u64, now: UnixMillis) -> bool {
-    let (mut evicted, before) = (0, memory::used());
-    while memory::used() > budget && evicted < EVICTIONS_PER_REQUEST {
+    let (mut evicted, before, mark) = (0, memory::used(), eviction::mark(node, budget, now));
+    while memory::used() > mark && evicted < EVICTIONS_PER_REQUEST {
         let step = eviction::step(node, now, EVICTIONS_IN_A_ROW);
         if step.evicted == 0 {
-            return false;
+            // If evictable entries are rare, a later step finds them.
+            if step.exhausted {
+                return false;
+            }
+            break;
         }
         evicted += step.evicted;
     }
     let (limit, used) = (node.settings.maxmemory.load(Relaxed), memory::used());
-    resident::after_eviction(node, before.saturating_sub(used));
+    if evicted > 0 {
+        resident::after_eviction(node, before.saturating_sub(used));
+    }
     used <= limit.max(node.settings.lowering.tolerated(used)) + limit / OVERSHOOT
 }
 

@@ -184,7 +184,7 @@ impl Engine {
             {
                 return false;
             }
-            member.replication.acknowledged(&replicated.recorded, usize::from(member.min_acks) - 1).await
+            member.replication.acknowledged(&replicated.recorded, member.replication.needed_replicas()).await
         };
         tokio::time::timeout(ACKNOWLEDGE, held).await.unwrap_or(false)
     }

@@ -19,6 +19,7 @@ use crate::command::blocking::ticket_of;
 use crate::command::call::{Call, Flow};
 use crate::command::error::CommandError;
 use crate::command::spec::{Flags, Load, Run};
+use crate::command::table::Command;
 use crate::database::groups;
 use crate::hot::Found;
 use crate::node::clock::Instant;
@@ -307,6 +308,9 @@ impl Engine {
             && self.missing(keyspace, session, request, keys).is_none()
             && !groups::may_be_former(&self.node, keyspace, keys);
         match route::choose(&self.node, topology, session, command, keys, from_replicas)? {
+            Route::Here if self.lacks_replicas(command, keys) => {
+                Ok(Some(Step::Wait(Wait::NoReplicas { epoch: topology.epoch() + 1 })))
+            }
             Route::Here => {
                 session.by_lease = true;
                 Ok(None)
@@ -314,6 +318,15 @@ impl Engine {
             Route::Nowhere(step) => Ok(Some(step)),
             Route::To(owner) => self.forward(session, request, keys, owner, reply).map(Some),
         }
+    }
+
+    /// True if the command writes, and fewer than `--min-acks` nodes would get the write. The
+    /// nodes' own invalidations run even so, because stale values must not stay.
+    fn lacks_replicas(&self, command: &Command, keys: &[Key<'_>]) -> bool {
+        let flags = command.spec.flags;
+        let must_be_replicated = flags.contains(Flags::WRITE) && !flags.contains(Flags::ON_ALL_REPLICAS);
+        let lacks = |member: &Member| keys.iter().any(|key| member.replication.lacks_replicas(key.slot()));
+        must_be_replicated && self.node.member().is_some_and(lacks)
     }
 
     /// Forwards a request to the owner of its keys, or answers it from a cached reply.
@@ -394,8 +407,10 @@ pub(super) fn record(
         session.wrote_here(member, &recorded, by_all);
     } else if member.min_acks > 1 || by_all {
         // Reads wait, too. If too few replicas held the value, it could be lost with its owner
-        // after a client has read it.
+        // after a client has read it. But a slot that lacks replicas accepts no writes, so reads
+        // need not wait until a new replica is filled.
         let replicated = session.replicated.get_or_insert_default();
-        keys.iter().for_each(|key| member.replication.seen(key.slot(), &mut replicated.unacknowledged.recorded));
+        let keys = keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot()));
+        keys.for_each(|key| member.replication.seen(key.slot(), &mut replicated.unacknowledged.recorded));
     }
 }

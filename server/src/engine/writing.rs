@@ -226,7 +226,11 @@ impl Engine {
     /// must no longer answer reads of a hot key from replies that they have cached before the
     /// write.
     async fn note_replication(&self, session: &mut Session, key: &[u8], settled: Settled) -> Result<(), CommandError> {
-        let Settled { recorded, revocations, has_moved, .. } = settled;
+        let Settled { mut recorded, revocations, has_moved, .. } = settled;
+        if let Some(member) = self.node.member() {
+            // The slot may have lost its replicas while the journal or the origin was written.
+            member.replication.await_missing_replicas(forebay_cluster::slot_of(key), &mut recorded);
+        }
         revocations.into_iter().for_each(|revocation| session.wait_for(revocation));
         if let (Some(member), false) = (self.node.member(), recorded.is_empty()) {
             let replicated = session.replicated.get_or_insert_default();

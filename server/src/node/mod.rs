@@ -18,7 +18,7 @@ use arc_swap::ArcSwap;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{SLOT_COUNT, Topology};
 use forebay_origin::Origin;
-use forebay_store::{Garbage, Store, UnixMillis};
+use forebay_store::{EvictionPolicy, Garbage, Store, UnixMillis};
 use tokio::sync::{Notify, watch};
 
 use crate::client::channels::Channels;
@@ -35,6 +35,7 @@ use crate::node::roles::Roles;
 use crate::node::settings::Settings;
 use crate::replication::Recorded;
 use crate::telemetry::Telemetry;
+use crate::upkeep::eviction::Eviction;
 use crate::upkeep::reclaim::Reclaimer;
 use compactions::Compactions;
 use gates::Gates;
@@ -66,8 +67,7 @@ pub struct Node {
     pub telemetry: Telemetry,
     pub tracking: Tracking,
     pub compactions: Compactions,
-    /// Notified when memory is short, so that entries must be evicted.
-    pub eviction_needed: Notify,
+    pub eviction: Eviction,
     /// Notified when an entry will expire soon.
     pub expiry_due: Notify,
     /// Requests that wait for an element of a list or sorted set.
@@ -90,6 +90,13 @@ impl Node {
     /// lease, and has applied a cluster state that lists it.
     pub fn is_taking_part(&self) -> bool {
         self.member().is_none_or(Member::is_ready) && self.topology.load().here().is_some()
+    }
+
+    /// The eviction policy that INFO and CONFIG GET report. Without a memory limit, nothing is
+    /// evicted, so the default is `noeviction` then. Queue and cache libraries check this.
+    pub fn reported_policy(&self) -> EvictionPolicy {
+        let is_unset = self.settings.memory_budget().is_none() && !self.settings.is_policy_chosen.load(Relaxed);
+        if is_unset { EvictionPolicy::NoEviction } else { self.store.settings().policy() }
     }
 
     /// True if there is a group, so that missing keys may be loaded.

@@ -23,6 +23,8 @@ pub struct Settings {
     /// from the system than it hands out. See [`crate::upkeep::resident`].
     pub withheld: AtomicU64,
     pub lowering: Lowering,
+    /// False while the eviction policy is the default, because no user has set one.
+    pub is_policy_chosen: AtomicBool,
     pub maxclients: AtomicUsize,
     /// The password of the default user.
     pub requirepass: Arc<Password>,
@@ -191,6 +193,7 @@ impl Default for Settings {
             maxmemory: AtomicU64::new(0),
             withheld: AtomicU64::new(0),
             lowering: Lowering::default(),
+            is_policy_chosen: AtomicBool::new(false),
             maxclients: AtomicUsize::new(defaults::MAXCLIENTS),
             requirepass: Arc::default(),
             timeout: AtomicU64::new(0),

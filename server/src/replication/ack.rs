@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::state::SlotSet;
@@ -173,6 +174,20 @@ impl Mark {
 }
 
 impl Replication {
+    /// The number of replicas that must have a write before it is acknowledged.
+    #[inline]
+    pub fn needed_replicas(&self) -> usize {
+        self.needed_replicas.load(Relaxed)
+    }
+
+    /// True if a write of the slot could not be acknowledged now, because too few replicas are in
+    /// sync. The result holds while the slot's shard is locked.
+    #[inline]
+    pub fn lacks_replicas(&self, slot: u16) -> bool {
+        let needed = self.needed_replicas();
+        needed > 0 && self.log(slot).lock().replicas.iter().filter(|replica| replica.in_sync).count() < needed
+    }
+
     /// Adds everything that was sent to the slot's replicas so far, as if the client had written
     /// it. Call it for a client that has read the slot. Adds nothing if the slot has no replicas.
     pub fn seen(&self, slot: u16, recorded: &mut Recorded) {
@@ -180,6 +195,14 @@ impl Replication {
         if !log.replicas.is_empty() {
             let ticket = |replica: &Replica| replica.is_sent_effects().then(|| replica.peer.outbox.pushed());
             recorded.note(slot, &log, log.replicas.iter().map(ticket));
+        }
+    }
+
+    /// Lets a write wait for replicas that the slot does not have yet, if any are needed.
+    pub fn await_missing_replicas(&self, slot: u16, recorded: &mut Recorded) {
+        let log = self.log(slot).lock();
+        if self.needed_replicas() > 0 && log.replicas.is_empty() {
+            recorded.note(slot, &log, []);
         }
     }
 

@@ -17,7 +17,7 @@ mod reader;
 
 use bytes::Bytes;
 use forebay_cluster::state::Position;
-use forebay_store::UnixMillis;
+use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
 use reader::Reader;
@@ -77,15 +77,44 @@ pub enum Effect<'r> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaReply {
     /// The replica has processed the first `records` records of the owner's stream. `has_readers`
-    /// is true if clients read from the replicas on its node. It is sent in the place of the slot,
-    /// where releases up to 0.4.0 write 0 and ignore the value.
-    Processed { records: u64, has_readers: bool },
+    /// is true if clients read from the replicas on its node. It is sent as the lowest bit in the
+    /// place of the slot, and `shortage` as the other bits. Releases up to 0.4.0 write 0 there and
+    /// ignore the value. Release 0.4.1 takes any bit for `has_readers`, which only costs time.
+    Processed { records: u64, has_readers: bool, shortage: Option<Shortage> },
     /// The replica's data of the slot differs from the owner's: it requests a full sync.
     Diverged { slot: u16 },
     /// The receiving node has refused the record of this number. The records of a stream are
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
     Refused { slot: u16, record: u64 },
+}
+
+/// A replica's request to the owner to evict entries, because the replica's node is short of
+/// memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    /// On the wire, this is rounded up to KiB, and limited to 2 MiB.
+    pub bytes: u64,
+    /// The replica chooses the scope, because it depends on the node's memory limit.
+    pub scope: EvictionScope,
+}
+
+impl Shortage {
+    const SCOPES: [EvictionScope; 3] = [EvictionScope::Loaded, EvictionScope::Expendable, EvictionScope::All];
+    const SCOPE_BITS: u32 = 2;
+    /// The number in the place of a slot has 14 bits.
+    const MOST_KIB: u64 = (1 << 11) - 1;
+
+    /// Thirteen bits, of which at least one is set.
+    fn to_bits(self) -> u16 {
+        (self.bytes.div_ceil(1024).clamp(1, Self::MOST_KIB) as u16) << Self::SCOPE_BITS | self.scope as u16
+    }
+
+    fn from_bits(bits: u16) -> Option<Shortage> {
+        let scope = *Self::SCOPES.get(usize::from(bits & ((1 << Self::SCOPE_BITS) - 1)))?;
+        let bytes = u64::from(bits >> Self::SCOPE_BITS) * 1024;
+        (bytes > 0).then_some(Shortage { bytes, scope })
+    }
 }
 
 /// The bytes are not a valid record or reply.
@@ -425,8 +454,9 @@ impl ReplicaReply {
     /// Appends the reply with its length.
     pub fn write(self, out: &mut Vec<u8>) {
         match self {
-            ReplicaReply::Processed { records, has_readers } => {
-                Writer::new(out, Kind::Processed, u16::from(has_readers)).number(records)
+            ReplicaReply::Processed { records, has_readers, shortage } => {
+                let bits = shortage.map_or(0, Shortage::to_bits) << 1 | u16::from(has_readers);
+                Writer::new(out, Kind::Processed, bits).number(records)
             }
             ReplicaReply::Diverged { slot } => Writer::new(out, Kind::Diverged, slot),
             ReplicaReply::Refused { slot, record } => Writer::new(out, Kind::Refused, slot).number(record),
@@ -440,7 +470,11 @@ impl ReplicaReply {
         let (kind, mut reader) = Reader::new(bytes)?;
         let slot = reader.slot()?;
         let reply = match kind {
-            Kind::Processed => ReplicaReply::Processed { records: reader.number()?, has_readers: slot != 0 },
+            Kind::Processed => ReplicaReply::Processed {
+                records: reader.number()?,
+                has_readers: slot & 1 != 0,
+                shortage: Shortage::from_bits(slot >> 1),
+            },
             Kind::Diverged => ReplicaReply::Diverged { slot },
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
             _ => return Err(Malformed),

@@ -63,7 +63,7 @@ impl Replication {
         let base = peer.outbox.base();
         tokio::select! {
             () = self.send_records(host, peer, outgoing) => {}
-            ended = self.read_replies(peer, base, incoming) => {
+            ended = self.read_replies(host, peer, base, incoming) => {
                 if let Err(error) = ended {
                     tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
                 }
@@ -112,16 +112,28 @@ impl Replication {
     }
 
     /// Reads the peer's replies until the feed ends.
+    ///
+    /// The peer repeats its shortage of memory in every reply. So after an eviction, shortages are
+    /// ignored until the peer has processed the removals.
     async fn read_replies(
         &self,
+        host: &dyn Host,
         peer: &Arc<Peer>,
         base: u64,
         mut incoming: mpsc::Receiver<Bytes>,
     ) -> Result<(), Malformed> {
-        let mut assembler = Assembler::default();
+        let (mut assembler, mut last_removal) = (Assembler::default(), 0);
         while let Some(mut frame) = incoming.recv().await {
             while let Some(reply) = assembler.next(&mut frame)? {
-                self.handle_reply(peer, base, ReplicaReply::read(&reply)?);
+                let reply = ReplicaReply::read(&reply)?;
+                self.handle_reply(peer, base, reply);
+                if let ReplicaReply::Processed { shortage: Some(shortage), .. } = reply
+                    && peer.processed() >= last_removal
+                {
+                    inline::go_home().await;
+                    host.relieve(peer.number, shortage);
+                    last_removal = peer.outbox.pushed();
+                }
             }
         }
         Ok(())
@@ -129,7 +141,7 @@ impl Replication {
 
     fn handle_reply(&self, peer: &Arc<Peer>, base: u64, reply: ReplicaReply) {
         match reply {
-            ReplicaReply::Processed { records, has_readers } => {
+            ReplicaReply::Processed { records, has_readers, .. } => {
                 peer.outbox.set_has_readers(has_readers);
                 let slots = peer.set_processed(base.saturating_add(records));
                 if slots.into_iter().any(|slot| self.is_newly_complete(slot, peer.number)) {

@@ -86,6 +86,7 @@ impl<'p> FullSyncs<'p> {
         let Some(Stage::Syncing { cursor }) = log.replica(number).map(|replica| replica.stage) else {
             return false;
         };
+        replication.counts.sync_steps.fetch_add(1, Relaxed);
         let Some(next) = self.send_entries(&keyspace, &mut log, slot, cursor) else {
             log.end(slot, number);
             return false;

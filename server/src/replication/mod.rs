@@ -21,9 +21,10 @@
 //! the former owner's records. Then it reports its position, by which the new owner is chosen. So
 //! the former owner gets no acknowledgement for a record that is not part of this position.
 //!
-//! Two kinds of removal are not replicated. Each replica removes expired entries itself, because
-//! deadlines are absolute. A node that runs out of memory may evict entries from the replicas that
-//! it has of other nodes' slots. The owners keep these entries.
+//! A replica that is short of memory asks the owner to evict ([`Shortage`]). Two kinds of removal
+//! are not replicated. Each replica removes expired entries itself, because deadlines are absolute.
+//! And if the owners do not make room in time, a node evicts entries from its replicas. The owners
+//! keep these entries.
 //!
 //! The owner regularly sends a digest of each slot, unless the slot is too large ([`audit`]). A
 //! replica with another digest has diverged, and gets a full sync. After an eviction, a replica
@@ -54,7 +55,7 @@ mod slot_log;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use forebay_cluster::state::Position;
@@ -67,6 +68,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use crate::hot::Grants;
 
 pub use ack::Recorded;
+pub use effect::Shortage;
 pub use feed::Opener;
 pub use recording::{Write, changes_of};
 pub use slot_log::Duty;
@@ -85,6 +87,8 @@ pub struct Replication {
     applied: watch::Sender<u64>,
     /// Notified when a replica may have become complete.
     completed: Notify,
+    /// Notified when this node is short of memory.
+    is_short: Notify,
     last_feed: AtomicU64,
     /// The number of the latest feed that each peer has opened to this node.
     latest_feeds: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
@@ -100,6 +104,8 @@ pub struct Replication {
     pub(crate) splits_records: AtomicBool,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,
+    /// The number of replicas that must have a write before it is acknowledged.
+    pub(crate) needed_replicas: AtomicUsize,
     /// Each [`Reader`] has a reference to it.
     readers: Arc<()>,
     counts: Counts,
@@ -118,6 +124,8 @@ pub struct Counts {
     pub recorded: AtomicU64,
     /// Full syncs that were started.
     pub slots_sent: AtomicU64,
+    /// The parts in which full syncs were sent.
+    pub sync_steps: AtomicU64,
     /// Records that the replicas on this node have applied.
     pub carried_out: AtomicU64,
     /// Full syncs that replicas here have requested because they had diverged. A replica detects
@@ -145,6 +153,12 @@ pub trait Host: Send + Sync + 'static {
 
     /// Frees large values on another thread.
     fn reclaim(&self, garbage: Garbage);
+
+    /// The memory that `owner` should free on this node by evicting its entries.
+    fn shortage(&self, owner: NodeNumber) -> Option<Shortage>;
+
+    /// Evicts entries of which `peer` has replicas.
+    fn relieve(&self, peer: NodeNumber, shortage: Shortage);
 }
 
 /// Two ordered streams of frames, to a peer and from it. Dropping either end closes both.
@@ -162,6 +176,7 @@ impl Replication {
             peers_changed: watch::Sender::new(0),
             applied: watch::Sender::new(0),
             completed: Notify::new(),
+            is_short: Notify::new(),
             last_feed: AtomicU64::new(slot_log::NO_FEED),
             latest_feeds: Mutex::default(),
             grants,
@@ -169,6 +184,7 @@ impl Replication {
             sends_joint: AtomicBool::new(false),
             splits_records: AtomicBool::new(false),
             is_together: AtomicBool::new(false),
+            needed_replicas: AtomicUsize::new(0),
             readers: Arc::default(),
             counts: Counts::default(),
         }
@@ -177,6 +193,11 @@ impl Replication {
     /// Counts a client as a reader of this node's replicas, until the result is dropped.
     pub fn add_reader(&self) -> Reader {
         Reader { _counted: Arc::clone(&self.readers) }
+    }
+
+    /// Reports [`Host::shortage`] to the owners, even if they send no records at present.
+    pub fn report_shortage(&self) {
+        self.is_short.notify_waiters();
     }
 
     fn has_readers(&self) -> bool {

@@ -48,6 +48,12 @@ impl Replication {
         self.applied.send_replace(new.epoch());
     }
 
+    /// Declares the entries that this node has of a slot complete, although no owner has sent them.
+    /// So they stay when the node becomes the slot's owner.
+    pub fn vouch_for(&self, slot: u16) {
+        self.log(slot).lock().position = Position { epoch: 0, sequence: 1 };
+    }
+
     /// The epoch of the last cluster state that was applied.
     pub fn applied(&self) -> u64 {
         *self.applied.borrow()

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
 use forebay_resp::Args;
-use forebay_store::{Garbage, Key, Keyspace, Store, UnixMillis, ValueRef, parse_integer};
+use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef, parse_integer};
 use smallvec::SmallVec;
 
 use super::Replication;
@@ -35,11 +35,6 @@ const LARGE: usize = 1024;
 
 /// The most elements that are read to find out whether a collection is large.
 const MANY_ELEMENTS: usize = 256;
-
-/// If a key expires sooner than this, its value is sent instead of the command. On a replica whose
-/// clock is ahead, or that gets the command late, the key might already have expired. The command
-/// would then have another result. In milliseconds.
-const RUN_MARGIN: UnixMillis = 60_000;
 
 /// A buffer larger than this is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 * 1024;
@@ -293,13 +288,13 @@ fn write_effect(
     None
 }
 
-/// The command as an effect, if the resulting value is large ([`LARGE`]) and does not expire soon
-/// ([`RUN_MARGIN`]). Otherwise `None`, and the value is sent.
+/// The command as an effect, if the resulting value is large ([`LARGE`]). Otherwise `None`, and the
+/// value is sent. A replica runs the command with the owner's time. If the key has expired there
+/// before the command arrives, the replica notices that, and requests a full sync.
 fn as_run<'w>(keyspace: &mut Keyspace<'_>, key: &Key<'_>, command: ReplicaCommand<'w>) -> Option<Effect<'w>> {
     let now = keyspace.now();
     let entry = keyspace.peek(key)?;
-    let lasts = entry.deadline().is_none_or(|deadline| deadline > now + RUN_MARGIN);
-    if !lasts || !is_larger_than(entry.value(), LARGE.max(2 * command.bytes())) {
+    if !is_larger_than(entry.value(), LARGE.max(2 * command.bytes())) {
         return None;
     }
     let size = entry.value().size() as u64;

@@ -62,7 +62,15 @@ impl Replication {
     async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: Feed) -> Result<(), FeedError> {
         let Feed { outgoing, mut incoming } = feed;
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
-        while let Some(mut frame) = incoming.recv().await {
+        loop {
+            let mut frame = tokio::select! {
+                biased;
+                frame = incoming.recv() => match frame {
+                    Some(frame) => frame,
+                    None => return Ok(()),
+                },
+                () = self.is_short.notified() => Bytes::new(),
+            };
             let (mut replies, before) = (Vec::new(), records);
             let has_readers = self.has_readers();
             if !has_readers || frame.len() > FEW_BYTES {
@@ -80,14 +88,14 @@ impl Replication {
                     reply.write(&mut replies);
                 }
             }
-            if records > before {
+            let shortage = host.shortage(from);
+            if records > before || shortage.is_some() {
                 // This reply comes last, so that the owner learns of failed records before it
                 // counts them as processed.
-                ReplicaReply::Processed { records, has_readers }.write(&mut replies);
+                ReplicaReply::Processed { records, has_readers, shortage }.write(&mut replies);
                 outgoing.send(Bytes::from(replies)).await.map_err(|_| FeedError::Disconnected)?;
             }
         }
-        Ok(())
     }
 
     /// Before a `Follow` or `Begin`, waits until this node has applied the cluster state by which
@@ -335,9 +343,11 @@ fn apply_effect(
                 resync.skip(&key);
                 return Ok(());
             }
+            // The command has the owner's time, at which the key may still have been live.
+            let is_lost = keyspace.may_have_expired_since(&key);
             host.run(keyspace, *db, Args::from(&args[..]));
             let left = keyspace.peek(&key).map(|entry| entry.value().size() as u64);
-            if matches!(log.state, ReplicaState::Following { .. }) && left != Some(*size) {
+            if matches!(log.state, ReplicaState::Following { .. }) && (is_lost || left != Some(*size)) {
                 return Err(DIVERGED);
             }
         }

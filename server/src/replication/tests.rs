@@ -2,6 +2,7 @@
 //! their owner's data in the end.
 
 mod cluster;
+mod expiring;
 mod joint;
 mod repair;
 

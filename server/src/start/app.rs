@@ -23,6 +23,7 @@ use tracing::{info, warn};
 
 use crate::client::session::EntryPort;
 use crate::client::tracking;
+use crate::cluster::survivor::Survivor;
 use crate::cluster::{Cluster, JoiningMember, as_frontend, follow_as_frontend, join};
 use crate::command::table::Table;
 use crate::config::{ClusterRole, Config};
@@ -98,6 +99,15 @@ impl App {
     /// `--discover` or the origin's configuration is invalid, or if the system cannot create
     /// threads.
     pub fn start<'a>(config: &'a Config, background: &'a Handle) -> BoxFuture<'a, Result<App, StartError>> {
+        App::start_after(config, background, None)
+    }
+
+    /// As [`Self::start`]. With a `survivor`, the node forms a new cluster with that data.
+    pub(crate) fn start_after<'a>(
+        config: &'a Config,
+        background: &'a Handle,
+        survivor: Option<Survivor>,
+    ) -> BoxFuture<'a, Result<App, StartError>> {
         async move {
             config.warnings.iter().for_each(|warning| warn!("{}", warning.as_log_line()));
             let mut listeners = Listeners::bind(&config.listeners, config.role.member()).map_err(StartError::Faults)?;
@@ -108,13 +118,18 @@ impl App {
             let origin = start_origin(config).await.map_err(StartError::Faults)?;
             let (joining, cluster) = match (&config.role, listeners.cluster.take()) {
                 (ClusterRole::Member(cluster), Some(peer_listeners)) => {
-                    let (joining, cluster) = join(config, cluster, &address, ports, peer_listeners, &access).await?;
+                    let succession = survivor.as_ref().map(Survivor::succession);
+                    let (joining, cluster) =
+                        join(config, cluster, &address, ports, peer_listeners, &access, succession).await?;
                     (Some(joining), Some(cluster))
                 }
                 (ClusterRole::Frontend(frontend), _) => (None, Some(as_frontend(frontend, config.threads, &access)?)),
                 (ClusterRole::Alone | ClusterRole::Member(_), _) => (None, None),
             };
             let node = Arc::new(build(config, address, ports, origin, cluster, &access)?);
+            if let Some(survivor) = survivor {
+                survivor.hand_over(&node);
+            }
             tracking::watch(&node);
             let app =
                 App::open(node, listeners, (config.listeners.bind.main(), ports), tls, joining, background).await?;
@@ -233,7 +248,7 @@ fn build(
     let behind = Behind::open(directory, config.write_behind_max)?;
     let clock = Clock::new();
     let store = Store::new(StoreConfig { databases: config.databases, seed: rand::random(), ..StoreConfig::default() });
-    store.settings().set_policy(config.maxmemory_policy);
+    store.settings().set_policy(config.maxmemory_policy.unwrap_or_default());
     let identity = Identity {
         node_id: address.id.clone(),
         run_id: NodeId::from_bytes(rand::random()).to_string(),
@@ -283,7 +298,7 @@ fn build(
         channels: Default::default(),
         compactions: Default::default(),
         expiry_due: Default::default(),
-        eviction_needed: Default::default(),
+        eviction: Default::default(),
         gates: Default::default(),
         tracking: Default::default(),
     })
@@ -311,6 +326,7 @@ fn settings(config: &Config, access: &Access) -> Settings {
     let mut settings = Settings::default();
     settings.requirepass = Arc::clone(&access.password);
     settings.maxmemory.store(config.maxmemory, Relaxed);
+    settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
     settings.announce_replicas.store(config.announce_replicas, Relaxed);

@@ -10,7 +10,7 @@ use forebay_cluster::files::{DAMAGED, DIRECTORY_MODE, FILE_MODE};
 use forebay_cluster::membership::{LOG_FILE, SAVED_GROUPS};
 use tracing::warn;
 
-use crate::database::writes::behind::{dead_letters, journal};
+use crate::database::writes::behind::{CLUSTER_SUFFIX, dead_letters, journal};
 
 /// The file with the node id: 40 hexadecimal digits and a line end.
 pub const NODE_ID_FILE: &str = "node-id";
@@ -90,7 +90,9 @@ fn name(entry: &DirEntry) -> String {
 
 fn is_ours(name: &str) -> bool {
     let is_suffix = |suffix: &str| {
-        matches!(suffix, "new" | "mark" | "summary") || has_time(suffix, DAMAGED) || has_time(suffix, SAVED_GROUPS)
+        matches!(suffix, "new" | "mark" | "summary" | CLUSTER_SUFFIX)
+            || has_time(suffix, DAMAGED)
+            || has_time(suffix, SAVED_GROUPS)
     };
     let are_suffixes = |rest: &str| rest.strip_prefix('.').is_some_and(|rest| rest.split('.').all(is_suffix));
     NAMES.iter().filter_map(|ours| name.strip_prefix(ours)).any(|rest| rest.is_empty() || are_suffixes(rest))

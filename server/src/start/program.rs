@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::cli::administer::{self, AdministerError};
 use crate::cli::{check, demo, feed};
+use crate::cluster::survivor::Survivor;
 use crate::config::{Config, ConfigError, Invocation, Task, unknown_variables};
 use crate::node::Node;
 use crate::start::app::{App, StartError};
@@ -149,21 +150,27 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
             return Ok(ExitCode::SUCCESS);
         }
     };
-    let app = App::start(&config, background).await?;
-    let node = app.node().clone();
-    tokio::select! {
-        signal = signals.next() => info!(signal, "received a signal, shutting down"),
-        () = node.gates.shutdown_requested() => info!("SHUTDOWN was called"),
-        reason = expelled(&node) => {
-            let problem = if node.is_frontend() { "this frontend cannot follow" } else { "this node cannot be a member of" };
-            error!("{problem} its cluster: {reason}");
-            return Ok(ExitCode::FAILURE);
+    let mut app = App::start(&config, background).await?;
+    loop {
+        let node = app.node().clone();
+        tokio::select! {
+            signal = signals.next() => break info!(signal, "received a signal, shutting down"),
+            () = node.gates.shutdown_requested() => break info!("SHUTDOWN was called"),
+            reason = expelled(&node) => {
+                let problem = if node.is_frontend() { "this frontend cannot follow" } else { "this node cannot be a member of" };
+                error!("{problem} its cluster: {reason}");
+                return Ok(ExitCode::FAILURE);
+            }
+            survivor = Survivor::when_requested(&node) => {
+                app.end(Duration::ZERO, std::future::pending().boxed()).await;
+                app = App::start_after(&config, background, Some(survivor)).await?;
+            }
         }
     }
     let hurry = async move {
         // The wait must not be an argument of `info!`, because arguments are evaluated only if the
         // line is logged.
-        let signal = signals.next().await;
+        let signal = signals.next_urgent().await;
         info!(signal, "received another signal, closing all connections at once");
     };
     app.drain(config.grace, hurry.boxed()).await;

@@ -132,6 +132,11 @@ fn store(node: &Node, families: &mut Families) {
         ),
         ("forebay_expirations_total", "Entries removed because they had expired.", counters.expired),
         ("forebay_evictions_total", "Entries removed because memory was short.", counters.evicted),
+        (
+            "forebay_persistent_evictions_total",
+            "Evicted keys that had no ttl and cannot be loaded again.",
+            counters.evicted_persistent,
+        ),
         ("forebay_fills_total", "Loaded values that were stored.", counters.fills),
         (
             "forebay_fenced_fills_total",

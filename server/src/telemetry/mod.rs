@@ -3,6 +3,7 @@
 
 pub mod figures;
 pub mod latency;
+pub mod log_limit;
 pub mod logins;
 pub mod metrics;
 pub mod overview;

@@ -1,29 +1,56 @@
-//! Eviction by a background task. It is needed if entries use more memory than they may, and no
-//! client writes.
+//! Evicts entries when they use more memory than they may.
 //!
-//! This happens after `CONFIG SET maxmemory` with a lower limit. It also happens if resident memory
-//! exceeds `maxmemory`, because entries may then use only a part of `maxmemory`
-//! ([`resident`](super::resident)).
+//! Requests that need memory evict entries themselves (`engine/gates.rs`). A background task is
+//! needed if no client writes: after `CONFIG SET maxmemory` with a lower limit, or if resident
+//! memory exceeds `maxmemory` ([`resident`](super::resident)). The housekeeping thread notices that
+//! memory is short, and the first worker evicts entries between requests.
 //!
-//! The housekeeping thread notices that memory is short. The first worker evicts entries between
-//! requests. Requests that need memory evict entries themselves (`engine/gates.rs`).
+//! In a cluster, the owner of a slot chooses the entries, and sends their removal to the replicas.
+//! [`shares`] decides which owner's turn it is.
+
+mod shares;
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
-use forebay_store::{EvictStep, UnixMillis};
+use forebay_cluster::NodeNumber;
+use forebay_store::{EvictStep, EvictionObserver, EvictionScope, UnixMillis};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tracing::warn;
 
-use crate::cluster::replication::Evictions;
 use crate::node::Node;
 use crate::node::memory;
+use crate::replication::{Replication, Shortage};
+use crate::telemetry::log_limit::LogLimit;
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
+use shares::Shares;
 
 /// Entries that are evicted between two checks of the clock.
 const STEP: usize = 16;
 
+/// While a node waits for the evictions of other owners, it may exceed its budget by one part in
+/// this many. Beyond that, it evicts its own entries, and then those of its replicas.
+const SLACK: u64 = 32;
+
+/// The most entries that an owner evicts for one report of a replica. The replica reports again.
+const MOST_FOR_A_PEER: usize = 1024;
+
+/// The state of a node's evictions.
+#[derive(Default)]
+pub struct Eviction {
+    /// Notified when memory is short.
+    needed: Notify,
+    /// Lock order: this lock, then a shard's.
+    shares: Mutex<Shares>,
+    losses: LogLimit<1>,
+}
+
 /// Wakes the first worker if more memory is allocated than allowed.
 pub fn notify_if_short(node: &Node) {
     if is_short(node) {
-        node.eviction_needed.notify_one();
+        node.eviction.needed.notify_one();
     }
 }
 
@@ -31,7 +58,7 @@ pub fn notify_if_short(node: &Node) {
 pub async fn evict(node: &Node) -> Infallible {
     let mut pauses = Pauses::new(node, FIRST_WORKER);
     loop {
-        node.eviction_needed.notified().await;
+        node.eviction.needed.notified().await;
         while turn(node) {
             pauses.pause().await;
         }
@@ -58,17 +85,116 @@ fn turn(node: &Node) -> bool {
 }
 
 fn is_short(node: &Node) -> bool {
-    node.settings.memory_budget().is_some_and(|budget| memory::used() > budget)
+    let now = node.clock.unix_millis();
+    node.settings
+        .memory_budget()
+        .is_some_and(|budget| memory::used() > budget && memory::used() > mark(node, budget, now))
 }
 
-/// Evicts up to `budget` entries. If this node owns the slot of an evicted entry, it sends the
-/// removal to the slot's replicas.
-pub fn step(node: &Node, now: UnixMillis, budget: usize) -> EvictStep {
-    match node.member() {
-        None => node.store.evict_step(now, budget, &mut rand::random::<u64>),
-        Some(member) => {
-            let mut evictions = Evictions { node, replication: &member.replication };
-            node.store.evict_step_with(now, budget, &mut rand::random::<u64>, &mut evictions)
+/// The allocated bytes above which this node evicts entries itself. Call it only if they exceed
+/// `budget`, because it asks other owners to evict.
+pub fn mark(node: &Node, budget: u64, now: UnixMillis) -> u64 {
+    match shares(node, now) {
+        Some(shares) if !shares.is_own_turn => budget + budget / SLACK,
+        _ => budget,
+    }
+}
+
+/// Evicts up to `entries` entries, to make room on this node.
+pub fn step(node: &Node, now: UnixMillis, entries: usize) -> EvictStep {
+    let scope = scope(node);
+    let has_own = shares(node, now).is_none_or(|shares| shares.has_own || shares.peers.is_empty());
+    let serves = |slot| node.roles.get(slot).serves();
+    let own = if has_own { evict_from(node, serves, scope, now, entries) } else { EvictStep::default() };
+    let has_waited_enough =
+        || node.settings.memory_budget().is_some_and(|budget| memory::used() > budget + budget / SLACK);
+    if own.evicted == 0 && !own.exhausted && has_waited_enough() {
+        // The owners are too slow, or of a release that ignores shortages.
+        return evict_from(node, |_| true, scope, now, entries);
+    }
+    own
+}
+
+/// The memory that `owner` should free on this node by evicting its entries.
+pub fn shortage(node: &Node, owner: NodeNumber) -> Option<Shortage> {
+    let excess = memory::used().checked_sub(node.settings.memory_budget()?)?;
+    let now = node.clock.unix_millis();
+    if node.is_upkeep_paused(now) {
+        return None;
+    }
+    // The changes of other owners fill this node's memory even if it has no clients.
+    notify_if_short(node);
+    let shares = shares(node, now).filter(|shares| shares.peers.contains(&owner))?;
+    Some(Shortage { bytes: excess / shares.owners(), scope: scope(node) })
+}
+
+/// Evicts entries of this node's slots of which `peer` has replicas, to end the peer's shortage.
+pub fn relieve(node: &Node, peer: NodeNumber, shortage: Shortage) {
+    let (topology, now) = (node.topology.load(), node.clock.unix_millis());
+    let is_stored_there = |slot| topology.replicas(slot).chain(topology.syncing(slot)).any(|node| node.number == peer);
+    let may_evict = |slot| node.roles.get(slot).serves() && is_stored_there(slot);
+    let (mut entries, mut bytes) = (0, 0);
+    while bytes < shortage.bytes && entries < MOST_FOR_A_PEER {
+        // The entries may be large, so the steps begin small.
+        let step = evict_from(node, may_evict, shortage.scope, now, entries.clamp(1, STEP));
+        if step.evicted == 0 {
+            return;
+        }
+        entries += step.evicted;
+        bytes += step.bytes as u64;
+    }
+}
+
+fn scope(node: &Node) -> EvictionScope {
+    node.store.eviction_scope(node.settings.maxmemory.load(Relaxed))
+}
+
+/// The owners' recent shares of this node's memory. `None` if the node has no peers.
+fn shares(node: &Node, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
+    let member = node.member().filter(|_| !node.topology.load().is_alone())?;
+    let mut shares = node.eviction.shares.lock();
+    if shares.is_outdated(now) {
+        *shares = Shares::count(node, scope(node), node.clock.unix_millis());
+        if !shares.peers.is_empty() {
+            member.replication.report_shortage();
+        }
+    }
+    Some(shares)
+}
+
+fn evict_from(
+    node: &Node,
+    may_evict: impl Fn(u16) -> bool,
+    scope: EvictionScope,
+    now: UnixMillis,
+    entries: usize,
+) -> EvictStep {
+    let mut observer = Observer { may_evict, replication: node.member().map(|member| &*member.replication) };
+    let step = node.store.evict_step_with(scope, now, entries, &mut rand::random::<u64>, &mut observer);
+    if step.persistent > 0 && node.reads_through() && node.eviction.losses.allows(Instant::now()) {
+        warn!(
+            policy = %node.store.settings().policy(),
+            "memory is short, so keys are evicted that have no ttl and cannot be loaded again, such as jobs or counters. \
+             To keep them, raise --maxmemory, or set --maxmemory-policy to volatile-lrfu or noeviction"
+        );
+    }
+    step
+}
+
+/// Limits evictions to some slots, and sends them to the replicas.
+struct Observer<'n, F> {
+    may_evict: F,
+    replication: Option<&'n Replication>,
+}
+
+impl<F: Fn(u16) -> bool> EvictionObserver for Observer<'_, F> {
+    fn may_evict(&self, slot: u16) -> bool {
+        (self.may_evict)(slot)
+    }
+
+    fn evicted(&mut self, slot: u16, db: u16, key: &[u8]) {
+        if let Some(replication) = self.replication {
+            replication.record_eviction(slot, db, key);
         }
     }
 }

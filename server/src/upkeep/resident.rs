@@ -136,7 +136,7 @@ fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
 }
 
 impl Room {
-    /// `None` without a limit. If nothing may be evicted, no room is reserved for the program,
+    /// `None` without a limit. Under `noeviction`, no room is reserved for the program,
     /// because the node would always refuse writes before the limit.
     fn of(node: &Node, resident: &Resident) -> Option<Room> {
         let limit = node.settings.maxmemory.load(Relaxed);

@@ -19,6 +19,8 @@ pub struct StoreCounters {
     pub expired: u64,
     /// Entries evicted to free memory.
     pub evicted: u64,
+    /// The evicted keys that had no deadline, and were not loaded from the origin.
+    pub evicted_persistent: u64,
     /// Changes of keys by clients. A key that was changed twice counts twice.
     /// [`Store::reset_counters`](crate::Store::reset_counters) does not reset this counter.
     pub changes: u64,
@@ -39,6 +41,7 @@ impl AddAssign for StoreCounters {
         self.stale_served += other.stale_served;
         self.expired += other.expired;
         self.evicted += other.evicted;
+        self.evicted_persistent += other.evicted_persistent;
         self.changes += other.changes;
         self.fills += other.fills;
         self.fenced_fills += other.fenced_fills;

@@ -3,6 +3,7 @@
 
 use crate::UnixMillis;
 use crate::entry::Entry;
+use crate::eviction::{Evictable, EvictionScope};
 use crate::key::HashSeed;
 use crate::table::{RecordPlace, Table};
 
@@ -123,7 +124,7 @@ struct Statistics {
     /// its deadline. [`NEVER`] if no entry has had a deadline since the last visit.
     next_death: Box<[UnixMillis]>,
     counts: EntryCounts,
-    /// For each slot, the counts of the entries that are absent or have a deadline. With them, a
+    /// For each slot, the counts of the entries that are absent or expendable. With them, a
     /// slot is emptied without visiting its entries. Empty until there is such an entry.
     special: Vec<EntryCounts>,
 }
@@ -133,9 +134,7 @@ struct Statistics {
 pub(crate) struct EntryCounts {
     /// All entries, including absent ones. An absent entry records that the SQL database behind the
     /// cache lacks the key.
-    pub(crate) entries: usize,
-    /// All entries with a deadline, including absent ones.
-    pub(crate) volatile: usize,
+    pub(crate) entries: Evictable,
     /// Entries with a value: the keys that clients can see.
     pub(crate) keys: usize,
     /// Entries with a value and a deadline.
@@ -160,6 +159,15 @@ impl Database {
         &self.statistics.counts
     }
 
+    /// The number of the slot's entries in a scope.
+    #[inline]
+    pub(crate) fn evictable(&self, slot: usize, scope: EvictionScope) -> usize {
+        match scope {
+            EvictionScope::All => self.table(slot).len(),
+            scope => self.statistics.special.get(slot).map_or(0, |special| special.entries.within(scope)),
+        }
+    }
+
     pub(crate) fn slots(&self) -> usize {
         self.tables.len()
     }
@@ -169,9 +177,9 @@ impl Database {
         &self.tables[slot].0
     }
 
-    /// The slot's table, to change entries. A caller that changes whether an entry is absent, or
-    /// changes its deadline, must call [`Self::recount`]. If the entry then dies earlier than
-    /// before, the caller must also call [`Self::lower_next_death`].
+    /// The slot's table, to change entries. A caller that changes an entry's [`CountedEntry`] must
+    /// call [`Self::recount`]. If the entry then dies earlier than before, the caller must also
+    /// call [`Self::lower_next_death`].
     #[inline]
     pub(crate) fn table_mut(&mut self, slot: usize) -> &mut Table<Entry> {
         &mut self.tables[slot].0
@@ -202,18 +210,17 @@ impl Database {
         self.tables[slot].0.insert(hash, entry, |other| seed.hash(other.key()));
     }
 
-    /// Removes all entries of a slot. Returns them, and how many of them have a deadline.
-    pub(crate) fn clear(&mut self, slot: usize) -> (Table<Entry>, usize) {
+    /// Removes all entries of a slot, and returns them.
+    pub(crate) fn clear(&mut self, slot: usize) -> Table<Entry> {
         let cleared = std::mem::replace(&mut self.tables[slot].0, Table::new());
         let Statistics { next_death, counts, special } = &mut *self.statistics;
         let special = special.get_mut(slot).map(std::mem::take).unwrap_or_default();
-        counts.entries -= cleared.len();
-        counts.keys -= cleared.len() - special.entries + special.keys;
-        counts.volatile -= special.volatile;
+        counts.entries -= Evictable { all: cleared.len(), ..special.entries };
+        counts.keys -= cleared.len() - special.entries.all + special.keys;
         counts.volatile_keys -= special.volatile_keys;
         counts.deadlines -= special.deadlines;
         next_death[slot] = NEVER;
-        (cleared, special.volatile)
+        cleared
     }
 
     pub(crate) fn remove(&mut self, slot: usize, place: RecordPlace) -> Entry {
@@ -228,9 +235,14 @@ impl Statistics {
     #[inline]
     fn count(&mut self, slot: usize, entry: &CountedEntry, change: impl Fn(&mut EntryCounts, &CountedEntry)) {
         change(&mut self.counts, entry);
-        if entry.is_absent || entry.is_volatile() {
+        if entry.is_absent || entry.counts.expendable > 0 {
             self.special.resize(self.next_death.len(), EntryCounts::default());
-            change(&mut self.special[slot], entry);
+            let special = &mut self.special[slot];
+            change(special, entry);
+            if special.entries.expendable == 0 {
+                // Errors of the weights do not add up for ever.
+                self.counts.entries.expendable_bytes -= std::mem::take(&mut special.entries.expendable_bytes);
+            }
         }
     }
 }
@@ -238,6 +250,7 @@ impl Statistics {
 /// The properties of an entry on which the [`Statistics`] depend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CountedEntry {
+    counts: Evictable,
     is_absent: bool,
     deadline: Option<UnixMillis>,
     /// As [`Entry::dead_at`].
@@ -247,19 +260,18 @@ pub(crate) struct CountedEntry {
 impl CountedEntry {
     #[inline]
     pub(crate) fn of(entry: &Entry) -> Self {
-        CountedEntry { is_absent: entry.is_absent(), deadline: entry.deadline(), dead_at: entry.dead_at() }
-    }
-
-    #[inline]
-    pub(crate) fn is_volatile(&self) -> bool {
-        self.deadline.is_some()
+        CountedEntry {
+            counts: Evictable::of(entry),
+            is_absent: entry.is_absent(),
+            deadline: entry.deadline(),
+            dead_at: entry.dead_at(),
+        }
     }
 }
 
 impl EntryCounts {
     fn add(&mut self, entry: &CountedEntry) {
-        self.entries += 1;
-        self.volatile += usize::from(entry.is_volatile());
+        self.entries += entry.counts;
         if entry.is_absent {
             return;
         }
@@ -271,8 +283,7 @@ impl EntryCounts {
     }
 
     fn subtract(&mut self, entry: &CountedEntry) {
-        self.entries -= 1;
-        self.volatile -= usize::from(entry.is_volatile());
+        self.entries -= entry.counts;
         if entry.is_absent {
             return;
         }

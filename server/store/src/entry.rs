@@ -246,11 +246,17 @@ impl Entry {
         self.optional_at(FILLED).map(|at| self.fill_at(at))
     }
 
+    /// True if the entry has a [`FillInfo`].
+    #[inline]
+    pub(crate) fn is_filled(&self) -> bool {
+        self.head().has(FILLED)
+    }
+
     /// Removes the [`FillInfo`]. Call this function when the value no longer comes from the origin,
     /// for example because a client has changed it.
     #[inline]
     pub(crate) fn clear_fill(&mut self) {
-        if self.head().has(FILLED) {
+        if self.is_filled() {
             self.set_meta(&Meta { fill: None, ..self.meta() });
         }
     }
@@ -291,6 +297,18 @@ impl Entry {
             | ValueView::Collection(CollectionView::Compact(..)) => 0,
         };
         self.shape().allocated() + object
+    }
+
+    /// About as many bytes as [`Self::allocated`], in constant time. Reads do not change it.
+    #[inline]
+    pub(crate) fn weight(&self) -> usize {
+        if !self.head().kind().is_object() {
+            return self.shape().allocated();
+        }
+        match self.value() {
+            ValueView::Big(string) => self.shape().allocated() + string.stored_len(),
+            _ => self.allocated(Some(1)),
+        }
     }
 
     /// The version of a large collection, which changes with it. `None` for other values.

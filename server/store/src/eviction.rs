@@ -7,6 +7,8 @@
 //! Scores are computed only for this comparison, so the policy can be changed at run time without
 //! rebuilding any data structure.
 //!
+//! The policy also limits the kinds of entries that are compared ([`scope`]).
+//!
 //! An algorithm may also put new entries on probation: they are not compared with the others until
 //! enough newer entries have arrived ([`probation`]). And it may remember how often evicted entries
 //! were used ([`ghosts`]). Both together take about two bytes for each stored entry, from the
@@ -24,6 +26,7 @@ mod pool;
 mod probation;
 mod random;
 mod request_rate;
+mod scope;
 mod sweep;
 mod trial;
 mod ttl;
@@ -39,6 +42,8 @@ use crate::settings::Settings;
 pub use evictor::EvictStep;
 pub(crate) use lrfu::LrfuStats;
 pub use observer::EvictionObserver;
+pub(crate) use scope::Evictable;
+pub use scope::EvictionScope;
 pub(crate) use sweep::ClockSweep;
 pub(crate) use trial::Trial;
 
@@ -131,34 +136,36 @@ macro_rules! with_algorithm {
     };
 }
 
-/// An eviction policy: an algorithm, applied to all entries or only to entries with a deadline
-/// (`volatile`). The description of each policy names the entry that is evicted first.
+/// An eviction policy: an algorithm, and the [`EvictionScope`] to which it applies. The description
+/// of each policy names the entry that is evicted first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum EvictionPolicy {
-    /// Nothing is evicted. When memory is short, commands that may need more of it fail.
+    /// The least recently used loaded entry. No client's key is evicted. If memory is short even
+    /// so, commands that may need more of it fail.
     NoEviction,
     /// The least recently used entry of all.
     AllKeysLru,
-    /// The least recently used entry with a deadline.
+    /// The least recently used expendable entry.
     VolatileLru,
     /// The least frequently used entry of all.
     AllKeysLfu,
-    /// The least frequently used entry with a deadline.
+    /// The least frequently used expendable entry.
     VolatileLfu,
     /// Any entry.
     AllKeysRandom,
-    /// Any entry with a deadline.
+    /// Any expendable entry.
     VolatileRandom,
-    /// The entry with the nearest deadline.
+    /// A loaded entry without a deadline, or else the entry with the nearest deadline.
     VolatileTtl,
     /// The entry that was created first.
     AllKeysFifo,
     /// The least frequently or the least recently used entry. The store simulates both rules on a
-    /// sample of the keys, and applies the rule that has had more hits lately.
+    /// sample of the keys, and applies the rule that has had more hits lately. Persistent keys are
+    /// spared while there are enough others ([`Store::eviction_scope`](crate::Store::eviction_scope)).
     #[default]
     AllKeysLrfu,
-    /// As [`Self::AllKeysLrfu`], among the entries with a deadline. But the rules are not
+    /// As [`Self::AllKeysLrfu`], among the expendable entries. But the rules are not
     /// simulated, so the rule that applied when the policy was set stays. A node starts with the
     /// rule of the least frequently used entry.
     VolatileLrfu,
@@ -197,20 +204,20 @@ impl EvictionPolicy {
         }
     }
 
-    /// True if only entries with a deadline may be evicted.
-    pub fn is_volatile_only(self) -> bool {
+    /// All entries that the policy may ever evict.
+    pub fn scope(self) -> EvictionScope {
         match self {
+            EvictionPolicy::NoEviction => EvictionScope::Loaded,
             EvictionPolicy::VolatileLru
             | EvictionPolicy::VolatileLfu
             | EvictionPolicy::VolatileRandom
             | EvictionPolicy::VolatileTtl
-            | EvictionPolicy::VolatileLrfu => true,
-            EvictionPolicy::NoEviction
-            | EvictionPolicy::AllKeysLru
+            | EvictionPolicy::VolatileLrfu => EvictionScope::Expendable,
+            EvictionPolicy::AllKeysLru
             | EvictionPolicy::AllKeysLfu
             | EvictionPolicy::AllKeysRandom
             | EvictionPolicy::AllKeysFifo
-            | EvictionPolicy::AllKeysLrfu => false,
+            | EvictionPolicy::AllKeysLrfu => EvictionScope::All,
         }
     }
 
@@ -259,12 +266,6 @@ impl EvictionPolicy {
 
     fn outranks(self, newcomer: u64, lowest_scored: u64, context: &AccessContext<'_>) -> bool {
         with_algorithm!(self, outranks(newcomer, lowest_scored, context))
-    }
-
-    /// True if the policy may evict an entry with this deadline.
-    #[inline]
-    fn may_take(self, deadline: Option<UnixMillis>) -> bool {
-        deadline.is_some() || !self.is_volatile_only()
     }
 
     /// True if new entries begin on probation and evicted ones are remembered.

@@ -240,11 +240,8 @@ impl Shard {
     fn expire_entry(&mut self, pass: &SlotPass, hash: u64, work: &mut ShardWork<'_>) {
         let Some(database) = self.database(pass.db) else { return };
         if let Some(place) = database.table(pass.slot).find(hash, |entry| work.is_dead(entry)) {
-            let removed = self.remove_at(pass.db, pass.slot, place);
-            self.watch.changed(self.slot(pass.slot), removed.key());
-            work.garbage.add(removed);
+            work.garbage.add(self.remove_expired(pass.db, pass.slot, place));
             work.expired += 1;
-            self.counters.expired += 1;
         }
     }
 

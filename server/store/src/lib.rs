@@ -69,7 +69,7 @@ pub use digest::DigestLimits;
 pub use encoded::Malformed;
 pub use entry::FillInfo;
 pub use entry_ref::{EntryRef, ValueRef};
-pub use eviction::{EvictStep, EvictionObserver, EvictionPolicy, UnknownPolicy};
+pub use eviction::{EvictStep, EvictionObserver, EvictionPolicy, EvictionScope, UnknownPolicy};
 pub use expiry::{ExpireStep, ExpiryShare};
 pub use garbage::Garbage;
 pub use hash::{HashMut, HashRef, Pairs};

@@ -3,13 +3,14 @@
 use std::cell::UnsafeCell;
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::RawMutex;
 use parking_lot::lock_api::RawMutex as _;
 
 use crate::UnixMillis;
 use crate::database::NEVER;
+use crate::eviction::EvictionScope;
 use crate::shard::{Shard, ShardStats};
 
 /// Maximum number of shards in a store.
@@ -34,8 +35,9 @@ unsafe impl Sync for ShardCell where Shard: Send {}
 /// the threads that use the shard.
 #[repr(align(64))]
 struct PublishedStats {
-    entries: AtomicUsize,
-    volatile: AtomicUsize,
+    /// The number of entries in each [`EvictionScope`].
+    entries: [AtomicUsize; 3],
+    expendable_bytes: AtomicIsize,
     next_death: AtomicI64,
     due: AtomicUsize,
     /// How often a thread had to wait for the lock.
@@ -61,14 +63,19 @@ impl ShardCell {
         self.lock.try_lock().then(|| LockedShard { cell: self, unsendable: PhantomData })
     }
 
-    /// As [`ShardStats::entries`].
+    /// The number of entries of any kind, as in [`ShardStats`].
     pub(crate) fn entries(&self) -> usize {
-        self.published.entries.load(Relaxed)
+        self.evictable(EvictionScope::All)
     }
 
-    /// As [`ShardStats::volatile`].
-    pub(crate) fn volatile(&self) -> usize {
-        self.published.volatile.load(Relaxed)
+    /// The number of entries in a scope.
+    pub(crate) fn evictable(&self, scope: EvictionScope) -> usize {
+        self.published.entries[scope as usize].load(Relaxed)
+    }
+
+    /// About how many bytes the expendable entries have.
+    pub(crate) fn expendable_bytes(&self) -> u64 {
+        self.published.expendable_bytes.load(Relaxed).max(0) as u64
     }
 
     /// As [`ShardStats::next_death`].
@@ -121,8 +128,8 @@ impl ShardCell {
 impl PublishedStats {
     fn new() -> Self {
         PublishedStats {
-            entries: AtomicUsize::new(0),
-            volatile: AtomicUsize::new(0),
+            entries: Default::default(),
+            expendable_bytes: AtomicIsize::new(0),
             next_death: AtomicI64::new(NEVER),
             due: AtomicUsize::new(0),
             conflicts: AtomicU64::new(0),
@@ -132,8 +139,10 @@ impl PublishedStats {
     /// Not inlined, because the statistics have seldom changed when a lock is released.
     #[inline(never)]
     fn store(&self, stats: ShardStats) {
-        self.entries.store(stats.entries, Relaxed);
-        self.volatile.store(stats.volatile, Relaxed);
+        for scope in [EvictionScope::Loaded, EvictionScope::Expendable, EvictionScope::All] {
+            self.entries[scope as usize].store(stats.entries.within(scope), Relaxed);
+        }
+        self.expendable_bytes.store(stats.entries.expendable_bytes, Relaxed);
         self.next_death.store(stats.next_death, Relaxed);
         self.due.store(stats.due, Relaxed);
     }

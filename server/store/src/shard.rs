@@ -6,7 +6,7 @@ use crate::UnixMillis;
 use crate::counters::StoreCounters;
 use crate::database::{CountedEntry, Database, Databases, EntryCounts, INTERNAL_DB, NEVER, PLACE_IS_VALID};
 use crate::entry::Entry;
-use crate::eviction::{ClockSweep, Trial};
+use crate::eviction::{ClockSweep, Evictable, EvictionScope, Trial};
 use crate::expiry::SlotPass;
 use crate::garbage::Garbage;
 use crate::key::{HashSeed, Key};
@@ -42,6 +42,8 @@ pub(crate) struct Shard {
     pub(crate) scratch: Vec<u8>,
     /// The slot that active expiry has begun but not finished, and its progress there.
     pub(crate) pass: Option<SlotPass>,
+    /// The latest deadline of the entries that were removed because they had expired.
+    pub(crate) expired_through: UnixMillis,
     pub(crate) watch: Arc<Watch>,
     pub(crate) watched_keys: WatchedKeys,
 }
@@ -50,10 +52,7 @@ pub(crate) struct Shard {
 /// they are never evicted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShardStats {
-    /// The number of entries of any kind.
-    pub(crate) entries: usize,
-    /// The number of entries with a deadline.
-    pub(crate) volatile: usize,
+    pub(crate) entries: Evictable,
     /// Active expiry (`expiry.rs`) has no work in this shard before this time.
     pub(crate) next_death: UnixMillis,
     /// The number of new entries whose probation has ended (`eviction/probation.rs`): the next
@@ -96,13 +95,14 @@ impl Shard {
             is_on_trial: false,
             trial: None,
             counters: StoreCounters::default(),
-            stats: ShardStats { entries: 0, volatile: 0, next_death: NEVER, due: 0 },
+            stats: ShardStats { entries: Evictable::default(), next_death: NEVER, due: 0 },
             loads: Loads::new(),
             sweep: None,
             seed,
             number,
             scratch: Vec::new(),
             pass: None,
+            expired_through: UnixMillis::MIN,
             watch,
             watched_keys: WatchedKeys::default(),
         }
@@ -121,9 +121,14 @@ impl Shard {
         self.seed
     }
 
-    /// As [`ShardStats::entries`].
+    /// The number of entries of any kind, as in [`ShardStats`].
     pub(crate) fn entries(&self) -> usize {
-        self.stats.entries
+        self.stats.entries.all
+    }
+
+    /// The number of entries in a scope.
+    pub(crate) fn evictable(&self, scope: EvictionScope) -> usize {
+        self.stats.entries.within(scope)
     }
 
     /// The number of the key's slot within the shard.
@@ -252,9 +257,8 @@ impl Shard {
     /// Calls `change` with the key's live entry and `given`, to change the value. Returns `given`
     /// if there is no live entry.
     ///
-    /// `change` must not change the deadline or make the entry absent, because the counts are not
-    /// updated. It may call [`Entry::clear_fill`]. The value is then not served stale after its
-    /// deadline, so [`Entry::dead_at`] is earlier.
+    /// `change` must not add a deadline or a fill, or make the entry absent. So the counts of a
+    /// persistent entry stay the same.
     #[inline]
     pub(crate) fn edit_live<G, R>(
         &mut self,
@@ -266,12 +270,13 @@ impl Shard {
         let Some(entry) = self.live_entry(key, now) else {
             return Err(given);
         };
-        let before = entry.dead_at();
+        let before = (EvictionScope::of(entry) != EvictionScope::All).then(|| CountedEntry::of(entry));
         let result = change(entry, given);
-        let after = entry.dead_at();
-        if before != after {
-            let slot = self.placement.index(key.slot());
-            self.note_death(key.db(), slot, after);
+        if let Some(before) = before {
+            let after = CountedEntry::of(entry);
+            if before != after {
+                self.note_change(key, &before, &after);
+            }
         }
         Ok(result)
     }
@@ -294,12 +299,8 @@ impl Shard {
         let slot = self.placement.index(key.slot());
         let (seed, slots) = (self.seed, self.placement.slots_per_shard());
         let dead_at = entry.dead_at();
-        self.databases.get_or_insert(key.db(), slots).insert(slot, key.hash(), entry, seed);
-        if key.db() != INTERNAL_DB {
-            let stats = self.stats_mut();
-            stats.entries += 1;
-            stats.volatile += usize::from(dead_at.is_some());
-        }
+        self.databases.get_or_insert(key.db(), slots);
+        self.counting(key.db(), |database| database.insert(slot, key.hash(), entry, seed));
         self.note_death(key.db(), slot, dead_at);
     }
 
@@ -309,13 +310,15 @@ impl Shard {
 
     /// As [`Self::remove`]. `slot` is the slot's number within the shard.
     pub(crate) fn remove_at(&mut self, db: u16, slot: usize, place: RecordPlace) -> Entry {
-        let database = self.database_mut(db).expect("an entry's database is there");
-        let entry = database.remove(slot, place);
-        if db != INTERNAL_DB {
-            let stats = self.stats_mut();
-            stats.entries -= 1;
-            stats.volatile -= usize::from(entry.deadline().is_some());
-        }
+        self.counting(db, |database| database.remove(slot, place))
+    }
+
+    /// As [`Self::remove_at`], for an entry that has expired.
+    pub(crate) fn remove_expired(&mut self, db: u16, slot: usize, place: RecordPlace) -> Entry {
+        let entry = self.remove_at(db, slot, place);
+        self.counters.expired += 1;
+        self.expired_through = self.expired_through.max(entry.deadline().unwrap_or(UnixMillis::MIN));
+        self.watch.changed(self.slot(slot), entry.key());
         entry
     }
 
@@ -324,9 +327,7 @@ impl Shard {
     pub(crate) fn flush(&mut self, flushed: impl Fn(u16) -> bool, garbage: &mut Garbage) {
         for db in (0..self.databases.len()).filter(|db| flushed(*db)) {
             if let Some(database) = self.databases.take(db) {
-                let stats = self.stats_mut();
-                stats.entries -= database.counts().entries;
-                stats.volatile -= database.counts().volatile;
+                self.stats_mut().entries -= database.counts().entries;
                 garbage.add_database(database);
             }
         }
@@ -349,16 +350,10 @@ impl Shard {
         // If `db` is [`INTERNAL_DB`], `chosen` is empty, because this is the highest `u16`, and no
         // range can end behind it. So its number is added here.
         for db in chosen.chain(db.filter(|db| *db == INTERNAL_DB)) {
-            let Some(database) = self.databases.get_mut(db) else { continue };
-            if database.table(slot).is_empty() {
+            if self.databases.get(db).is_none_or(|database| database.table(slot).is_empty()) {
                 continue;
             }
-            let (cleared, volatile) = database.clear(slot);
-            if db != INTERNAL_DB {
-                let stats = self.stats_mut();
-                stats.entries -= cleared.len();
-                stats.volatile -= volatile;
-            }
+            let cleared = self.counting(db, |database| database.clear(slot));
             self.pass.take_if(|pass| pass.is_of(db, slot));
             garbage.add_table(cleared);
         }
@@ -393,9 +388,7 @@ impl Shard {
         if entry.dead_at().is_some_and(|at| at > now) && !entry.is_absent() {
             return Lookup::Stale(place);
         }
-        garbage.add(self.remove(key, place));
-        self.counters.expired += 1;
-        self.watch.changed(key.slot(), key.bytes());
+        garbage.add(self.remove_expired(key.db(), self.index_of(key), place));
         Lookup::Nothing
     }
 
@@ -405,16 +398,27 @@ impl Shard {
         &mut self.stats
     }
 
+    /// Changes a database that exists, and updates the shard's totals.
+    #[inline]
+    fn counting<R>(&mut self, db: u16, change: impl FnOnce(&mut Database) -> R) -> R {
+        let database = self.databases.get_mut(db).expect("an entry's database is there");
+        let before = database.counts().entries;
+        let result = change(database);
+        let after = database.counts().entries;
+        if db != INTERNAL_DB && before != after {
+            let totals = &mut self.stats_mut().entries;
+            *totals += after;
+            *totals -= before;
+        }
+        result
+    }
+
     fn note_change(&mut self, key: &Key<'_>, before: &CountedEntry, after: &CountedEntry) {
         let slot = self.placement.index(key.slot());
-        if let Some(database) = self.database_mut(key.db()) {
-            database.recount(slot, before, after);
+        self.counting(key.db(), |database| database.recount(slot, before, after));
+        if before.dead_at != after.dead_at {
+            self.note_death(key.db(), slot, after.dead_at);
         }
-        if key.db() != INTERNAL_DB && before.is_volatile() != after.is_volatile() {
-            let stats = self.stats_mut();
-            stats.volatile = stats.volatile - usize::from(before.is_volatile()) + usize::from(after.is_volatile());
-        }
-        self.note_death(key.db(), slot, after.dead_at);
     }
 
     fn note_death(&mut self, db: u16, slot: usize, dead_at: Option<UnixMillis>) {

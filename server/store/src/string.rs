@@ -89,6 +89,14 @@ impl BigString {
         allocated_size(size_of::<BigString>()) + allocated_size(buffer)
     }
 
+    /// The length in memory, without spare capacity.
+    pub(crate) fn stored_len(&self) -> usize {
+        match self {
+            BigString::Compressed { packed, .. } => packed.len(),
+            BigString::Unique(_) | BigString::Shared(_) => self.len(),
+        }
+    }
+
     /// Moves the bytes if the compaction has chosen them, unless a reader shares them now.
     pub(crate) fn compact(&mut self, visit: &mut Visit<'_>) {
         match self {

@@ -436,7 +436,7 @@ fn set_percentiles(node: &Node, value: &Value) {
 }
 
 fn policy(node: &Node) -> String {
-    node.store.settings().policy().as_str().to_owned()
+    node.reported_policy().as_str().to_owned()
 }
 
 fn set_maxmemory(node: &Node, limit: u64) {
@@ -453,6 +453,7 @@ fn set_maxmemory(node: &Node, limit: u64) {
 fn set_policy(node: &Node, value: &Value) {
     if let Ok(policy) = value.to_string().parse::<EvictionPolicy>() {
         node.store.settings().set_policy(policy);
+        node.settings.is_policy_chosen.store(true, Relaxed);
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.bytes("total_system_memory", memory::of_machine());
     scripts(report);
     report.bytes("maxmemory", limit);
-    report.field("maxmemory_policy", node.store.settings().policy().as_str());
+    report.field("maxmemory_policy", node.reported_policy().as_str());
     fragmentation(report, used, resident);
     report.zeros(&[
         "mem_not_counted_for_evict",

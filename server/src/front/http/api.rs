@@ -43,6 +43,7 @@ use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Connection;
 use crate::client::clients::Client;
 use crate::client::session::{self, Session};
+use crate::engine::gates::DISABLED;
 use crate::engine::{Engine, unsure};
 
 /// How long a client may take to send a value.
@@ -203,10 +204,11 @@ fn unexpected(answer: ParsedReply) -> Response {
         return text(StatusCode::INTERNAL_SERVER_ERROR, "an unexpected reply\n");
     };
     let status = match line.split(' ').next() {
-        Some("ORIGINDOWN" | "ORIGINERR" | "CLUSTERDOWN" | "UNSURE" | "TRYAGAIN" | "OOM") => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
+        Some(
+            "ORIGINDOWN" | "ORIGINERR" | "CLUSTERDOWN" | "UNSURE" | "TRYAGAIN" | "OOM" | "NOREPLICAS" | "ORIGINBEHIND",
+        ) => StatusCode::SERVICE_UNAVAILABLE,
         Some("WRONGTYPE") => StatusCode::CONFLICT,
+        Some("ERR") if line.ends_with(DISABLED) => StatusCode::FORBIDDEN,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     text(status, format!("{line}\n"))

@@ -1,4 +1,5 @@
-//! `/health` and `/ready`, by which load balancers decide whether to send requests to this node.
+//! `/health` and `/ready`, by which load balancers decide whether to send requests to this node, and
+//! `/settled`, by which a rolling restart decides whether to go on.
 
 use std::sync::Arc;
 
@@ -36,6 +37,19 @@ pub(super) async fn ready(State(engine): State<Arc<Engine>>, RawQuery(query): Ra
     match is_full(query.as_deref()) {
         true => (status, console::text(text.trim_end(), &overview::dependencies(node))),
         false => (status, text),
+    }
+}
+
+/// As [`ready`], but 503 until all slots have been in place once since this node has joined. Then
+/// the next node may be restarted. Later moves of slots do not change the status.
+pub(super) async fn settled(State(engine): State<Arc<Engine>>) -> (StatusCode, String) {
+    let node = engine.node();
+    match (readiness(node), node.member()) {
+        ((StatusCode::OK, _), Some(member)) if !member.health.has_settled() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "slots are still moving, or their replicas are being filled\n".to_owned())
+        }
+        ((StatusCode::OK, _), _) => (StatusCode::OK, "settled\n".to_owned()),
+        (not_ready, _) => not_ready,
     }
 }
 

@@ -82,7 +82,8 @@ proptest! {
     #[test]
     fn replies_are_read_as_they_were_written(slot in 0..16384u16, records: u64) {
         let refused = ReplicaReply::Refused { slot, record: records };
-        for reply in [ReplicaReply::Processed { records, has_readers: slot % 2 == 1 }, ReplicaReply::Diverged { slot }, refused] {
+        let shortage = Shortage::SCOPES.get(usize::from(slot % 4)).map(|&scope| Shortage { bytes: (records % 2047 + 1) * 1024, scope });
+        for reply in [ReplicaReply::Processed { records, has_readers: slot % 3 == 1, shortage }, ReplicaReply::Diverged { slot }, refused] {
             let mut bytes = Vec::new();
             reply.write(&mut bytes);
             prop_assert_eq!(ReplicaReply::read(&Bytes::from(bytes).slice(LENGTH..)), Ok(reply));

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::command::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
-use crate::replication::{Duty, Feed, Host, Recorded, Replication, Write};
+use crate::replication::{Duty, Feed, Host, Recorded, Replication, Shortage, Write};
 
 /// The time that all clocks show at first.
 pub(super) const START: UnixMillis = 1_000_000_000_000;
@@ -56,6 +56,14 @@ impl Host for Node {
 
     fn reclaim(&self, garbage: Garbage) {
         drop(garbage);
+    }
+
+    fn shortage(&self, _owner: NodeNumber) -> Option<Shortage> {
+        None
+    }
+
+    fn relieve(&self, _peer: NodeNumber, _shortage: Shortage) {
+        unreachable!("these nodes have no memory limit");
     }
 }
 

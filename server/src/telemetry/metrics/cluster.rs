@@ -45,7 +45,7 @@ fn members(state: &ClusterState, families: &mut Families) {
 }
 
 fn unsettled_slots(state: &ClusterState, families: &mut Families) {
-    let wanted = wanted_copies(state);
+    let wanted = state.wanted_copies();
     let count = |is_meant: &dyn Fn(u16, &Slot) -> bool| state.slots().filter(|(at, slot)| is_meant(*at, slot)).count();
     let reasons = [
         ("no_owner", state.orphaned().count()),
@@ -55,15 +55,6 @@ fn unsettled_slots(state: &ClusterState, families: &mut Families) {
     ];
     let help = "Slots of the whole cluster that are not in place. A slot can have several reasons.";
     families.gauges("forebay_unsettled_slots", help, labelled("reason", reasons));
-}
-
-/// The number of nodes that should store each slot: `--copies`, or fewer in a smaller cluster. A
-/// lost member counts, because no operator has decided that the cluster should be smaller.
-fn wanted_copies(state: &ClusterState) -> usize {
-    let members = state.members().filter(|member| member.description.weight > 0);
-    state
-        .copies()
-        .min(members.filter(|member| !matches!(member.standing, Standing::Draining | Standing::Drained)).count())
 }
 
 fn own_slots(state: &ClusterState, here: Option<NodeNumber>, families: &mut Families) {
@@ -124,6 +115,8 @@ fn replication(member: &Member, families: &mut Families) {
     ] {
         families.counter(name, help, count.load(Relaxed));
     }
+    let help = "Time for which the filling of replicas of this node's slots has made no progress.";
+    families.gauge("forebay_replica_fill_stalled_seconds", help, member.health.stalled_seconds() as f64);
 }
 
 fn peers(peers: &BTreeMap<String, CallCounts>, families: &mut Families) {

@@ -4,8 +4,9 @@
 
 use smallvec::SmallVec;
 
-use super::{AccessContext, EvictionObserver, EvictionPolicy};
+use super::{AccessContext, EvictionObserver, EvictionPolicy, EvictionScope};
 use crate::UnixMillis;
+use crate::database::INTERNAL_DB;
 use crate::garbage::Garbage;
 use crate::locking::ShardCell;
 use crate::store::Store;
@@ -24,26 +25,59 @@ const ENTRIES_PER_ROW: usize = 64;
 const DUE_WEIGHT: usize = 1024;
 /// A step gives up after this many shards in a row without an eviction. The next step tries again.
 const MAX_FAILED_TRIES: usize = 32;
+/// The default policy evicts persistent keys only if the expendable entries have at most one part
+/// in this many of the memory limit.
+const EXPENDABLE_SHARE: u64 = 10;
 
 /// The result of one step of eviction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictStep {
     /// The number of evicted entries.
     pub evicted: usize,
-    /// True if no entry is left that the policy may evict.
+    /// How many of them had no deadline, and were not loaded from the origin.
+    pub persistent: usize,
+    /// About how many bytes they had.
+    pub bytes: usize,
+    /// True if no entry is left in the scope.
     pub exhausted: bool,
 }
 
 impl Store {
-    /// Evicts up to `budget` entries by the current policy. Call it again as long as memory is
-    /// short. `random` must return 64 random bits.
-    pub fn evict_step(&self, now: UnixMillis, budget: usize, random: &mut impl FnMut() -> u64) -> EvictStep {
-        self.evict_step_with(now, budget, random, &mut ())
+    /// The entries among which the policy chooses at present, with a memory limit of `limit` bytes.
+    pub fn eviction_scope(&self, limit: u64) -> EvictionScope {
+        let expendable = || self.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>();
+        match self.settings().policy() {
+            EvictionPolicy::AllKeysLrfu if expendable() > limit / EXPENDABLE_SHARE => EvictionScope::Expendable,
+            policy => policy.scope(),
+        }
     }
 
-    /// As [`Self::evict_step`], with an observer of the evictions.
+    /// Calls `visit` with a slot and its number of entries in the scope, once for each database in
+    /// which the slot has such entries.
+    pub fn count_evictable(&self, scope: EvictionScope, visit: &mut dyn FnMut(u16, usize)) {
+        for cell in self.cells().iter().filter(|cell| cell.evictable(scope) > 0) {
+            let shard = cell.lock();
+            for (_, database) in shard.databases().filter(|(db, _)| *db != INTERNAL_DB) {
+                for index in 0..database.slots() {
+                    let entries = database.evictable(index, scope);
+                    if entries > 0 {
+                        visit(shard.slot(index), entries);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Evicts up to `budget` entries from the whole scope of the current policy. Call it again as
+    /// long as memory is short. `random` must return 64 random bits.
+    pub fn evict_step(&self, now: UnixMillis, budget: usize, random: &mut impl FnMut() -> u64) -> EvictStep {
+        self.evict_step_with(EvictionScope::All, now, budget, random, &mut ())
+    }
+
+    /// As [`Self::evict_step`], but only entries that are also in `scope`, and with an observer.
     pub fn evict_step_with(
         &self,
+        scope: EvictionScope,
         now: UnixMillis,
         budget: usize,
         random: &mut impl FnMut() -> u64,
@@ -51,44 +85,29 @@ impl Store {
     ) -> EvictStep {
         let mut step = EvictStep::default();
         let policy = self.settings().policy();
+        let scope = scope.min(policy.scope());
+        let context = AccessContext { now, settings: self.settings(), seed: 0 };
         let mut failed_tries = 0;
         while step.evicted < budget && failed_tries < MAX_FAILED_TRIES {
-            let Some(picked) = self.pick_shard(policy, random()) else {
+            let Some(picked) = self.pick_shard(scope, random()) else {
                 step.exhausted = true;
                 return step;
             };
-            let evicted = self.evict_from(&picked, policy, now, budget - step.evicted, observer);
-            step.evicted += evicted;
-            failed_tries = if evicted > 0 { 0 } else { failed_tries + 1 };
+            // Declared before the lock, so that large evicted values are freed after the lock has
+            // been released.
+            let mut garbage = Garbage::default();
+            let mut shard = self.cells()[picked.shard].lock();
+            shard.update_trial(policy, picked.mean_entries, &context);
+            let (before, in_a_row) = (step.evicted, picked.in_a_row.min(budget - step.evicted));
+            shard.evict((policy, scope), in_a_row, &context, (&mut step, &mut garbage), observer);
+            failed_tries = if step.evicted > before { 0 } else { failed_tries + 1 };
         }
         step
     }
 
-    fn evict_from(
-        &self,
-        picked: &PickedShard,
-        policy: EvictionPolicy,
-        now: UnixMillis,
-        budget: usize,
-        observer: &mut impl EvictionObserver,
-    ) -> usize {
-        // Declared before the lock, so that large evicted values are freed after the lock has been
-        // released.
-        let mut garbage = Garbage::default();
-        let mut shard = self.cells()[picked.shard].lock();
-        let context = AccessContext { now, settings: self.settings(), seed: 0 };
-        shard.update_trial(policy, picked.mean_entries, &context);
-        shard.evict(policy, budget.min(picked.in_a_row), &context, &mut garbage, observer)
-    }
-
-    /// `None` if there is no entry that the policy may evict.
-    fn pick_shard(&self, policy: EvictionPolicy, draw: u64) -> Option<PickedShard> {
-        let evictable = |cell: &ShardCell| match policy {
-            EvictionPolicy::NoEviction => 0,
-            policy if policy.is_volatile_only() => cell.volatile(),
-            _ => cell.entries(),
-        };
-        let held: SmallVec<[usize; 64]> = self.cells().iter().map(evictable).collect();
+    /// `None` if there is no entry in the scope.
+    fn pick_shard(&self, scope: EvictionScope, draw: u64) -> Option<PickedShard> {
+        let held: SmallVec<[usize; 64]> = self.cells().iter().map(|cell| cell.evictable(scope)).collect();
         let weight = |(cell, held): (&ShardCell, &usize)| if *held == 0 { 0 } else { held + cell.due() * DUE_WEIGHT };
         let shard = pick_by_weight(draw, self.cells().iter().zip(&held).map(weight));
         // `pick_by_weight` may find no shard if other threads change the weights meanwhile. Then
@@ -101,6 +120,11 @@ impl Store {
             0 => mean_entries / ENTRIES_PER_ROW,
             due => due,
         };
+        // The default policy alternates between two scopes. A trial must not begin anew each time.
+        let mean_entries = match scope {
+            EvictionScope::All => mean_entries,
+            _ => self.cells().iter().map(ShardCell::entries).sum::<usize>() / held.len(),
+        };
         Some(PickedShard { shard, in_a_row: in_a_row.clamp(1, MAX_IN_A_ROW), mean_entries })
     }
 }
@@ -110,7 +134,7 @@ struct PickedShard {
     shard: usize,
     /// Maximum number of entries to evict before the next shard is picked.
     in_a_row: usize,
-    /// The mean number of evictable entries per shard.
+    /// The mean number of entries per shard.
     mean_entries: usize,
 }
 

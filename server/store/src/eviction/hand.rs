@@ -5,15 +5,16 @@
 //! passes them in an order that is as good as random. The next buckets are known in advance, so
 //! they can be prefetched.
 
-use crate::database::{Database, NEVER};
+use super::EvictionScope;
+use crate::database::Database;
 use crate::entry::Entry;
 use crate::shard::Shard;
 use crate::table::Table;
 
 /// Selects the slots that the hand visits.
 pub(super) struct SlotFilter<Y> {
-    /// Only slots that have entries with a deadline.
-    pub(super) volatile_only: bool,
+    /// Only slots that have entries in this scope.
+    pub(super) scope: EvictionScope,
     /// Only slots for which this returns true. It is called with the slot's cluster-wide number.
     pub(super) may_evict: Y,
 }
@@ -21,11 +22,7 @@ pub(super) struct SlotFilter<Y> {
 impl<Y: Fn(u16) -> bool> SlotFilter<Y> {
     #[inline]
     fn selects(&self, shard: &Shard, database: &Database, slot: usize) -> bool {
-        let has_any = match self.volatile_only {
-            true => database.next_death(slot) != NEVER,
-            false => !database.table(slot).is_empty(),
-        };
-        has_any && (self.may_evict)(shard.slot(slot))
+        database.evictable(slot, self.scope) > 0 && (self.may_evict)(shard.slot(slot))
     }
 }
 
@@ -123,15 +120,15 @@ mod tests {
             store.lock(slot, 0).set_string(&store.key(db, slot, name.as_bytes()), b"v", Expiry::None);
         }
         let shard = store.cells()[0].lock();
-        let filter = |volatile_only| SlotFilter { volatile_only, may_evict: |_| true };
+        let filter = |scope| SlotFilter { scope, may_evict: |_| true };
         let (mut hand, mut passed) = (Hand::default(), std::collections::HashMap::new());
         while passed.len() < 1_000 {
-            hand.prefetch_buckets(&shard, &filter(false), 7);
-            hand.prefetch_entries(&shard, &filter(false), 7);
+            hand.prefetch_buckets(&shard, &filter(EvictionScope::All), 7);
+            hand.prefetch_entries(&shard, &filter(EvictionScope::All), 7);
             let mut note = |db, slot, entry: &Entry| *passed.entry((db, slot, entry.key().to_vec())).or_insert(0) += 1;
-            assert!(hand.pass(&shard, &filter(false), &mut note));
+            assert!(hand.pass(&shard, &filter(EvictionScope::All), &mut note));
         }
         assert!(passed.values().all(|times| *times == 1));
-        assert!(!hand.pass(&shard, &filter(true), |_, _, _| ()), "nothing has a deadline");
+        assert!(!hand.pass(&shard, &filter(EvictionScope::Expendable), |_, _, _| ()), "nothing has a deadline");
     }
 }

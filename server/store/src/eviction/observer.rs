@@ -3,13 +3,10 @@
 /// Is notified of each eviction. The shard is still locked then, so no other thread can write the
 /// key again before the notification.
 pub trait EvictionObserver {
-    /// True if entries of the slot may be evicted. A node returns false for a slot of which it only
-    /// has a replica. The slot's owner chooses the entries to evict, because a replica must have
+    /// True if entries of the slot may be evicted. A node usually returns false for a slot of which it
+    /// only has a replica. The slot's owner chooses the entries to evict, because a replica must have
     /// the same entries as the owner. Also, the metadata in a replica does not show how often
     /// clients use an entry.
-    ///
-    /// There is an exception, because memory must not run out. If the slots with `true` have no
-    /// entry that the policy may evict, entries of the shard's other slots are evicted, too.
     ///
     /// This function must be fast. It is called at least once for each bucket that is examined, and
     /// for each entry that is chosen.

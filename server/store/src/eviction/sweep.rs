@@ -16,8 +16,7 @@ use super::observer::EvictionObserver;
 use super::pool::{Candidate, Pool};
 use super::probation::{ProbationQueue, TRACE};
 use super::request_rate::RequestRate;
-use super::{AccessContext, EvictionPolicy};
-use crate::UnixMillis;
+use super::{AccessContext, EvictStep, EvictionPolicy, EvictionScope};
 use crate::database::{INTERNAL_DB, PLACE_IS_VALID};
 use crate::entry::Entry;
 use crate::garbage::Garbage;
@@ -33,6 +32,8 @@ const MOST_BUCKETS: usize = 64;
 /// it.
 pub(crate) struct ClockSweep {
     policy: EvictionPolicy,
+    /// The scope of the latest eviction.
+    scope: EvictionScope,
     hand: Hand,
     /// The number of entries that the hand will pass when it moves next; see
     /// [`ClockSweep::refill_pool`].
@@ -47,13 +48,6 @@ pub(crate) struct ClockSweep {
     request_rate: RequestRate,
 }
 
-/// The result of [`ClockSweep::refill_pool`].
-enum Candidates {
-    Available,
-    /// The slots from which entries may be evicted have no entry that the policy can evict.
-    NoEntries,
-}
-
 /// An entry that has been located in the index.
 struct LocatedEntry {
     db: u16,
@@ -61,30 +55,39 @@ struct LocatedEntry {
     hash: u64,
     place: RecordPlace,
     access: u32,
-    deadline: Option<UnixMillis>,
+    /// As [`EvictionScope::of`].
+    scope: EvictionScope,
 }
 
 impl Shard {
-    /// Evicts up to `budget` entries, and returns their number. A number below `budget` means that
+    /// Evicts up to `budget` entries, and adds them to `step`. A number below `budget` means that
     /// the last search found no entry to evict. The next call may find one, because a search ends
     /// after [`MOST_BUCKETS`] buckets.
     pub(super) fn evict(
         &mut self,
-        policy: EvictionPolicy,
+        (policy, scope): (EvictionPolicy, EvictionScope),
         budget: usize,
         context: &AccessContext<'_>,
-        garbage: &mut Garbage,
+        (step, garbage): (&mut EvictStep, &mut Garbage),
         observer: &mut impl EvictionObserver,
-    ) -> usize {
+    ) {
         let kept = self.sweep.take().filter(|sweep| sweep.policy == policy);
         let mut sweep = kept.unwrap_or_else(|| Box::new(ClockSweep::new(policy, self, context)));
+        sweep.scope = scope;
         sweep.prepare(self, context);
         sweep.prefetch(self, budget, observer);
         sweep.buckets_passed = 0;
-        let evicted = (0..budget).take_while(|_| sweep.evict_one(self, context, garbage, observer)).count();
-        self.set_due(sweep.probation.due(self.entries()));
+        for _ in 0..budget {
+            let Some(victim) = sweep.choose(self, context, &|slot| observer.may_evict(slot)) else { break };
+            sweep.ghosts.remember(victim.hash, policy.ghost_uses(victim.access, context));
+            let evicted = self.evict_located(&victim, observer);
+            step.evicted += 1;
+            step.persistent += usize::from(victim.scope == EvictionScope::All);
+            step.bytes += evicted.weight();
+            garbage.add(evicted);
+        }
+        self.set_due(sweep.probation.due(self.evictable(scope)));
         self.sweep = Some(sweep);
-        evicted
     }
 
     /// Returns the access metadata for a new entry. After the caller has created the entry, it must
@@ -113,7 +116,8 @@ impl Shard {
             return;
         }
         self.observe_insertion(key, context);
-        let (slot, entries) = (self.index_of(key), self.entries());
+        let slot = self.index_of(key);
+        let entries = self.sweep.as_ref().map_or(0, |sweep| self.evictable(sweep.scope));
         let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.policy.uses_probation()) else { return };
         sweep.probation.push(key.db(), slot, key.hash(), context.now);
         let (policy, surplus) = (sweep.policy, sweep.probation.pop_surplus(entries));
@@ -140,16 +144,16 @@ impl Shard {
     /// may be returned.
     fn locate(&self, db: u16, slot: u16, trace: u64) -> Option<LocatedEntry> {
         let (database, slot, seed) = (self.database(db)?, usize::from(slot), self.seed());
-        let (mut hash, mut access, mut deadline) = (0, 0, None);
+        let (mut hash, mut access, mut scope) = (0, 0, EvictionScope::All);
         let place = database.table(slot).find(trace, |entry| {
             hash = seed.hash(entry.key());
             let found = hash & TRACE == trace;
             if found {
-                (access, deadline) = (entry.access(), entry.deadline());
+                (access, scope) = (entry.access(), EvictionScope::of(entry));
             }
             found
         })?;
-        Some(LocatedEntry { db, slot, hash, place, access, deadline })
+        Some(LocatedEntry { db, slot, hash, place, access, scope })
     }
 
     #[inline]
@@ -157,12 +161,13 @@ impl Shard {
         self.database(db)?.table(usize::from(slot)).prefetch(trace)
     }
 
-    fn evict_located(&mut self, located: &LocatedEntry, garbage: &mut Garbage, observer: &mut impl EvictionObserver) {
+    fn evict_located(&mut self, located: &LocatedEntry, observer: &mut impl EvictionObserver) -> Entry {
         let evicted = self.remove_at(located.db, located.slot, located.place);
         observer.evicted(self.slot(located.slot), located.db, evicted.key());
         self.watch.changed(self.slot(located.slot), evicted.key());
-        garbage.add(evicted);
         self.counters.evicted += 1;
+        self.counters.evicted_persistent += u64::from(located.scope == EvictionScope::All);
+        evicted
     }
 }
 
@@ -170,6 +175,7 @@ impl ClockSweep {
     fn new(policy: EvictionPolicy, shard: &Shard, context: &AccessContext<'_>) -> Self {
         ClockSweep {
             policy,
+            scope: policy.scope(),
             hand: Hand::default(),
             entries_to_pass: 0,
             buckets_passed: 0,
@@ -203,9 +209,8 @@ impl ClockSweep {
     ///
     /// [`Store::prefetch`]: crate::Store::prefetch
     fn prefetch(&self, shard: &Shard, evictions: usize, observer: &impl EvictionObserver) {
-        let filter =
-            SlotFilter { volatile_only: self.policy.is_volatile_only(), may_evict: |slot| observer.may_evict(slot) };
-        let entries = shard.entries();
+        let filter = SlotFilter { scope: self.scope, may_evict: |slot| observer.may_evict(slot) };
+        let entries = shard.evictable(self.scope);
         let due = || self.probation.next_due(entries, evictions);
         self.hand.prefetch_buckets(shard, &filter, self.buckets_passed);
         for newcomer in due() {
@@ -220,49 +225,21 @@ impl ClockSweep {
         }
     }
 
-    fn evict_one(
-        &mut self,
-        shard: &mut Shard,
-        context: &AccessContext<'_>,
-        garbage: &mut Garbage,
-        observer: &mut impl EvictionObserver,
-    ) -> bool {
-        let Some(victim) = self.choose_in_allowed_slots(shard, context, observer) else {
-            return false;
-        };
-        self.ghosts.remember(victim.hash, self.policy.ghost_uses(victim.access, context));
-        shard.evict_located(&victim, garbage, observer);
-        true
-    }
-
-    /// Chooses an entry from the slots that the observer allows. If these slots have no entry that
-    /// the policy may evict, the entry is chosen from all slots.
-    fn choose_in_allowed_slots(
-        &mut self,
-        shard: &mut Shard,
-        context: &AccessContext<'_>,
-        observer: &impl EvictionObserver,
-    ) -> Option<LocatedEntry> {
-        self.entries_to_pass += 1;
-        match self.refill_pool(shard, context, |slot| observer.may_evict(slot)) {
-            Candidates::Available => self.choose(shard, context, |slot| observer.may_evict(slot)),
-            Candidates::NoEntries => {
-                self.refill_pool(shard, context, |_| true);
-                self.choose(shard, context, |_| true)
-            }
-        }
-    }
-
+    /// Chooses the next entry to evict, from the slots for which `may_evict` returns true.
     fn choose(
         &mut self,
         shard: &mut Shard,
         context: &AccessContext<'_>,
-        may_evict: impl Fn(u16) -> bool,
+        may_evict: &impl Fn(u16) -> bool,
     ) -> Option<LocatedEntry> {
-        let Some(lowest_scored) = self.lowest_scored(shard, context, &may_evict) else {
-            return self.any_newcomer(shard, &may_evict);
+        self.entries_to_pass += 1;
+        if !self.refill_pool(shard, context, may_evict) {
+            return None;
+        }
+        let Some(lowest_scored) = self.lowest_scored(shard, context, may_evict) else {
+            return self.any_newcomer(shard, may_evict);
         };
-        let outranked = self.outranked_newcomer(shard, &lowest_scored, context, &may_evict);
+        let outranked = self.outranked_newcomer(shard, &lowest_scored, context, may_evict);
         match outranked {
             Some(_) => {
                 self.pool.offer(Candidate::of(&lowest_scored, shard.score(self.policy, &lowest_scored, context)))
@@ -277,49 +254,45 @@ impl ClockSweep {
     fn any_newcomer(&mut self, shard: &Shard, may_evict: &impl Fn(u16) -> bool) -> Option<LocatedEntry> {
         let probation = std::iter::from_fn(|| self.probation.pop());
         let mut found = probation.filter_map(|newcomer| shard.locate(newcomer.db, newcomer.slot, newcomer.trace()));
-        found.find(|newcomer| self.policy.may_take(newcomer.deadline) && may_evict(shard.slot(newcomer.slot)))
+        found.find(|newcomer| newcomer.scope <= self.scope && may_evict(shard.slot(newcomer.slot)))
     }
 
-    /// Lets the hand pass further entries, and adds the lowest-scored ones to the pool.
+    /// Lets the hand pass further entries, and adds the lowest-scored ones to the pool. Returns
+    /// false if the allowed slots have no entry in the scope.
     ///
     /// The hand moves only when `entries_to_pass` has reached `maxmemory-samples`, the number of
     /// entries that one eviction compares. An eviction from the pool sets `entries_to_pass` to
     /// `maxmemory-samples`, so the hand moves for the next eviction. The eviction of a new entry
     /// takes nothing from the pool, and only adds one to `entries_to_pass`. So during a series of
     /// such evictions, the hand still moves from time to time, and the pool gets recent scores.
-    fn refill_pool(
-        &mut self,
-        shard: &Shard,
-        context: &AccessContext<'_>,
-        may_evict: impl Fn(u16) -> bool,
-    ) -> Candidates {
+    fn refill_pool(&mut self, shard: &Shard, context: &AccessContext<'_>, may_evict: impl Fn(u16) -> bool) -> bool {
         let (policy, since) = (self.policy, self.probation.since(context.now));
         let (samples, pool) = (context.settings.maxmemory_samples(), &mut self.pool);
         if pool.is_empty() {
             self.entries_to_pass = samples;
         }
         if self.entries_to_pass < samples {
-            return Candidates::Available;
+            return true;
         }
-        let filter = SlotFilter { volatile_only: policy.is_volatile_only(), may_evict };
+        let filter = SlotFilter { scope: self.scope, may_evict };
         let mut buckets = 0;
         while self.entries_to_pass > 0 && buckets < MOST_BUCKETS {
             buckets += 1;
             self.buckets_passed += 1;
             let mut passed = 0;
             let found = self.hand.pass(shard, &filter, |db, slot, entry| {
-                let (access, deadline) = (entry.access(), entry.deadline());
-                if policy.may_take(deadline) && !policy.is_on_probation(access, since, context) {
+                let is_in_scope = filter.scope == EvictionScope::All || EvictionScope::of(entry) <= filter.scope;
+                if is_in_scope && !policy.is_on_probation(entry.access(), since, context) {
                     passed += 1;
                     pool.consider(policy.score(entry, context), db, slot, || shard.seed().hash(entry.key()));
                 }
             });
             self.entries_to_pass = self.entries_to_pass.saturating_sub(passed);
             if !found {
-                return if pool.is_empty() { Candidates::NoEntries } else { Candidates::Available };
+                return !pool.is_empty();
             }
         }
-        Candidates::Available
+        true
     }
 
     /// Takes the lowest-scored entry from the pool. Skips entries that were removed or used after
@@ -333,7 +306,7 @@ impl ClockSweep {
         while let Some(candidate) = self.pool.pop() {
             let Some(located) = shard.locate(candidate.db, candidate.slot, candidate.hash & TRACE) else { continue };
             let score = shard.score(self.policy, &located, context);
-            let may_go = self.policy.may_take(located.deadline) && may_evict(shard.slot(located.slot));
+            let may_go = located.scope <= self.scope && may_evict(shard.slot(located.slot));
             if score <= candidate.score && may_go {
                 return Some(located);
             }
@@ -355,7 +328,7 @@ impl ClockSweep {
         let newcomer = self.next_newcomer(shard)?;
         let [new, lowest] = [&newcomer, lowest_scored].map(|located| shard.score(self.policy, located, context));
         let stays = self.policy.outranks(new, lowest, context);
-        if stays || !self.policy.may_take(newcomer.deadline) || !may_evict(shard.slot(newcomer.slot)) {
+        if stays || newcomer.scope > self.scope || !may_evict(shard.slot(newcomer.slot)) {
             shard.end_probation(self.policy, &newcomer);
             return None;
         }
@@ -364,7 +337,7 @@ impl ClockSweep {
 
     fn next_newcomer(&mut self, shard: &Shard) -> Option<LocatedEntry> {
         loop {
-            let newcomer = self.probation.pop_due(shard.entries())?;
+            let newcomer = self.probation.pop_due(shard.evictable(self.scope))?;
             // The entry may have been removed. If its key was then created again, the key is in the
             // queue twice. The first of the two ends the probation, and the second is skipped here.
             let newcomer = shard.locate(newcomer.db, newcomer.slot, newcomer.trace());

@@ -1,9 +1,12 @@
-//! The entry with the nearest deadline is evicted first. The last use is still recorded, for
-//! `OBJECT IDLETIME`.
+//! The entry with the nearest deadline is evicted first. But loaded entries without a deadline come
+//! before all others, in the order of their last use, because they are only copies.
 
 use super::lru::Lru;
 use super::{AccessContext, Algorithm};
 use crate::UnixMillis;
+
+/// Above every score of [`Lru`].
+const FIRST_WITH_DEADLINE: u64 = 1 << u32::BITS;
 
 pub(super) struct Ttl;
 
@@ -17,8 +20,11 @@ impl Algorithm for Ttl {
         Lru::touched(access, context)
     }
 
-    fn score(_access: u32, deadline: Option<UnixMillis>, _context: &AccessContext<'_>) -> u64 {
-        deadline.map_or(u64::MAX, |deadline| deadline.max(0) as u64)
+    fn score(access: u32, deadline: Option<UnixMillis>, context: &AccessContext<'_>) -> u64 {
+        match deadline {
+            Some(deadline) => FIRST_WITH_DEADLINE + deadline.max(0) as u64,
+            None => Lru::score(access, None, context),
+        }
     }
 
     fn idle_seconds(access: u32, now: UnixMillis) -> Option<u64> {

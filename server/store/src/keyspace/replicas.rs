@@ -69,6 +69,13 @@ impl Keyspace<'_> {
         });
     }
 
+    /// True if the key has no entry, but may have had one at the time of this keyspace, which is in
+    /// the past. The store has removed entries as expired that were still live then.
+    pub fn may_have_expired_since(&self, key: &Key<'_>) -> bool {
+        let shard = self.shard(key);
+        shard.expired_through > self.now() && shard.find(key).is_none()
+    }
+
     /// Removes the key's entry. Replicas apply their owner's removals in this way. Unlike
     /// [`Keyspace::remove`], this is not counted as a client's change, and loads of the key that
     /// are in progress stay valid.

@@ -64,7 +64,7 @@ const WAITING: Duration = Duration::from_secs(5);
 const RETURNS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Slots whose records are written to the journal at the same time, so that they share its syncs.
-const TOGETHER: usize = 1024;
+pub(super) const TOGETHER: usize = 1024;
 
 /// Entries of a slot that are read under one lock.
 const STEP: usize = 256;
@@ -125,7 +125,7 @@ pub async fn claim(engine: Arc<Engine>) -> Infallible {
         let state = Arc::clone(&states.borrow_and_update());
         members.follow(&state, Instant::now());
         let number = *member.membership.number().borrow();
-        let is_done = match number {
+        let is_done = match number.filter(|_| node.writes.behind.is_adopted.load(Relaxed)) {
             Some(number) => round(&engine, &member.membership, &mut offers, (&state, &members), number).await,
             None => false,
         };
@@ -243,7 +243,7 @@ async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
     visit_pending(node, slot, |_, key, record| found.push((key, record)));
     let added = found.into_iter().map(|(key, record)| async move {
         let encoded = record.encode();
-        let bytes = (key.len() + encoded.len()) as u64;
+        let bytes = record.weight(&key);
         let is_written = append(behind, key.clone(), record.version(), encoded).await;
         behind.schedule.lock().add(key, bytes, at);
         is_written
@@ -255,7 +255,7 @@ async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
     }
 }
 
-async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
+pub(super) async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
     match behind.journal() {
         Ok(journal) => journal.append(key, version, record).await.is_ok(),
         Err(_) => false,
@@ -296,7 +296,7 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
 }
 
 /// Calls `found` for each pending record of the slot, under the lock of its shard.
-fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, Record)) {
+pub(super) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, Record)) {
     let mut cursor = Some(SlotCursor::kept());
     while let Some(from) = cursor {
         let mut names: Vec<Bytes> = Vec::new();

@@ -4,7 +4,8 @@
 //! the epoch of its takeover, once its journal has all pending writes of the slot
 //! ([`claims`](super::claims)). A record with an older version is obsolete: the database already
 //! has it, or the owner that raised the cutoff has it or a newer record of the key. The cluster
-//! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters.
+//! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters. A
+//! cutoff says nothing about records of another cluster ([`adoption`](super::adoption)).
 //!
 //! The cluster stores the checkpoints of the change feeds, each under a name ([`Invalidations`]).
 //! Each node stores its [`JournalReport`] among them, under a name of its own. Nodes of release 0.1
@@ -21,7 +22,7 @@ use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use super::record::Version;
 
 /// The name of a node's report is this prefix, followed by the node's number.
-const PREFIX: &str = "journal/";
+pub(super) const PREFIX: &str = "journal/";
 
 /// A node's report to the cluster about pending writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,7 +109,7 @@ impl Cutoffs {
 
     /// True if the database does not need the record.
     pub(super) fn is_obsolete(&self, slot: u16, version: Version) -> bool {
-        version.epoch < self.of_slot(slot)
+        version.epoch != Version::FORMER_CLUSTER && version.epoch < self.of_slot(slot)
     }
 
     /// The node's last reported [`JournalReport::offered`]. 0 if it has reported none.

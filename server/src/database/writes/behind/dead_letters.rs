@@ -107,7 +107,7 @@ fn check_length(path: &Path) {
     if length < level.reached {
         warn!(
             "{} has only {length} of the {} bytes that this node has written. Unless you have removed letters, check \
-             the disk: this node's earlier log names their keys",
+             the disk: this node's earlier log names some of their keys",
             path.display(),
             level.reached
         );

@@ -1,42 +1,45 @@
-//! Writes pending records to the database.
+//! Writes a batch of pending records to the database, and handles the result of each.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_origin::{GroupId, NewValue, Shape, Value, Write, WriteError, WriteStrategy, Written};
-use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
+use forebay_origin::{
+    GroupId, NewValue, Obstacle, Origin, Shape, Value, WriteChange, WriteError, WriteStrategy, Written, shown_key,
+};
+use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace, UnixMillis};
 use tracing::{error, warn};
 
 use super::dead_letters::{self, Letter};
 use super::record::{Changes, Record, Version};
+use super::schedule::{Due, Setbacks};
 use super::{LINGER, REMEMBERED, record, store_key};
 use crate::engine::fill;
 use crate::node::Node;
+use crate::telemetry::log_limit::LogLimit;
 
-/// The most keys that are written together.
-const MAX_TOGETHER: usize = 2000;
-
-/// Pause after a round that has failed. It doubles with each further failure, up to
-/// [`LONGEST_PAUSE`].
+/// The pause after a failure. It doubles with each further failure, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// If [`item`] returns an error for a key, the key is tried again after this pause.
+/// If a key cannot be tried now ([`item`]), it is tried again after this pause.
 const UNAVAILABLE: Duration = Duration::from_millis(500);
 
-/// Pause between two rounds, so that more keys are written together.
-const BETWEEN: Duration = Duration::from_millis(200);
+/// A write that exceeds `--write-behind-max` by itself is given up after it was too slow this often.
+const OVERSIZED_ATTEMPTS: u32 = 3;
 
 /// Margin on top of the former owner's time limits, so that its last statement has ended before the
 /// new owner writes.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The longest time that a shutdown waits for the database to accept the pending writes.
-const END: Duration = Duration::from_secs(3);
+/// The log lines that a minute may have.
+#[derive(Default)]
+pub(super) struct Logs {
+    retries: LogLimit<20>,
+    dead_letters: LogLimit<20>,
+    more_dead_letters: LogLimit<1>,
+}
 
 /// The pending changes of a key that is being written.
 struct Item {
@@ -48,93 +51,47 @@ struct Item {
     name: String,
     version: Version,
     changes: Changes,
+    setbacks: Setbacks,
+    /// Fields of a hash that were taken out of `changes` because no column has them, and the error.
+    unknown: Option<(Changes, String)>,
 }
 
-/// Writes pending records to the database. Never returns.
-pub async fn flush(node: Arc<Node>) -> Infallible {
-    let behind = &node.writes.behind;
-    let mut pause = FIRST_PAUSE;
-    loop {
-        let next = behind.schedule.lock().next();
-        let is_due = async {
-            match next {
-                Some(at) => tokio::time::sleep_until(at.into()).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            () = behind.due.notified() => {}
-            () = is_due => {}
-        }
-        match round(&node, pause).await {
-            Round::Idle => {}
-            Round::Done => {
-                pause = FIRST_PAUSE;
-                // Keys that become due during this pause are written together.
-                tokio::time::sleep(BETWEEN).await;
-            }
-            Round::Failed => {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
-            }
-        }
-    }
+/// A write, or a part of it, that can never reach the database.
+struct Refused {
+    item: Item,
+    error: String,
+    /// The write of the rest, if only [`Item::unknown`] is refused.
+    written: Option<(Written, Instant)>,
 }
 
-/// Writes all pending records to the database. Stops early at the time limit, or when a round fails
-/// or can write nothing. The journal keeps the rest.
-pub async fn flush_before_the_end(node: &Node) {
-    let behind = &node.writes.behind;
-    let all = async {
-        loop {
-            behind.schedule.lock().hurry();
-            if behind.schedule.lock().len() == 0 || round(node, FIRST_PAUSE).await != Round::Done {
-                return;
-            }
-        }
-    };
-    if tokio::time::timeout(END, all).await.is_err() {
-        warn!("the database did not accept all pending writes in time; the rest stays in the journal");
-    }
+/// The pause after `failures` failures in a row.
+pub(super) fn pause(failures: u32) -> Duration {
+    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(LONGEST_PAUSE)
 }
 
-/// The result of a round.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
-    /// No key was due, or none could be tried.
-    Idle,
-    Done,
-    /// Some writes reached neither the database nor the dead letters, and are tried again.
-    Failed,
-}
-
-/// Writes the keys that are due.
-async fn round(node: &Node, pause: Duration) -> Round {
-    let behind = &node.writes.behind;
-    let due = behind.schedule.lock().take_due(Instant::now(), MAX_TOGETHER);
+/// Writes keys that are due. Together, their writes wait for locks for at most `lock_wait`. Returns
+/// false if the database or the disk has failed, so that other keys would fail, too.
+pub(super) async fn round(node: &Node, due: Vec<Due>, lock_wait: Duration) -> bool {
     let mut by_group: HashMap<Option<GroupId>, Vec<Item>> = HashMap::new();
-    for key in due {
-        match item(node, &key) {
+    for due in due {
+        match item(node, &due) {
             Ok(Some(item)) => by_group.entry(item.group).or_default().push(item),
             Ok(None) => {}
-            Err(()) => {
-                behind.schedule.lock().again(key, Instant::now() + UNAVAILABLE);
-            }
+            Err(()) => node.writes.behind.schedule.lock().postpone(due, Instant::now() + UNAVAILABLE),
         }
     }
-    if by_group.is_empty() {
-        return Round::Idle;
-    }
-    let groups = by_group.into_iter().map(|(group, items)| async move {
-        match group {
-            Some(group) => write_group(node, group, items, pause).await,
-            None => give_up_all(node, items).await,
+    let mut round = Round { node, lock_wait, refused: Vec::new(), has_failed: false, is_logged: false };
+    for (group, items) in by_group {
+        match group.zip(node.origin.as_deref()) {
+            Some((group, origin)) => round.write_group(origin, group, items).await,
+            // If the writes stayed pending, reads would get their values for ever.
+            None => items
+                .into_iter()
+                .for_each(|item| round.refuse(item, "the key has no group any more that writes to the origin")),
         }
-    });
-    match futures_util::future::join_all(groups).await.into_iter().all(|is_over| is_over) {
-        true => Round::Done,
-        false => Round::Failed,
     }
+    round.give_up_refused().await;
+    !round.has_failed
 }
 
 /// The pending record of a key that this node owns. `None` if the slot has another owner or the
@@ -143,13 +100,14 @@ async fn round(node: &Node, pause: Duration) -> Round {
 /// # Errors
 /// When the record cannot be written now: this node is handing the slot over, has not claimed the
 /// slot's pending writes yet ([`super::claims`]), has no valid lease from the cluster's leader, or
-/// does not use the cluster's latest groups yet.
-fn item(node: &Node, key: &Bytes) -> Result<Option<Item>, ()> {
+/// does not use the cluster's latest groups yet. Also while the slot is held back.
+fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
     let store_key = store_key(node, key);
     let mut keyspace = node.store.lock(store_key.slot(), node.clock.unix_millis());
     let role = node.roles.get(store_key.slot());
     let may_flush = role.serves() && node.has_lease() && node.writes.behind.may_flush(node, store_key.slot());
-    if role.owns() && !may_flush {
+    let is_held_back = node.writes.behind.schedule.lock().held_until(key, Instant::now()).is_some();
+    if role.owns() && (!may_flush || is_held_back) {
         // The node may be allowed to write the record in a moment, so the key stays planned.
         return Err(());
     }
@@ -159,7 +117,9 @@ fn item(node: &Node, key: &Bytes) -> Result<Option<Item>, ()> {
         return Ok(None);
     };
     let origin = node.origin.as_ref().ok_or(())?;
-    let item = |group, name| Ok(Some(Item { key: key.clone(), group, name, version, changes }));
+    let item = |group, name| {
+        Ok(Some(Item { key: key.clone(), group, name, version, changes, setbacks: *setbacks, unknown: None }))
+    };
     if let Some((group, rules)) = origin.writes_of(key) {
         return item(Some(group), rules.group.name.clone());
     }
@@ -170,85 +130,159 @@ fn item(node: &Node, key: &Bytes) -> Result<Option<Item>, ()> {
     }
 }
 
-/// Writes the changes of these keys, which belong to one group. Returns true if each change has
-/// reached the database or the dead letters.
-async fn write_group(node: &Node, group: GroupId, items: Vec<Item>, pause: Duration) -> bool {
-    let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
-    let began = Instant::now();
-    let writes: Vec<Write> = items.iter().flat_map(|item| item.changes.writes(&item.key)).collect();
-    // The next owner of a slot waits only for batches that begin while this node still serves the
-    // slot. So no batch may begin later.
-    let serves = |item: &Item| node.roles.get(forebay_cluster::slot_of(&item.key)).serves();
-    let may_begin = || node.has_lease() && items.iter().all(serves);
-    let mut outcomes = origin.write_all(group, writes, &may_begin).await.into_iter();
-    let mut all_over = true;
-    let mut is_logged = false;
-    for item in items {
-        let steps = usize::from(item.changes.removes) + usize::from(item.changes.saves.is_some());
-        let outcome = outcomes.by_ref().take(steps).reduce(|first, second| first.and(second));
-        let outcome = outcome.unwrap_or(Err(WriteError::NoStatement));
-        let is_over = match outcome {
-            Ok(written) => {
-                node.writes.behind.counts.flushed.fetch_add(1, Relaxed);
-                end(node, &item, Some((&written, began))).await;
-                true
-            }
-            Err(refused @ WriteError::Refused { .. }) => give_up(node, &item, &refused.to_string()).await,
-            // A group that was replaced meanwhile has no rules any more. Its writes are tried again
-            // with the new groups.
-            Err(WriteError::NoStatement) if origin.rules(group, &item.key).is_some() => {
-                give_up(node, &item, "the group has no statement for this write any more").await
-            }
-            Err(error) => {
-                if !std::mem::replace(&mut is_logged, true) {
-                    warn!(group = %item.name, "pending writes are tried again in {pause:?}: {error}");
+/// The state of a call of [`round`].
+struct Round<'n> {
+    node: &'n Node,
+    lock_wait: Duration,
+    refused: Vec<Refused>,
+    has_failed: bool,
+    is_logged: bool,
+}
+
+impl Round<'_> {
+    /// Writes the changes of these keys, which belong to one group.
+    async fn write_group(&mut self, origin: &Origin, group: GroupId, mut items: Vec<Item>) {
+        let node = self.node;
+        // The second pass writes the known fields of hashes.
+        while !items.is_empty() {
+            let (began, keys) = (Instant::now(), items.len());
+            let writes = items.iter().flat_map(|item| item.changes.writes(&item.key)).collect();
+            // The next owner of a slot waits only for batches that begin while this node still
+            // serves the slot. So no batch may begin later.
+            let serves = |item: &Item| node.roles.get(forebay_cluster::slot_of(&item.key)).serves();
+            let may_begin = || node.has_lease() && items.iter().all(serves);
+            let mut outcomes = origin.write_unlocked(group, writes, self.lock_wait, &may_begin).await.into_iter();
+            for mut item in std::mem::take(&mut items) {
+                let steps = usize::from(item.changes.removes) + usize::from(item.changes.saves.is_some());
+                let outcome = outcomes.by_ref().take(steps).reduce(|first, second| first.and(second));
+                match outcome.unwrap_or(Err(WriteError::NoStatement)) {
+                    Ok(written) => self.accept(item, written, began).await,
+                    Err(error @ WriteError::Refused { .. }) if item.set_unknown_fields_aside(origin, group, &error) => {
+                        items.push(item)
+                    }
+                    Err(error @ WriteError::Refused { .. }) => self.refuse(item, &error.to_string()),
+                    // A group that was replaced meanwhile has no rules any more. Its writes are
+                    // tried again with the new groups.
+                    Err(WriteError::NoStatement) if origin.rules(group, &item.key).is_some() => {
+                        self.refuse(item, "the group has no statement for this write any more");
+                    }
+                    Err(error) => self.retry(item, &error, keys),
                 }
-                false
+            }
+        }
+    }
+
+    async fn accept(&mut self, mut item: Item, written: Written, began: Instant) {
+        self.node.writes.behind.counts.flushed.fetch_add(1, Relaxed);
+        match item.unknown.take() {
+            None => end(self.node, &item, Some((&written, began))).await,
+            Some((changes, error)) => {
+                self.refused.push(Refused { item: Item { changes, ..item }, error, written: Some((written, began)) });
+            }
+        }
+    }
+
+    fn refuse(&mut self, mut item: Item, error: &str) {
+        if let Some((Changes { saves: Some(unknown), .. }, _)) = item.unknown.take() {
+            item.changes = item.changes.and(WriteChange::Save(unknown));
+        }
+        self.refused.push(Refused { item, error: error.to_owned(), written: None });
+    }
+
+    /// Plans a key again whose batch of `keys` keys has failed.
+    fn retry(&mut self, item: Item, error: &WriteError, keys: usize) {
+        let behind = &self.node.writes.behind;
+        let (setbacks, pause) = match error {
+            WriteError::TryAgain { obstacle: Obstacle::Lock, .. } => {
+                (item.setbacks.locked(), pause(item.setbacks.count + 1))
+            }
+            WriteError::TryAgain { obstacle: Obstacle::Batch, .. } | WriteError::Unknown { .. } => {
+                let setbacks = item.setbacks.too_slow(keys);
+                (setbacks, pause(setbacks.too_slow_alone))
+            }
+            _ => {
+                self.has_failed = true;
+                (item.setbacks, Duration::ZERO)
             }
         };
-        if !is_over {
-            all_over = false;
-            node.writes.behind.counts.retried.fetch_add(1, Relaxed);
-            node.writes.behind.schedule.lock().again(item.key, Instant::now());
+        if setbacks.too_slow_alone >= OVERSIZED_ATTEMPTS
+            && behind.schedule.lock().is_oversized(item.changes.bytes() as u64)
+        {
+            let problem = "the write exceeds --write-behind-max, and the database is too slow for it";
+            return self.refuse(item, &format!("{problem}: {error}"));
         }
+        if !std::mem::replace(&mut self.is_logged, true) && behind.logs.retries.allows(Instant::now()) {
+            warn!(group = %item.name, key = %shown_key(&item.key), "pending writes are tried again: {error}");
+        }
+        behind.counts.retried.fetch_add(1, Relaxed);
+        behind.schedule.lock().postpone(Due { key: item.key, setbacks }, Instant::now() + pause);
     }
-    all_over
-}
 
-/// Moves writes to the dead letters, because no group writes their keys any more. If the writes
-/// stayed pending, reads would get their values for ever. Returns true if all were moved.
-async fn give_up_all(node: &Node, items: Vec<Item>) -> bool {
-    let mut all_over = true;
-    for item in items {
-        if !give_up(node, &item, "the key has no group any more that writes to the origin").await {
-            all_over = false;
-            node.writes.behind.schedule.lock().again(item.key, Instant::now());
+    /// Moves the refused writes to the dead letters, with one sync of the file.
+    async fn give_up_refused(&mut self) {
+        let (node, refused) = (self.node, std::mem::take(&mut self.refused));
+        if refused.is_empty() {
+            return;
         }
-    }
-    all_over
-}
-
-/// Moves a write to the dead letters. Returns true if that was possible.
-async fn give_up(node: &Node, item: &Item, error: &str) -> bool {
-    let behind = &node.writes.behind;
-    let Some(directory) = behind.directory.clone() else { return false };
-    let (at, key, changes) = (node.clock.unix_millis(), item.key.clone(), item.changes.clone());
-    let (group, words) = (item.name.clone(), error.to_owned());
-    let written = tokio::task::spawn_blocking(move || {
-        dead_letters::add(&directory, &[Letter { at, group: &group, key: &key, changes: &changes, error: &words }])
-    });
-    match written.await {
-        Ok(Ok(())) => {
-            warn!(group = %item.name, key = %String::from_utf8_lossy(&item.key), "a pending write was moved to the dead letters: {error}");
-            behind.counts.dead_letters.fetch_add(1, Relaxed);
-            end(node, item, None).await;
-            true
-        }
-        Ok(Err(error)) => {
+        let (behind, at) = (&node.writes.behind, node.clock.unix_millis());
+        let directory = behind.directory.clone();
+        let adding = tokio::task::spawn_blocking(move || {
+            let letters: Vec<_> = refused.iter().map(|refused| refused.letter(at)).collect();
+            let directory = directory.ok_or_else(|| std::io::Error::other("there is no --data-dir"));
+            let added = directory.and_then(|directory| dead_letters::add(&directory, &letters));
+            (refused, added)
+        });
+        // The task fails only if the runtime ends.
+        let Ok((refused, added)) = adding.await else { return };
+        if let Err(error) = added {
             error!("a dead letter cannot be added to {}, so its write stays pending: {error}", dead_letters::FILE);
-            false
+            self.has_failed = true;
+            for Refused { item: Item { key, setbacks, .. }, .. } in refused {
+                behind.counts.retried.fetch_add(1, Relaxed);
+                behind.schedule.lock().postpone(Due { key, setbacks }, Instant::now());
+            }
+            return;
         }
-        Err(_) => false,
+        for refused in refused {
+            refused.log(&behind.logs);
+            behind.counts.dead_letters.fetch_add(1, Relaxed);
+            end(node, &refused.item, refused.written.as_ref().map(|(written, began)| (written, *began))).await;
+        }
+    }
+}
+
+impl Item {
+    /// Moves the fields that no column has from `changes` to `unknown`, so that the other fields
+    /// can be saved. Returns false if there are no fields of both kinds.
+    fn set_unknown_fields_aside(&mut self, origin: &Origin, group: GroupId, error: &WriteError) -> bool {
+        let (Some(NewValue::Fields(fields)), None) = (&self.changes.saves, &self.unknown) else { return false };
+        let is_unknown = |(field, value): &(Bytes, Option<Bytes>)| {
+            value.is_some() && origin.is_unknown_field(group, &self.key, field)
+        };
+        let (unknown, known): (Vec<_>, Vec<_>) = fields.iter().cloned().partition(is_unknown);
+        if unknown.is_empty() || known.is_empty() {
+            return false;
+        }
+        self.changes.saves = Some(NewValue::Fields(known));
+        let unknown = Changes { removes: false, saves: Some(NewValue::Fields(unknown)) };
+        self.unknown = Some((unknown, format!("{error}. The other fields were saved")));
+        true
+    }
+}
+
+impl Refused {
+    fn letter(&self, at: UnixMillis) -> Letter<'_> {
+        let Item { name, key, changes, .. } = &self.item;
+        Letter { at, group: name, key, changes, error: &self.error }
+    }
+
+    fn log(&self, logs: &Logs) {
+        let (Refused { item, error, .. }, now) = (self, Instant::now());
+        if logs.dead_letters.allows(now) {
+            warn!(group = %item.name, key = %shown_key(&item.key), "a pending write was moved to the dead letters: {error}");
+        } else if logs.more_dead_letters.allows(now) {
+            warn!("more pending writes were moved to the dead letters than are logged: {} has all", dead_letters::FILE);
+        }
     }
 }
 

@@ -56,6 +56,7 @@ enum Message {
     Append { key: Bytes, version: Version, record: Bytes, answer: oneshot::Sender<Result<(), Arc<str>>> },
     Confirm { key: Bytes, version: Version },
     ListOutside { slots: SlotSet, answer: oneshot::Sender<Vec<(Bytes, Version, Bytes)>> },
+    Adopt { answer: oneshot::Sender<Result<(), Arc<str>>> },
 }
 
 impl Journal {
@@ -98,11 +99,7 @@ impl Journal {
         if key.len() + record.len() + FIXED > MAX_LENGTH {
             return Err(Arc::from("the value is too large for the journal"));
         }
-        let (answer, written) = oneshot::channel();
-        let gone = || Arc::from("the journal is closed");
-        let messages = self.messages.lock().clone().ok_or_else(gone)?;
-        messages.send(Message::Append { key, version, record, answer }).await.map_err(|_| gone())?;
-        written.await.unwrap_or_else(|_| Err(gone()))
+        self.save(|answer| Message::Append { key, version, record, answer }).await
     }
 
     /// Notes that the key's records up to this version are no longer needed, usually because the
@@ -124,6 +121,26 @@ impl Journal {
             let _closed = messages.send(Message::ListOutside { slots, answer }).await;
         }
         listed.await.unwrap_or_default()
+    }
+
+    /// Turns all records into records of [`Version::FORMER_CLUSTER`].
+    ///
+    /// # Errors
+    /// When the file cannot be written now. The records have their new versions even so.
+    pub async fn adopt(&self) -> Result<(), Arc<str>> {
+        self.save(|answer| Message::Adopt { answer }).await
+    }
+
+    /// Sends a message, and waits until its result is on disk.
+    async fn save(
+        &self,
+        message: impl FnOnce(oneshot::Sender<Result<(), Arc<str>>>) -> Message,
+    ) -> Result<(), Arc<str>> {
+        let (answer, written) = oneshot::channel();
+        let gone = || Arc::from("the journal is closed");
+        let messages = self.messages.lock().clone().ok_or_else(gone)?;
+        messages.send(message(answer)).await.map_err(|_| gone())?;
+        written.await.unwrap_or_else(|_| Err(gone()))
     }
 
     /// Closes the journal, and waits until all earlier messages are written.
@@ -157,7 +174,7 @@ fn write(path: PathBuf, mut pages: Option<Pages>, mut inbox: mpsc::Receiver<Mess
 /// Answers the messages without a file, which has no records to confirm or to list.
 fn refuse(messages: Vec<Message>, reason: &Arc<str>) {
     for message in messages {
-        if let Message::Append { answer, .. } = message {
+        if let Message::Append { answer, .. } | Message::Adopt { answer } = message {
             let _gone = answer.send(Err(Arc::clone(reason)));
         }
     }

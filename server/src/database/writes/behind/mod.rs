@@ -30,20 +30,25 @@
 //! 3. *Reads return the pending value.* While a record is pending, its key is not loaded. If the
 //!    entry is missing because it was evicted, has expired or was invalidated, it is restored from
 //!    the record ([`Behind::recall`]).
-//! 4. *There are limits.* Beyond [`MAX_KEYS`] pending keys or the configured number of bytes,
-//!    writes of further keys are refused. Keys that are pending already can be changed until twice
-//!    this number of bytes is pending. While the journal cannot be written, all writes are refused.
+//! 4. *There are limits.* A write of a further key is refused unless it fits within [`MAX_KEYS`]
+//!    keys and the configured number of bytes. Pending keys may grow until twice this number of
+//!    bytes is pending, and may always shrink. While the journal cannot be written, all writes are
+//!    refused.
 //! 5. *No loss is silent.* A start reports damage of the journal and of the dead letters, and keeps
 //!    the damaged bytes.
+//! 6. *A key holds up only itself.* A locked row, a slow write or a failing group does not delay
+//!    other keys ([`lanes`]).
 //!
 //! Once the database has a value, a string may stay in the cache like a loaded one. Other values
 //! are removed, because other clients of the database may have changed other fields or members.
 
+mod adoption;
 mod claims;
 mod cutoffs;
 pub mod dead_letters;
 mod flush;
 pub mod journal;
+mod lanes;
 pub mod record;
 mod replay;
 mod schedule;
@@ -70,8 +75,9 @@ use journal::Journal;
 use record::Record;
 use schedule::Schedule;
 
+pub use adoption::{CLUSTER_SUFFIX, adopt, is_journal_report, save_all_pending};
 pub use claims::claim;
-pub use flush::{flush, flush_before_the_end};
+pub use lanes::{flush, flush_before_the_end};
 use replay::LeftOver;
 pub use replay::{inherit, put_back, take_from_a_journal};
 pub use write::write;
@@ -108,7 +114,9 @@ pub struct Behind {
     claim_again: Notify,
     /// The version of the agreed groups that this node has taken last.
     groups_version: AtomicU64,
-    max_bytes: u64,
+    /// True once the journal's records have versions of this node's cluster ([`adoption`]).
+    is_adopted: AtomicBool,
+    logs: flush::Logs,
     pub counts: Counts,
 }
 
@@ -149,14 +157,15 @@ impl Behind {
             directory: directory.map(Path::to_owned),
             journal: Mutex::default(),
             left_over: Mutex::default(),
-            schedule: Mutex::default(),
+            schedule: Mutex::new(Schedule::new(max_bytes)),
             due: Notify::new(),
             is_used: AtomicBool::new(false),
             cutoffs: ArcSwap::default(),
             unclaimed: Mutex::default(),
             claim_again: Notify::new(),
             groups_version: AtomicU64::new(0),
-            max_bytes,
+            is_adopted: AtomicBool::new(false),
+            logs: flush::Logs::default(),
             counts: Counts::default(),
         };
         let Some(directory) = directory else { return Ok(behind) };

@@ -10,6 +10,7 @@ use forebay_origin::{NewValue, Write, WriteChange};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     /// The epoch at which the owner took over the key's slot. Later owners have higher ones.
+    /// [`Version::FORMER_CLUSTER`] is below all of them.
     pub epoch: u64,
     /// Orders the records with the same epoch.
     pub sequence: u64,
@@ -32,13 +33,33 @@ pub struct Changes {
     pub saves: Option<NewValue>,
 }
 
+/// About the bytes of a record besides its values.
+const OVERHEAD: usize = 32;
+
 const PENDING: u8 = 1;
 const DONE: u8 = 2;
 const NOTHING: u8 = 0;
 const WHOLE: u8 = 1;
 const FIELDS: u8 = 2;
 
+impl Version {
+    /// The epoch of a record that was written in another cluster, or without one. Epochs of two
+    /// clusters cannot be compared, but such a record is older than all writes of this cluster.
+    pub const FORMER_CLUSTER: u64 = 0;
+}
+
 impl Changes {
+    /// The bytes of the values and the names of fields.
+    pub fn bytes(&self) -> usize {
+        match &self.saves {
+            None => 0,
+            Some(NewValue::Whole(value)) => value.len(),
+            Some(NewValue::Fields(fields)) => {
+                fields.iter().map(|(field, value)| field.len() + value.as_ref().map_or(0, Bytes::len)).sum()
+            }
+        }
+    }
+
     /// Adds a later change.
     pub fn and(self, change: WriteChange) -> Changes {
         match (self.saves, change) {
@@ -71,6 +92,20 @@ impl Record {
         match self {
             Record::Pending { version, .. } | Record::Done { version } => *version,
         }
+    }
+
+    /// The same record, as one of [`Version::FORMER_CLUSTER`].
+    pub fn of_former_cluster(mut self) -> Record {
+        let (Record::Pending { version, .. } | Record::Done { version }) = &mut self;
+        version.epoch = Version::FORMER_CLUSTER;
+        self
+    }
+
+    /// The bytes that count for `--write-behind-max`. A value counts once, although the record has
+    /// it both as the change and as the entry.
+    pub fn weight(&self, key: &[u8]) -> u64 {
+        let Record::Pending { changes, entry, .. } = self else { return 0 };
+        (OVERHEAD + key.len() + changes.bytes().max(entry.as_ref().map_or(0, Bytes::len))) as u64
     }
 
     pub fn encode(&self) -> Bytes {

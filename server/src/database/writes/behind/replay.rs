@@ -158,7 +158,7 @@ fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &Record) {
     keyspace.discard(key);
     let kept = key.in_database(KEPT);
     keyspace.set_string_shared(&kept, &encoded, Expiry::None);
-    let bytes = (key.bytes().len() + encoded.len()) as u64;
+    let bytes = next.weight(key.bytes());
     behind.schedule.lock().add(Bytes::copy_from_slice(key.bytes()), bytes, Instant::now() + LINGER);
     behind.due.notify_one();
 }

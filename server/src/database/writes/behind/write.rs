@@ -7,7 +7,7 @@ use forebay_store::{Expiry, FillOutcome, KEPT, Key};
 use smallvec::SmallVec;
 
 use super::record::{Changes, Record, Version};
-use super::{LINGER, MAX_KEYS, owner_since, put_absent, record};
+use super::{LINGER, owner_since, put_absent, record};
 use crate::command::error::CommandError;
 use crate::database::writes::store::{After, Change, Settled};
 use crate::database::writes::{Turn, scratch};
@@ -37,7 +37,11 @@ pub async fn write(node: &Node, change: Change, _turn: Turn) -> Result<Settled, 
 async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError> {
     let behind = &node.writes.behind;
     let key = key_of(node, change);
-    check_room(node, change)?;
+    if let Some(origin) = &node.origin
+        && let Some(error) = origin.refusal_of_all_fields(change.group, &change.key, &change.change).await
+    {
+        return Err(CommandError::from(format!("ORIGINERR {error}").replace(['\r', '\n'], " ")));
+    }
     let refused = |reason: &str| {
         CommandError::from(format!("ORIGINBEHIND the write is refused, because it cannot be saved: {reason}"))
     };
@@ -46,6 +50,9 @@ async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError
     behind.is_used.store(true, Relaxed);
     let known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
     let next = next_record(node, known.as_ref(), change);
+    let weight = next.weight(&change.key);
+    let room = behind.schedule.lock().check_room(&change.key, weight);
+    room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
     let (version, encoded) = (next.version(), next.encode());
     journal.append(change.key.clone(), version, encoded.clone()).await.map_err(|reason| refused(&reason))?;
 
@@ -83,26 +90,10 @@ async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError
         settled.recorded.absorb(&member.replication.record_entry(&mut keyspace, &kept));
         settled.revocations.extend(member.hot.grants.under_way(key.slot(), key.db(), key.bytes()));
     }
-    behind.schedule.lock().add(change.key.clone(), (encoded.len() + key.bytes().len()) as u64, Instant::now() + LINGER);
+    behind.schedule.lock().add(change.key.clone(), weight, Instant::now() + LINGER);
     drop(keyspace);
     behind.due.notify_one();
     Ok(settled)
-}
-
-/// Refuses the write if too much is pending. Keys that are pending already may still be changed,
-/// until twice the configured number of bytes is pending.
-fn check_room(node: &Node, change: &Change) -> Result<(), CommandError> {
-    let behind = &node.writes.behind;
-    let schedule = behind.schedule.lock();
-    let is_full = schedule.len() >= MAX_KEYS || schedule.bytes() >= behind.max_bytes;
-    if is_full && !(schedule.contains(&change.key) && schedule.bytes() < behind.max_bytes.saturating_mul(2)) {
-        return Err(CommandError::from(format!(
-            "ORIGINBEHIND the write is refused: {} keys with {} bytes wait for the origin already",
-            schedule.len(),
-            schedule.bytes(),
-        )));
-    }
-    Ok(())
 }
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be

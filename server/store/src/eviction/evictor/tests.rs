@@ -1,10 +1,11 @@
 use super::*;
 use crate::database::INTERNAL_DB;
 use crate::random::Random;
-use crate::{Expiry, StoreConfig};
+use crate::{Expiry, Fill, FillValue, StoreConfig};
 
 const START: UnixMillis = 1_000_000_000;
 const KEYS: u64 = 2_000;
+const EXHAUSTED: EvictStep = EvictStep { evicted: 0, persistent: 0, bytes: 0, exhausted: true };
 
 fn store_with(policy: EvictionPolicy) -> Store {
     let store = Store::new(StoreConfig::default());
@@ -28,6 +29,13 @@ fn with_key<R>(
 
 fn set(store: &Store, number: u64, now: UnixMillis, expiry: Expiry) {
     with_key(store, number, now, |keyspace, key| keyspace.set_string(key, b"v", expiry));
+}
+
+fn load(store: &Store, number: u64, value: &[u8]) {
+    with_key(store, number, START, |keyspace, key| {
+        let fence = keyspace.begin_load(key);
+        keyspace.fill(key, Some(FillValue::String(value)), Fill::default(), &fence);
+    });
 }
 
 fn is_there(store: &Store, number: u64, now: UnixMillis) -> bool {
@@ -99,21 +107,21 @@ fn ttl_evicts_the_nearest_deadlines() {
 
 #[test]
 fn volatile_policies_evict_only_keys_with_a_deadline() {
-    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.is_volatile_only()) {
+    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.scope() == EvictionScope::Expendable) {
         let store = store_with(policy);
         (0..KEYS)
             .for_each(|n| set(&store, n, START, if n % 10 == 0 { Expiry::At(START + 10_000) } else { Expiry::None }));
         evict_some(&store, START, KEYS as usize / 10);
         assert_eq!(store.len(0), (KEYS - KEYS / 10) as usize, "{policy}");
         assert_eq!(store.volatile_len(0), 0, "{policy}");
-        assert_eq!(store.evict_step(START, 5, &mut || 1), EvictStep { evicted: 0, exhausted: true }, "{policy}");
+        assert_eq!(store.evict_step(START, 5, &mut || 1), EXHAUSTED, "{policy}");
     }
 }
 
 #[test]
 fn allkeys_policies_can_evict_every_key() {
     for policy in EvictionPolicy::ALL {
-        if policy.is_volatile_only() || policy == EvictionPolicy::NoEviction {
+        if policy.scope() != EvictionScope::All {
             continue;
         }
         let store = store_with(policy);
@@ -126,10 +134,76 @@ fn allkeys_policies_can_evict_every_key() {
 }
 
 #[test]
-fn noeviction_evicts_nothing() {
-    let store = store_with(EvictionPolicy::NoEviction);
-    set(&store, 1, START, Expiry::None);
-    assert_eq!(store.evict_step(START, 5, &mut || 1), EvictStep { evicted: 0, exhausted: true });
+fn each_policy_evicts_its_kinds_of_entries() {
+    for policy in EvictionPolicy::ALL {
+        let store = store_with(policy);
+        (0..400).for_each(|n| load(&store, n, b"v"));
+        // A client's change turns a loaded entry into a persistent key.
+        (300..400).for_each(|n| {
+            with_key(&store, n, START, |keyspace, key| {
+                keyspace.update_string(key, false, |text| text.append(b"w")).unwrap()
+            });
+        });
+        (400..600).for_each(|n| set(&store, n, START, Expiry::At(START + 10_000)));
+        (600..700).for_each(|n| set(&store, n, START, Expiry::None));
+        let mut random = Random::new(9);
+        while !store.evict_step(START, 10, &mut || random.next()).exhausted {}
+        let left = [0..300, 400..600, 300..400, 600..700].map(|numbers| percent_left(&store, numbers, START));
+        let expected = match policy.as_str() {
+            "noeviction" => ([0, 100, 100, 100], 0),
+            name if name.starts_with("volatile") => ([0, 0, 100, 100], 0),
+            _ => ([0, 0, 0, 0], 200),
+        };
+        assert_eq!((left, store.counters().evicted_persistent), expected, "{policy}");
+    }
+}
+
+#[test]
+fn the_default_policy_spares_persistent_keys_until_the_others_have_a_tenth_of_the_limit() {
+    let store = store_with(EvictionPolicy::default());
+    (0..KEYS).for_each(|n| set(&store, n, START, Expiry::None));
+    (KEYS..KEYS + 200).for_each(|n| load(&store, n, &[b'v'; 10_000]));
+    let (limit, mut random) = (4_000_000, Random::new(9));
+    while let scope @ EvictionScope::Expendable = store.eviction_scope(limit) {
+        store.evict_step_with(scope, START, 1, &mut || random.next(), &mut ());
+    }
+    assert_eq!(percent_left(&store, 0..KEYS, START), 100);
+    assert_eq!(store.len(0) as u64 - KEYS, 39, "40 rows have more than a tenth");
+    store.settings().set_policy(EvictionPolicy::AllKeysLru);
+    assert_eq!(store.eviction_scope(1), EvictionScope::All, "Redis' policies spare no key");
+}
+
+#[test]
+fn the_bytes_of_expendable_entries_follow_every_change() {
+    let store = store_with(EvictionPolicy::default());
+    let kilobytes = || store.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>() / 1000;
+    let append = |number| {
+        with_key(&store, number, START, |keyspace, key| {
+            keyspace.update_string(key, false, |text| text.append(&[b'w'; 5_000])).unwrap();
+        });
+    };
+    load(&store, 1, &[b'v'; 10_000]);
+    set(&store, 2, START, Expiry::At(START + 10_000));
+    append(2);
+    assert_eq!(kilobytes(), 15);
+    append(1);
+    assert_eq!(kilobytes(), 5, "the changed entry is persistent");
+    set(&store, 2, START, Expiry::None);
+    assert_eq!(kilobytes(), 0);
+    (3..5).for_each(|number| load(&store, number, &[b'v'; 10_000]));
+    store.lock(slot_of(3), START).clear_slot(slot_of(3), None);
+    assert_eq!(kilobytes(), 10);
+    drop(store.flush(None));
+    assert_eq!(kilobytes(), 0);
+}
+
+#[test]
+fn ttl_evicts_loaded_entries_before_keys_with_a_deadline() {
+    let store = store_with(EvictionPolicy::VolatileTtl);
+    (0..KEYS / 2).for_each(|n| load(&store, n, b"v"));
+    (KEYS / 2..KEYS).for_each(|n| set(&store, n, START, Expiry::At(START + 1_000)));
+    evict_some(&store, START, KEYS as usize / 4);
+    assert!(percent_left(&store, KEYS / 2..KEYS, START) >= 97);
 }
 
 #[test]
@@ -139,7 +213,7 @@ fn entries_of_the_internal_database_do_not_count_as_evictable() {
         let set = |db, slot, expiry| store.lock(slot, START).set_string(&store.key(db, slot, b"k"), b"v", expiry);
         let deadline = Expiry::At(START + 1_000);
         (0..1_000).for_each(|slot| set(INTERNAL_DB, slot, deadline));
-        assert_eq!(store.evict_step(START, 5, &mut || 1), EvictStep { evicted: 0, exhausted: true }, "{policy}");
+        assert_eq!(store.evict_step(START, 5, &mut || 1), EXHAUSTED, "{policy}");
         set(0, 7, deadline);
         // Only one shard has an entry to evict, and a single step finds it.
         assert_eq!(store.evict_step(START, 1, &mut || 1).evicted, 1, "{policy}");

@@ -1,6 +1,6 @@
 use super::*;
 use crate::random::Random;
-use crate::{Expiry, Store, StoreConfig};
+use crate::{Expiry, Store, StoreConfig, UnixMillis};
 
 const NOW: UnixMillis = 1_000_000_000;
 const SLOT: u16 = 7;
@@ -122,7 +122,7 @@ impl EvictionObserver for Recorder {
     }
 }
 
-/// Stores a thousand entries, each in the slot of its own number, and evicts `evictions` of them.
+/// Stores a thousand entries, each in the slot of its own number, and evicts up to `evictions`.
 fn evict_watched(may_evict: fn(u16) -> bool, evictions: usize) -> (Store, Vec<(u16, u16, Vec<u8>)>) {
     let store = Store::new(StoreConfig { shards: 2, ..StoreConfig::default() });
     for number in 0..1_000u16 {
@@ -130,12 +130,7 @@ fn evict_watched(may_evict: fn(u16) -> bool, evictions: usize) -> (Store, Vec<(u
         store.lock(number, NOW).set_string(&store.key(number % 3, number, name.as_bytes()), b"v", Expiry::None);
     }
     let (mut random, mut recorder) = (Random::new(3), Recorder { may_evict, evicted: Vec::new() });
-    let mut left = evictions;
-    while left > 0 {
-        let step = store.evict_step_with(NOW, left, &mut || random.next(), &mut recorder);
-        assert!(step.evicted > 0);
-        left -= step.evicted;
-    }
+    store.evict_step_with(EvictionScope::All, NOW, evictions, &mut || random.next(), &mut recorder);
     (store, recorder.evicted)
 }
 
@@ -151,19 +146,9 @@ fn the_observer_is_notified_of_each_eviction() {
 }
 
 #[test]
-fn forbidden_slots_are_spared_while_others_have_entries() {
+fn forbidden_slots_are_spared() {
     let (_, evicted) = evict_watched(|slot| slot % 3 == 0, 200);
-    assert!(evicted.iter().all(|(slot, ..)| slot % 3 == 0));
-    let (store, evicted) = evict_watched(|slot| slot == 8, 3);
-    assert_eq!(evicted.len(), 3);
-    assert!(
-        store.lock(8, NOW).peek(&store.key(2, 8, b"8")).is_none(),
-        "the last entry of an allowed slot must be evicted before entries of forbidden slots"
-    );
-}
-
-#[test]
-fn entries_are_evicted_even_if_all_slots_are_forbidden() {
-    let (_, evicted) = evict_watched(|_| false, 1_000);
-    assert_eq!(evicted.len(), 1_000);
+    assert!(evicted.len() == 200 && evicted.iter().all(|(slot, ..)| slot % 3 == 0));
+    let (_, evicted) = evict_watched(|slot| slot == 8, 3);
+    assert_eq!(evicted, [(8, 2, b"8".to_vec())]);
 }

@@ -13,7 +13,7 @@ use forebay_cluster::files::{self, Level, SlowWrites, Watermark};
 use forebay_cluster::state::SlotSet;
 use tracing::{error, info, warn};
 
-use super::super::record::Version;
+use super::super::record::{Record, Version};
 use super::damage::Damage;
 use super::line::{self, APPENDED, CONFIRMED, HEAD, Line};
 use super::{Live, Message, reading};
@@ -149,6 +149,9 @@ impl Pages {
                         line::put(&mut self.unwritten, CONFIRMED, &key, version, &[]);
                     }
                 }
+                Message::Adopt { answer } => {
+                    let _gone = answer.send(self.adopt().map_err(|error| Arc::from(error.to_string())));
+                }
                 Message::ListOutside { slots, answer } => {
                     let _gone = answer.send(self.outside(&slots));
                 }
@@ -161,6 +164,18 @@ impl Pages {
         self.shorten();
     }
 
+    /// Gives all records the epoch of a former cluster. A line cannot lower a version, so the file
+    /// is rewritten.
+    fn adopt(&mut self) -> io::Result<()> {
+        for (version, encoded) in self.live.values_mut() {
+            if let Some(record) = Record::decode(encoded.clone()).map(Record::of_former_cluster) {
+                (*version, *encoded) = (record.version(), record.encode());
+            }
+        }
+        self.is_bad = true;
+        self.put(&[], true)
+    }
+
     /// The lines to write for these messages, and whether a client waits for them.
     fn lines(&self, messages: &[Message]) -> (Vec<u8>, bool) {
         let (mut out, mut waits) = (Vec::new(), false);
@@ -171,7 +186,7 @@ impl Pages {
                     line::put(&mut out, APPENDED, key, *version, record);
                 }
                 Message::Confirm { key, version } => line::put(&mut out, CONFIRMED, key, *version, &[]),
-                Message::ListOutside { .. } => {}
+                Message::ListOutside { .. } | Message::Adopt { .. } => {}
             }
         }
         (out, waits)

@@ -1,0 +1,94 @@
+//! Watches the cluster for conditions that operators must know of: slots that are not in place,
+//! and too few members.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use forebay_cluster::{ClusterState, SLOT_COUNT};
+use tracing::warn;
+
+use super::Member;
+use crate::node::Node;
+
+/// The warning for a cluster of two members.
+pub const PAIR: &str = "the cluster has two members, and only one of them votes. If the leader is killed, the cluster \
+                        serves nothing until it returns: add a third node";
+
+/// The time between two checks while replicas are filled, or a warning may become due.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A number of members is logged as a risk after this time, because a new cluster grows one by one.
+const LASTING: Duration = Duration::from_secs(3);
+
+/// The results of [`watch`].
+#[derive(Default)]
+pub struct Health {
+    has_settled: AtomicBool,
+    stalled_seconds: AtomicU64,
+}
+
+impl Health {
+    /// True once all slots were in place with this process as a member. It stays true, so that the
+    /// failure of another node does not make this one look unhealthy.
+    pub fn has_settled(&self) -> bool {
+        self.has_settled.load(Relaxed)
+    }
+
+    /// The time for which replicas of this node's slots have waited without any progress.
+    pub fn stalled_seconds(&self) -> u64 {
+        self.stalled_seconds.load(Relaxed)
+    }
+}
+
+/// A value, and the time since which it is the same.
+struct Unchanged<T> {
+    value: T,
+    since: Instant,
+}
+
+impl<T: PartialEq> Unchanged<T> {
+    /// Notes the present value, and returns for how long it has been the same.
+    fn note(&mut self, value: T, now: Instant) -> Duration {
+        if self.value != value {
+            *self = Unchanged { value, since: now };
+        }
+        now - self.since
+    }
+}
+
+/// Checks each new state of the cluster. Never returns.
+pub async fn watch(node: Arc<Node>) -> Infallible {
+    let Some(member) = node.member() else { return std::future::pending().await };
+    let mut changes = node.changes.subscribe();
+    let mut progress = Unchanged { value: (0, 0), since: Instant::now() };
+    let (mut risks, mut logged) = (Unchanged { value: Vec::new(), since: Instant::now() }, Vec::new());
+    loop {
+        let (topology, now) = (node.topology.load_full(), Instant::now());
+        let state = Arc::clone(&member.membership.state().borrow());
+        if topology.here().is_some() && !member.health.has_settled() && state.is_settled() {
+            member.health.has_settled.store(true, Relaxed);
+        }
+        let filling: usize =
+            (0..SLOT_COUNT).filter(|slot| topology.is_here(*slot)).map(|slot| topology.syncing(slot).count()).sum();
+        let stalled = progress.note((filling, member.replication.counts().sync_steps.load(Relaxed)), now);
+        member.health.stalled_seconds.store(if filling > 0 { stalled.as_secs() } else { 0 }, Relaxed);
+        if risks.note(risks_of(member, &state), now) >= LASTING && risks.value != logged {
+            logged.clone_from(&risks.value);
+            logged.iter().for_each(|risk| warn!("{risk}"));
+        }
+        tokio::select! {
+            _ = changes.changed() => {}
+            () = tokio::time::sleep(INTERVAL), if filling > 0 || risks.value != logged => {}
+        }
+    }
+}
+
+fn risks_of(member: &Member, state: &ClusterState) -> Vec<String> {
+    let (wanted, possible) = (usize::from(member.min_acks), state.wanted_copies());
+    let too_few = (1..wanted).contains(&possible).then(|| {
+        format!("--min-acks is {wanted}, but this cluster stores each slot on only {possible}, so that many nodes acknowledge a write: add nodes")
+    });
+    too_few.into_iter().chain(state.is_a_pair().then(|| PAIR.to_owned())).collect()
+}

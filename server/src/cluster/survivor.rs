@@ -1,0 +1,97 @@
+//! `forebay cluster recover`: a member whose cluster has lost its majority forms a new cluster with
+//! its data.
+//!
+//! The node restarts within its process. First the journal gets all pending writes, so that they
+//! survive a crash at any later moment. Then the old node ends, and its entries move to the new one
+//! slot by slot, which needs hardly any further memory.
+
+use std::sync::Arc;
+
+use forebay_cluster::membership::Succession;
+use forebay_cluster::{ClusterState, SLOT_COUNT};
+use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
+use tracing::{error, info, warn};
+
+use crate::database::writes::behind;
+use crate::database::writes::behind::record::Record;
+use crate::node::Node;
+
+/// A node that has given up its cluster.
+pub struct Survivor {
+    node: Arc<Node>,
+    state: Arc<ClusterState>,
+}
+
+impl Survivor {
+    /// Waits until an operator asks for a recovery, and the journal has all pending writes.
+    pub async fn when_requested(node: &Arc<Node>) -> Survivor {
+        let Some(member) = node.member() else { return std::future::pending().await };
+        loop {
+            member.membership.recovery_requested().await;
+            match behind::save_all_pending(node).await {
+                Ok(()) => break,
+                Err(problem) => error!("this node stays in its cluster, because {problem}"),
+            }
+        }
+        let state = Arc::clone(&member.membership.state().borrow());
+        warn!(cluster = %state.cluster(), "this node gives up its cluster, and forms a new one with its data");
+        Survivor { node: Arc::clone(node), state }
+    }
+
+    pub fn succession(&self) -> Succession {
+        let kept = self.state.invalidations().checkpoints().filter(|(name, _)| !behind::is_journal_report(name));
+        let checkpoints = kept.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
+        Succession { former: Arc::clone(&self.state), checkpoints }
+    }
+
+    /// Moves the entries of all complete slots to `heir`, which must not have begun to take part in
+    /// its cluster.
+    pub fn hand_over(self, heir: &Node) {
+        let (Some(old), Some(new)) = (self.node.member(), heir.member()) else { return };
+        let (now, mut slots, mut entries) = (heir.clock.unix_millis(), 0, 0);
+        for slot in 0..SLOT_COUNT {
+            let mut from = self.node.store.lock(slot, now);
+            if old.replication.has_complete_data(slot) {
+                entries += copy_slot(&from, (&heir.store, &mut heir.store.lock(slot, now)), slot);
+                new.replication.vouch_for(slot);
+                slots += 1;
+            }
+            from.forget_slot(slot);
+        }
+        info!(slots, entries, "the new cluster begins with this node's entries");
+    }
+}
+
+/// Copies the entries of a slot, and returns their number. Loaded entries are left out, because
+/// their rows may have changed while the cluster followed no feed.
+fn copy_slot(from: &Keyspace<'_>, (store, to): (&Store, &mut Keyspace<'_>), slot: u16) -> usize {
+    let (mut encoded, mut entries) = (Vec::new(), 0);
+    from.visit_slot(slot, SlotCursor::default(), &mut |entry| {
+        if entry.filled_by().is_none() {
+            let key = store.key(entry.db(), slot, entry.key());
+            encoded.clear();
+            entry.encode(&mut encoded);
+            let installed = to.install(&key, &encoded);
+            debug_assert!(installed.is_ok(), "the store can decode an entry that it has encoded");
+            match entry.db() {
+                KEPT => adopt_record(to, &key),
+                _ => entries += 1,
+            }
+        }
+        true
+    });
+    entries
+}
+
+/// A pending record comes from the journal instead. One that is done stays, so that the journal of
+/// a returning node cannot repeat the write.
+fn adopt_record(keyspace: &mut Keyspace<'_>, key: &forebay_store::Key<'_>) {
+    let stored = keyspace.peek(key).and_then(|entry| match entry.value() {
+        ValueRef::String(text) => Record::decode(text.to_vec()),
+        _ => None,
+    });
+    match stored {
+        Some(done @ Record::Done { .. }) => keyspace.set_string(key, &done.of_former_cluster().encode(), Expiry::Keep),
+        _ => keyspace.discard(key),
+    }
+}
