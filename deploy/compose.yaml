@@ -30,6 +30,13 @@ x-node: &node
     # Clients on the host cannot reach the containers' addresses, so a node must not name the other nodes to them.
     FOREBAY_ANNOUNCE_ALONE: "true"
     FOREBAY_MAXMEMORY: 256mb
+    # For queues, choose noeviction: it evicts only loaded rows.
+    FOREBAY_MAXMEMORY_POLICY: ${FOREBAY_MAXMEMORY_POLICY:-allkeys-lrfu}
+  # Healthy once all slots are in place, so that `up --wait` can restart the nodes one by one. The image has no curl.
+  healthcheck:
+    test: [CMD, bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2112 && printf 'GET /settled HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '^HTTP/1.. 200' <&3"]
+    interval: 2s
+    start_period: 10m
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

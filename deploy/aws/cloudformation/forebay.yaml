@@ -56,6 +56,11 @@ Parameters:
     Description: The replicas that must have a write before it is acknowledged.
     Default: "1"
     AllowedValues: ["1", "2", "3"]
+  MaxmemoryPolicy:
+    Type: String
+    Description: The eviction policy. For queues, choose noeviction, which evicts only loaded rows.
+    Default: allkeys-lrfu
+    AllowedValues: [allkeys-lrfu, volatile-lrfu, noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random, volatile-ttl, allkeys-fifo]
   NodeCount:
     Type: String
     Description: The number of cache nodes. A multiple of 3 loads the zones evenly.
@@ -419,18 +424,19 @@ Mappings:
         printf '%(%s)T\n' -1 >/dev/shm/started
         exec forebay "$@"
       NodeHealth: |
-        status=$(forebay cluster status 2>&1) && is_member=yes || is_member=no
+        ask() {
+            exec 3<>/dev/tcp/127.0.0.1/9999 || exit 1
+            printf 'GET %s HTTP/1.0\r\n\r\n' "$1" >&3
+            answer=$(cat <&3)
+            [[ $answer == HTTP/1.?" 200"* ]]
+        }
         if [ -e /dev/shm/settled ]; then
-            [[ $status == *"this node: "* ]]
+            ask /health
             exit
         fi
-        if [[ $1 -le 2 && $status == *"waiting for "[12]" more node"* ]]; then
-            : >/dev/shm/settled
-            exit 0
-        fi
-        [ "$is_member" = yes ] || exit 1
         printf -v now '%(%s)T' -1
-        [[ $status == *"all slots are in place"* || $((now - $(</dev/shm/started))) -gt 270 ]] || exit 1
+        [ $((now - $(</dev/shm/started))) -gt 270 ] && path=/ready || path=/settled
+        ask "$path" || [[ $1 -le 2 && $answer == *"waiting for "[12]" more node"* ]] || exit 1
         : >/dev/shm/settled
       FrontendHealth: |
         [ -e /dev/shm/ready ] && path=/health || path=/ready
@@ -1270,6 +1276,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1422,6 +1429,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1552,6 +1560,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1685,6 +1694,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1819,6 +1829,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -1953,6 +1964,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2087,6 +2099,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2221,6 +2234,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2355,6 +2369,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2489,6 +2504,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2623,6 +2639,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2757,6 +2774,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /var/lib/forebay}
@@ -2847,6 +2865,7 @@ Resources:
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
+            - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
             - {Name: GROUPS_TOML, Value: !Ref Groups}
             - {Name: TASK_MEMORY_MIB, Value: !Ref NodeMemory}
             - {Name: FOREBAY_DATA_DIR, Value: /dev/shm/data}

@@ -1,21 +1,21 @@
 # shellcheck shell=bash
 # The health check of a node. $1 is the node's number. A deployment stops the next node when this
-# check first succeeds, so the first success means that the node has its replicas again.
-status=$(forebay cluster status 2>&1) && is_member=yes || is_member=no
+# check first succeeds, so the first success needs /settled. The image has no curl.
+ask() {
+    exec 3<>/dev/tcp/127.0.0.1/9999 || exit 1
+    printf 'GET %s HTTP/1.0\r\n\r\n' "$1" >&3
+    answer=$(cat <&3)
+    [[ $answer == HTTP/1.?" 200"* ]]
+}
 # Later, the node only has to answer. A restart cannot help a node whose cluster has lost its
 # majority, and it would discard the node's entries.
 if [ -e /dev/shm/settled ]; then
-    [[ $status == *"this node: "* ]]
+    ask /health
     exit
 fi
-# A new stack creates its nodes one by one. Nodes 1 and 2 cannot be members before node 3 exists.
-# After this first success, ECS counts each failure. So only node 3 waits until the slots are in place.
-if [[ $1 -le 2 && $status == *"waiting for "[12]" more node"* ]]; then
-    : >/dev/shm/settled
-    exit 0
-fi
-[ "$is_member" = yes ] || exit 1
 # ECS waits at most 300 s for the first success. A member that needs longer must not be stopped.
 printf -v now '%(%s)T' -1
-[[ $status == *"all slots are in place"* || $((now - $(</dev/shm/started))) -gt 270 ]] || exit 1
+[ $((now - $(</dev/shm/started))) -gt 270 ] && path=/ready || path=/settled
+# A new stack creates its nodes one by one. Nodes 1 and 2 cannot be members before node 3 exists.
+ask "$path" || [[ $1 -le 2 && $answer == *"waiting for "[12]" more node"* ]] || exit 1
 : >/dev/shm/settled

@@ -5,12 +5,13 @@ locals {
   node_environment = merge(
     local.environment,
     {
-      FOREBAY_DATA_DIR       = "/var/lib/forebay"
-      FOREBAY_ORIGIN         = local.origin_urls[0]
-      FOREBAY_ORIGIN_REPLICA = join(" ", slice(local.origin_urls, 1, length(local.origin_urls)))
-      FOREBAY_FEED_NAME      = replace(var.name, "-", "_")
-      GROUPS_TOML            = var.groups
-      TASK_MEMORY_MIB        = tostring(var.node_size.memory)
+      FOREBAY_DATA_DIR         = "/var/lib/forebay"
+      FOREBAY_ORIGIN           = local.origin_urls[0]
+      FOREBAY_ORIGIN_REPLICA   = join(" ", slice(local.origin_urls, 1, length(local.origin_urls)))
+      FOREBAY_FEED_NAME        = replace(var.name, "-", "_")
+      FOREBAY_MAXMEMORY_POLICY = var.maxmemory_policy
+      GROUPS_TOML              = var.groups
+      TASK_MEMORY_MIB          = tostring(var.node_size.memory)
     },
     var.settings,
   )

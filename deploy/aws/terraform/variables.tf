@@ -129,6 +129,17 @@ variable "groups" {
   }
 }
 
+variable "maxmemory_policy" {
+  description = "The eviction policy. For queues, choose noeviction, which evicts only loaded rows."
+  type        = string
+  default     = "allkeys-lrfu"
+
+  validation {
+    condition     = can(regex("^(noeviction|allkeys-(lrfu|lru|lfu|random|fifo)|volatile-(lrfu|lru|lfu|random|ttl))$", var.maxmemory_policy))
+    error_message = "Set maxmemory_policy to a policy of docs/operations.md, such as allkeys-lrfu or noeviction."
+  }
+}
+
 variable "settings" {
   description = "More variables of docs/settings.md for the nodes, such as { FOREBAY_MIN_ACKS = \"2\" }."
   type        = map(string)

@@ -74,6 +74,15 @@ groups:
         annotations:
           summary: "Some slots have fewer replicas than they should have."
           runbook: docs/operations.md#forebayslotslackreplicas
+      - alert: ForebayReplicaFillStalled
+        expr: |-
+          forebay_replica_fill_stalled_seconds > 60
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replicas of the slots of {{ $labels.instance }} should be filled, but make no progress."
+          runbook: docs/operations.md#forebayreplicafillstalled
       - alert: ForebayPeerCallsFail
         expr: |-
           sum by (job, peer) (rate(forebay_peer_calls_failed_total[2m])) / sum by (job, peer) (rate(forebay_peer_calls_total[2m])) > 0.01
@@ -85,7 +94,7 @@ groups:
           runbook: docs/operations.md#forebaypeercallsfail
       - alert: ForebayRequestsFail
         expr: |-
-          sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM"}[2m])) / sum by (job) (rate(forebay_requests_total[2m])) > 0.01
+          sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM|NOREPLICAS"}[2m])) / sum by (job) (rate(forebay_requests_total[2m])) > 0.01
         for: 2m
         labels:
           severity: critical
@@ -128,6 +137,15 @@ groups:
         annotations:
           summary: "The resident memory of {{ $labels.instance }} is more than 20 % above maxmemory."
           runbook: docs/operations.md#forebaymemoryabovelimit
+      - alert: ForebayPersistentKeysEvicted
+        expr: |-
+          rate(forebay_persistent_evictions_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} evicts keys that have no ttl and cannot be loaded again."
+          runbook: docs/operations.md#forebaypersistentkeysevicted
       - alert: ForebayDatabaseDown
         expr: |-
           min by (job, role, target) (forebay_origin_breaker_state{state="closed"}) == 0

@@ -78,6 +78,9 @@ ALERTS = [
           "Some slots have fewer replicas than they should have.",
           CLUSTER, {on("forebay_unsettled_slots", 'reason="lacks_replicas"'): gauge(0, 100),
                     on("forebay_unsettled_slots", 'reason="moving"'): steady(100)}),
+    Alert("ForebayReplicaFillStalled", "warning", "forebay_replica_fill_stalled_seconds > 60", "1m",
+          "Replicas of the slots of {{ $labels.instance }} should be filled, but make no progress.",
+          NODE, {on("forebay_replica_fill_stalled_seconds"): gauge(5, 120)}),
     Alert("ForebayPeerCallsFail", "warning",
           "sum by (job, peer) (rate(forebay_peer_calls_failed_total[2m]))"
           " / sum by (job, peer) (rate(forebay_peer_calls_total[2m])) > 0.01", "5m",
@@ -86,7 +89,7 @@ ALERTS = [
           {on("forebay_peer_calls_failed_total", 'peer="b:8001", reason="broken"'): counter(9, 11),
            on("forebay_peer_calls_total", 'peer="b:8001"'): counter(1000, 1000)}),
     Alert("ForebayRequestsFail", "critical",
-          'sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM"}[2m]))'
+          'sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM|NOREPLICAS"}[2m]))'
           " / sum by (job) (rate(forebay_requests_total[2m])) > 0.01", "2m",
           "More than 1 % of the requests fail for a reason that is not the client's.",
           CLUSTER, {on("forebay_errors_total", 'code="CLUSTERDOWN"'): counter(9, 11),
@@ -112,6 +115,9 @@ ALERTS = [
                  on("forebay_memory_bytes", 'kind="limit"'): steady(GIB),
                  on("forebay_memory_bytes", 'kind="resident"', "unlimited"): steady(GIB),
                  on("forebay_memory_bytes", 'kind="limit"', "unlimited"): steady(0)}),
+    Alert("ForebayPersistentKeysEvicted", "warning", "rate(forebay_persistent_evictions_total[5m]) > 0", "1m",
+          "{{ $labels.instance }} evicts keys that have no ttl and cannot be loaded again.",
+          NODE, {on("forebay_persistent_evictions_total"): counter(0, 1)}),
     Alert("ForebayDatabaseDown", "critical",
           'min by (job, role, target) (forebay_origin_breaker_state{state="closed"}) == 0', "1m",
           "Database {{ $labels.target }} ({{ $labels.role }}) does not answer a node.",
