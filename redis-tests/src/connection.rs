@@ -71,7 +71,7 @@ impl Connection {
 
     /// Sends all requests at once, and returns their replies.
     pub fn pipeline(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, ReplyError> {
-        self.send(&requests.iter().flat_map(|request| encode(request)).collect::<Vec<u8>>())?;
+        self.send(&requests.iter().map(|request| encode(request)).collect::<Vec<_>>().concat())?;
         requests.iter().map(|_| self.read_raw().map(|raw| Reply::parse(&raw))).collect()
     }
 

@@ -81,6 +81,7 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
         assert_eq!(client.command(&format!("RPUSH jobs:{queue} a b")), Reply::Integer(2));
     }
     assert_eq!(client.command("SET session x EX 1000"), Reply::ok());
+    assert_eq!(cluster.nodes[2].connect().command("CONFIG SET maxmemory 1gb maxmemory-policy noeviction"), Reply::ok());
     let refused = cluster.command(2, &["recover", "--yes"]).expect_err("the cluster works");
     assert!(refused.contains("nothing to recover"), "{refused}");
 
@@ -94,6 +95,9 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
     );
     let done = cluster.command(2, &["recover", "--yes"]).expect("the node recovers");
     assert!(done.contains("serves the new cluster"), "{done}");
+    let settings =
+        ["maxmemory", "maxmemory_policy"].map(|field| cluster.nodes[2].info("memory", field).expect("a field"));
+    assert_eq!(settings, ["1073741824", "noeviction"]);
 
     cluster.nodes[0].restart();
     cluster.await_settled();

@@ -45,6 +45,7 @@ fn a_write_is_refused_if_too_few_nodes_are_up_and_reads_go_on() {
     assert!(eventually(TIMEOUT, || cluster.command(0, &["status"]).is_ok_and(|status| status.contains(" down "))));
     let refused = client.command("SET key new");
     assert!(refused.is_error("NOREPLICAS"), "{refused}");
+    assert_eq!(client.command("FOREBAY.INVALIDATE other"), Reply::Integer(0));
     assert_eq!(client.command("GET key"), Reply::bulk("old"));
     cluster.nodes[2].restart();
     client.await_reply("SET key new", &Reply::ok());

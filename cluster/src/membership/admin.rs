@@ -14,7 +14,7 @@ use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
 use crate::release::Release;
-use crate::state::{Applied, Change, ClusterState, GroupsText, Member, Placement};
+use crate::state::{Applied, Change, ClusterState, GroupsText, Member, Placement, Standing};
 use crate::{Access, refusal};
 
 /// How long a proposal is repeated while the cluster has no leader, or while it is unknown whether
@@ -106,7 +106,7 @@ impl Admin {
 
     /// Finds the member that `name` stands for: its number, its id or the beginning of its id, or
     /// the `host:port` of its peer port. If several members have had the address, it stands for
-    /// the newest one.
+    /// the one that runs.
     ///
     /// # Errors
     /// As [`Admin::status`]. Also when no member matches, or several do.
@@ -114,14 +114,15 @@ impl Admin {
         self.find_all(name).await?.pop().ok_or_else(|| no_node(name))
     }
 
-    /// The members that `name` stands for, the oldest first. They all have the same address.
+    /// The members that `name` stands for, the running one last. They all have the same address.
     async fn find_all(&self, name: &str) -> Result<Vec<Member>, AdminError> {
         let state = self.status().await?.state;
-        let found: Vec<_> = state.members().filter(|member| is_meant(member, name)).cloned().collect();
-        match found.len() < 2 || found.iter().all(|member| member.description.peer_address() == name) {
-            true => Ok(found),
-            false => Err(AdminError::Refused(format!("{name} matches several nodes"))),
+        let mut found: Vec<_> = state.members().filter(|member| is_meant(member, name)).cloned().collect();
+        if found.len() > 1 && found.iter().any(|member| member.description.peer_address() != name) {
+            return Err(AdminError::Refused(format!("{name} matches several nodes")));
         }
+        found.sort_by_key(|member| (member.may_store_slots(), member.standing == Standing::Drained));
+        Ok(found)
     }
 
     /// Begins to move all data of a member to other nodes.
@@ -134,7 +135,7 @@ impl Admin {
     }
 
     /// Removes a member, which must be drained, down or lost. If several members have had an
-    /// address, it stands for the oldest one.
+    /// address, it stands for one that does not run.
     ///
     /// # Errors
     /// As [`Admin::find`] and [`Admin::propose`].

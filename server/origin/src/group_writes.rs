@@ -257,7 +257,7 @@ impl GroupWrites {
 
     async fn new_plan(&self, session: &mut Session) -> Result<Arc<Planned>, SessionError> {
         let statements = session.plan_writes(&self.queries).await.map_err(|(_, error)| error)?;
-        self.fields.forget_columns();
+        self.fields.doubt_columns();
         let plan = Arc::new(Planned { at: Instant::now(), statements });
         *self.plan.lock() = Some(Arc::clone(&plan));
         Ok(plan)

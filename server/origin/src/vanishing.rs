@@ -1,6 +1,7 @@
 //! Refuses writes that the database would accept, but whose value no load would return.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -24,18 +25,20 @@ pub(crate) struct KnownFields {
     saved: Option<SavedFields>,
     /// The columns that the database has named last.
     columns: Mutex<HashSet<String>>,
+    /// True if one of the columns may have been dropped since.
+    are_outdated: AtomicBool,
 }
 
 impl KnownFields {
     pub(crate) fn new(shape: Shape, queries: &WriteQueries) -> Self {
         let save = queries.save.as_ref().filter(|_| shape == Shape::Hash);
         let saved = save.and_then(|save| SavedFields::of(save, queries.captures + 1));
-        KnownFields { saved, columns: Mutex::default() }
+        KnownFields { saved, columns: Mutex::default(), are_outdated: AtomicBool::new(false) }
     }
 
     /// Lets the next use ask the database for the columns, because one may have been dropped.
-    pub(crate) fn forget_columns(&self) {
-        self.columns.lock().clear();
+    pub(crate) fn doubt_columns(&self) {
+        self.are_outdated.store(!self.columns.lock().is_empty(), Relaxed);
     }
 
     /// The error of each write that sets an unknown field. The database is asked for the columns
@@ -46,7 +49,7 @@ impl KnownFields {
         load: &GroupLoad,
         writes: &[PreparedWrite],
     ) -> Result<Vec<Option<WriteError>>, SessionError> {
-        if writes.iter().any(|write| self.refusal(&write.set_fields).is_some()) {
+        if self.are_outdated.load(Relaxed) || writes.iter().any(|write| self.refusal(&write.set_fields).is_some()) {
             self.learn_columns(session, load).await?;
         }
         Ok(writes.iter().map(|write| self.refusal(&write.set_fields)).collect())
@@ -60,6 +63,7 @@ impl KnownFields {
             columns.extend(session.columns_of_tables(&saved.names).await?);
         }
         *self.columns.lock() = columns;
+        self.are_outdated.store(false, Relaxed);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use forebay_cluster::state::Standing;
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
@@ -67,7 +68,7 @@ pub async fn watch(node: Arc<Node>) -> Infallible {
     loop {
         let (topology, now) = (node.topology.load_full(), Instant::now());
         let state = Arc::clone(&member.membership.state().borrow());
-        if topology.here().is_some() && !member.health.has_settled() && state.is_settled() {
+        if topology.here().is_some() && !member.health.has_settled() && is_in_place(&state) {
             member.health.has_settled.store(true, Relaxed);
         }
         let filling: usize =
@@ -85,10 +86,15 @@ pub async fn watch(node: Arc<Node>) -> Infallible {
     }
 }
 
+/// True if no slot moves, and no replica is missing because its node is away.
+fn is_in_place(state: &ClusterState) -> bool {
+    state.is_settled() && state.members().all(|member| !matches!(member.standing, Standing::Down | Standing::Leaving))
+}
+
 fn risks_of(member: &Member, state: &ClusterState) -> Vec<String> {
     let (wanted, possible) = (usize::from(member.min_acks), state.wanted_copies());
     let too_few = (1..wanted).contains(&possible).then(|| {
-        format!("--min-acks is {wanted}, but this cluster stores each slot on only {possible}, so that many nodes acknowledge a write: add nodes")
+        format!("--min-acks is {wanted}, but each slot is on only {possible} of the nodes. Writes are acknowledged with fewer copies: add nodes")
     });
     too_few.into_iter().chain(state.is_a_pair().then(|| PAIR.to_owned())).collect()
 }

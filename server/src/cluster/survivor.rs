@@ -12,6 +12,7 @@ use forebay_cluster::{ClusterState, SLOT_COUNT};
 use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
 use tracing::{error, info, warn};
 
+use crate::command::config::copy_parameters;
 use crate::database::writes::behind;
 use crate::database::writes::behind::record::Record;
 use crate::node::Node;
@@ -44,15 +45,16 @@ impl Survivor {
         Succession { former: Arc::clone(&self.state), checkpoints }
     }
 
-    /// Moves the entries of all complete slots to `heir`, which must not have begun to take part in
-    /// its cluster.
+    /// Moves the run-time settings and the entries of all complete slots to `heir`, which must not
+    /// have begun to take part in its cluster.
     pub fn hand_over(self, heir: &Node) {
         let (Some(old), Some(new)) = (self.node.member(), heir.member()) else { return };
+        copy_parameters(&self.node, heir);
         let (now, mut slots, mut entries) = (heir.clock.unix_millis(), 0, 0);
         for slot in 0..SLOT_COUNT {
             let mut from = self.node.store.lock(slot, now);
             if old.replication.has_complete_data(slot) {
-                entries += copy_slot(&from, (&heir.store, &mut heir.store.lock(slot, now)), slot);
+                entries += copy_slot(&from, &heir.store, slot);
                 new.replication.vouch_for(slot);
                 slots += 1;
             }
@@ -64,7 +66,8 @@ impl Survivor {
 
 /// Copies the entries of a slot, and returns their number. Loaded entries are left out, because
 /// their rows may have changed while the cluster followed no feed.
-fn copy_slot(from: &Keyspace<'_>, (store, to): (&Store, &mut Keyspace<'_>), slot: u16) -> usize {
+fn copy_slot(from: &Keyspace<'_>, store: &Store, slot: u16) -> usize {
+    let to = &mut store.lock(slot, from.now());
     let (mut encoded, mut entries) = (Vec::new(), 0);
     from.visit_slot(slot, SlotCursor::default(), &mut |entry| {
         if entry.filled_by().is_none() {

@@ -6,6 +6,8 @@ mod kind;
 mod parameter;
 mod parameters;
 
+use crate::client::session::EntryPort;
+use crate::node::Node;
 use std::collections::HashSet;
 
 use forebay_resp::Args;
@@ -179,4 +181,16 @@ fn rewrite(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         None => CommandError::text("ERR The server is running without a config file"),
         Some(_) => CommandError::text("ERR Rewriting config file: this server never changes its configuration file"),
     })
+}
+
+/// Gives `to` each parameter that `CONFIG SET` has changed on `from`. Both nodes have started with
+/// the same configuration.
+pub fn copy_parameters(from: &Node, to: &Node) {
+    for parameter in parameters::all() {
+        let text = parameter.read(from, EntryPort::Open);
+        if let Some(value) = parameter.kind.parse(&text).ok().filter(|_| text != parameter.read(to, EntryPort::Open)) {
+            // A refused parameter is a fact about the node, such as its port.
+            let _refused = parameter.write(to, EntryPort::Open, &value);
+        }
+    }
 }

@@ -53,17 +53,22 @@ pub(super) const TABLE: &[Spec] = &[
             "Lists the groups with their key patterns, queries and counters.",
             "",
         ),
-    Spec::new("forebay.invalidate", -2, Flags::WRITE.union(Flags::FAST).union(Flags::CACHE_ONLY), Categories::KEYSPACE)
-        .keys(&[KeySpec::range(KeyUse::RM.union(KeyUse::DELETE), 1, -1, 1)])
-        .on_keys(invalidate)
-        .split(Merge::Sum)
-        .docs(
-            "generic",
-            "7.2.0",
-            "O(N), N being the number of keys",
-            "Removes keys from the cache, including those cached as absent, so that the next read loads them again.",
-            "key [key ...]",
-        ),
+    Spec::new(
+        "forebay.invalidate",
+        -2,
+        Flags::WRITE.union(Flags::FAST).union(Flags::CACHE_ONLY).union(Flags::INVALIDATES),
+        Categories::KEYSPACE,
+    )
+    .keys(&[KeySpec::range(KeyUse::RM.union(KeyUse::DELETE), 1, -1, 1)])
+    .on_keys(invalidate)
+    .split(Merge::Sum)
+    .docs(
+        "generic",
+        "7.2.0",
+        "O(N), N being the number of keys",
+        "Removes keys from the cache, including those cached as absent, so that the next read loads them again.",
+        "key [key ...]",
+    ),
     Spec::new(
         "forebay.pending",
         3,

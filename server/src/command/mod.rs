@@ -12,7 +12,7 @@ mod bits;
 pub(crate) mod blocking;
 mod client;
 mod cluster;
-mod config;
+pub mod config;
 mod connection;
 mod databases;
 mod debug;

@@ -320,11 +320,12 @@ impl Engine {
         }
     }
 
-    /// True if the command writes, and fewer than `--min-acks` nodes would get the write. The
-    /// nodes' own invalidations run even so, because stale values must not stay.
+    /// True if the command writes, and fewer than `--min-acks` nodes would get the write.
+    /// Invalidations run even so, because stale values must not stay.
     fn lacks_replicas(&self, command: &Command, keys: &[Key<'_>]) -> bool {
         let flags = command.spec.flags;
-        let must_be_replicated = flags.contains(Flags::WRITE) && !flags.contains(Flags::ON_ALL_REPLICAS);
+        let must_be_replicated =
+            flags.contains(Flags::WRITE) && !flags.intersects(Flags::ON_ALL_REPLICAS | Flags::INVALIDATES);
         let lacks = |member: &Member| keys.iter().any(|key| member.replication.lacks_replicas(key.slot()));
         must_be_replicated && self.node.member().is_some_and(lacks)
     }
@@ -410,7 +411,8 @@ pub(super) fn record(
         // after a client has read it. But a slot that lacks replicas accepts no writes, so reads
         // need not wait until a new replica is filled.
         let replicated = session.replicated.get_or_insert_default();
-        let keys = keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot()));
-        keys.for_each(|key| member.replication.seen(key.slot(), &mut replicated.unacknowledged.recorded));
+        for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
+            member.replication.seen(key.slot(), &mut replicated.unacknowledged.recorded);
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod compactions;
+pub mod evictions;
 pub mod gates;
 pub mod identity;
 pub mod memory;
@@ -35,9 +36,9 @@ use crate::node::roles::Roles;
 use crate::node::settings::Settings;
 use crate::replication::Recorded;
 use crate::telemetry::Telemetry;
-use crate::upkeep::eviction::Eviction;
 use crate::upkeep::reclaim::Reclaimer;
 use compactions::Compactions;
+use evictions::Evictions;
 use gates::Gates;
 
 /// The state of a node. Each field has its own locks, and there is no lock around all of them.
@@ -67,7 +68,7 @@ pub struct Node {
     pub telemetry: Telemetry,
     pub tracking: Tracking,
     pub compactions: Compactions,
-    pub eviction: Eviction,
+    pub evictions: Evictions,
     /// Notified when an entry will expire soon.
     pub expiry_due: Notify,
     /// Requests that wait for an element of a list or sorted set.

@@ -99,14 +99,15 @@ impl App {
     /// `--discover` or the origin's configuration is invalid, or if the system cannot create
     /// threads.
     pub fn start<'a>(config: &'a Config, background: &'a Handle) -> BoxFuture<'a, Result<App, StartError>> {
-        App::start_after(config, background, None)
+        async move { App::start_after(config, background, &mut None).await }.boxed()
     }
 
-    /// As [`Self::start`]. With a `survivor`, the node forms a new cluster with that data.
+    /// As [`Self::start`]. With a `survivor`, the node takes it, and forms a new cluster with its
+    /// data. After most errors, the survivor is still there.
     pub(crate) fn start_after<'a>(
         config: &'a Config,
         background: &'a Handle,
-        survivor: Option<Survivor>,
+        survivor: &'a mut Option<Survivor>,
     ) -> BoxFuture<'a, Result<App, StartError>> {
         async move {
             config.warnings.iter().for_each(|warning| warn!("{}", warning.as_log_line()));
@@ -127,7 +128,7 @@ impl App {
                 (ClusterRole::Alone | ClusterRole::Member(_), _) => (None, None),
             };
             let node = Arc::new(build(config, address, ports, origin, cluster, &access)?);
-            if let Some(survivor) = survivor {
+            if let Some(survivor) = survivor.take() {
                 survivor.hand_over(&node);
             }
             tracking::watch(&node);
@@ -298,7 +299,7 @@ fn build(
         channels: Default::default(),
         compactions: Default::default(),
         expiry_due: Default::default(),
-        eviction: Default::default(),
+        evictions: Default::default(),
         gates: Default::default(),
         tracking: Default::default(),
     })

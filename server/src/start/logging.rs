@@ -26,7 +26,7 @@ pub fn start(config: LogConfig) -> Result<(), TryInitError> {
     // `trace`. `forebay_cluster::membership` logs the relevant events once.
     let raft = if config.level >= Level::DEBUG { LevelFilter::from(others) } else { LevelFilter::OFF };
     let filter = Targets::new().with_default(others).with_target("forebay", config.level).with_target("openraft", raft);
-    // A failed write must not be reported on stderr: that would panic after the terminal has closed.
+    // Reporting a failed write on stderr would panic after the terminal has closed.
     let lines = fmt::layer().log_internal_errors(false).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     let layer = match config.format {
         LogFormat::Text => lines.with_target(false).fmt_fields(debug_fn(write_field).delimited(" ")).boxed(),

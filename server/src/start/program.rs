@@ -33,6 +33,9 @@ const BACKGROUND_THREADS: usize = 2;
 /// The time that the runtime's remaining tasks have to end before the program exits.
 const RUNTIME_END: Duration = Duration::from_secs(2);
 
+/// The pause after a failed start of a recovered node.
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+
 /// The exit code for an invalid command line or configuration. The command-line parser (clap) exits
 /// with the same code.
 const MISUSE: u8 = 2;
@@ -163,7 +166,10 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
             }
             survivor = Survivor::when_requested(&node) => {
                 app.end(Duration::ZERO, std::future::pending().boxed()).await;
-                app = App::start_after(&config, background, Some(survivor)).await?;
+                app = tokio::select! {
+                    app = restart(&config, background, survivor) => app?,
+                    _ = signals.next() => return Ok(ExitCode::FAILURE),
+                };
             }
         }
     }
@@ -175,6 +181,19 @@ async fn serve(config: &Config, background: &Handle) -> Result<ExitCode, StartEr
     };
     app.drain(config.grace, hurry.boxed()).await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Starts the node of a recovered cluster. The survivor may have the only copy of its keys, so a
+/// failed start is repeated.
+async fn restart(config: &Config, background: &Handle, survivor: Survivor) -> Result<App, StartError> {
+    let mut survivor = Some(survivor);
+    loop {
+        match App::start_after(config, background, &mut survivor).await {
+            Err(error) if survivor.is_some() => error!("the node keeps its keys, and tries again to start: {error}"),
+            result => return result,
+        }
+        tokio::time::sleep(RESTART_PAUSE).await;
+    }
 }
 
 /// Waits until this node can no longer be a member of its cluster, and returns the reason. On a

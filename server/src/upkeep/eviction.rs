@@ -16,16 +16,14 @@ use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
 use forebay_store::{EvictStep, EvictionObserver, EvictionScope, UnixMillis};
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use parking_lot::MutexGuard;
 use tracing::warn;
 
 use crate::node::Node;
+use crate::node::evictions::Shares;
 use crate::node::memory;
 use crate::replication::{Replication, Shortage};
-use crate::telemetry::log_limit::LogLimit;
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
-use shares::Shares;
 
 /// Entries that are evicted between two checks of the clock.
 const STEP: usize = 16;
@@ -37,20 +35,10 @@ const SLACK: u64 = 32;
 /// The most entries that an owner evicts for one report of a replica. The replica reports again.
 const MOST_FOR_A_PEER: usize = 1024;
 
-/// The state of a node's evictions.
-#[derive(Default)]
-pub struct Eviction {
-    /// Notified when memory is short.
-    needed: Notify,
-    /// Lock order: this lock, then a shard's.
-    shares: Mutex<Shares>,
-    losses: LogLimit<1>,
-}
-
 /// Wakes the first worker if more memory is allocated than allowed.
 pub fn notify_if_short(node: &Node) {
     if is_short(node) {
-        node.eviction.needed.notify_one();
+        node.evictions.needed.notify_one();
     }
 }
 
@@ -58,7 +46,7 @@ pub fn notify_if_short(node: &Node) {
 pub async fn evict(node: &Node) -> Infallible {
     let mut pauses = Pauses::new(node, FIRST_WORKER);
     loop {
-        node.eviction.needed.notified().await;
+        node.evictions.needed.notified().await;
         while turn(node) {
             pauses.pause().await;
         }
@@ -152,7 +140,7 @@ fn scope(node: &Node) -> EvictionScope {
 /// The owners' recent shares of this node's memory. `None` if the node has no peers.
 fn shares(node: &Node, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
     let member = node.member().filter(|_| !node.topology.load().is_alone())?;
-    let mut shares = node.eviction.shares.lock();
+    let mut shares = node.evictions.shares.lock();
     if shares.is_outdated(now) {
         *shares = Shares::count(node, scope(node), node.clock.unix_millis());
         if !shares.peers.is_empty() {
@@ -171,7 +159,7 @@ fn evict_from(
 ) -> EvictStep {
     let mut observer = Observer { may_evict, replication: node.member().map(|member| &*member.replication) };
     let step = node.store.evict_step_with(scope, now, entries, &mut rand::random::<u64>, &mut observer);
-    if step.persistent > 0 && node.reads_through() && node.eviction.losses.allows(Instant::now()) {
+    if step.persistent > 0 && node.reads_through() && node.evictions.losses.allows(Instant::now()) {
         warn!(
             policy = %node.store.settings().policy(),
             "memory is short, so keys are evicted that have no ttl and cannot be loaded again, such as jobs or counters. \

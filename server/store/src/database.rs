@@ -168,6 +168,11 @@ impl Database {
         }
     }
 
+    /// About the bytes of the slot's expendable entries.
+    pub(crate) fn expendable_bytes(&self, slot: usize) -> usize {
+        self.statistics.special.get(slot).map_or(0, |special| special.entries.expendable_bytes.max(0) as usize)
+    }
+
     pub(crate) fn slots(&self) -> usize {
         self.tables.len()
     }
@@ -240,7 +245,7 @@ impl Statistics {
             let special = &mut self.special[slot];
             change(special, entry);
             if special.entries.expendable == 0 {
-                // Errors of the weights do not add up for ever.
+                // A compaction may have changed weights. The rest of the sum is that error.
                 self.counts.entries.expendable_bytes -= std::mem::take(&mut special.entries.expendable_bytes);
             }
         }

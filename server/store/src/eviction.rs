@@ -30,6 +30,7 @@ mod scope;
 mod sweep;
 mod trial;
 mod ttl;
+mod weights;
 
 use std::fmt;
 use std::str::FromStr;
@@ -162,7 +163,7 @@ pub enum EvictionPolicy {
     AllKeysFifo,
     /// The least frequently or the least recently used entry. The store simulates both rules on a
     /// sample of the keys, and applies the rule that has had more hits lately. Persistent keys are
-    /// spared while there are enough others ([`Store::eviction_scope`](crate::Store::eviction_scope)).
+    /// spared while there are enough others ([`crate::Store::eviction_scope`]).
     #[default]
     AllKeysLrfu,
     /// As [`Self::AllKeysLrfu`], among the expendable entries. But the rules are not

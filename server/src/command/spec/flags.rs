@@ -69,6 +69,8 @@ bitflags::bitflags! {
         const IGNORES_PAUSE = 1 << 36;
         /// Removes the key's row at the origin, even if the cache has no value for the key.
         const REMOVES_ROW = 1 << 37;
+        /// Removes outdated entries, so it runs even if a slot lacks replicas for `--min-acks`.
+        const INVALIDATES = 1 << 38;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;
     }

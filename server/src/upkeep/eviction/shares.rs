@@ -4,16 +4,16 @@
 //! use. If a member always evicted its own entries, their removal would also free the memory of its
 //! peers. The peers would then never evict, and the member would end up with no entries of its own.
 //!
-//! So a member counts the entries that it stores for each owner. The owners with the most entries
+//! So a member estimates the bytes that it stores for each owner. The owners with the most bytes
 //! per slot evict: the member itself, or peers, to which it reports its
 //! [`Shortage`](crate::replication::Shortage). This keeps the shares of the owners in proportion to
 //! their slots, even if the members have different limits.
 
-use forebay_cluster::{NodeNumber, SLOT_COUNT, Topology};
+use forebay_cluster::{SLOT_COUNT, Topology};
 use forebay_store::{EvictionScope, UnixMillis};
-use smallvec::SmallVec;
 
 use crate::node::Node;
+use crate::node::evictions::Shares;
 use crate::node::roles::Role;
 
 /// The entries are counted again after this many milliseconds. A count visits every slot.
@@ -22,27 +22,15 @@ const LIFETIME: UnixMillis = 20;
 /// A count that seems to be this many milliseconds in the future is outdated, too.
 const SET_BACK: UnixMillis = 1_000;
 
-/// An owner evicts if it has at least this part of the largest number of entries per slot. So
+/// An owner evicts if it has at least this part of the largest number of bytes per slot. So
 /// owners with nearly equal shares evict together.
 const NEARLY: f64 = 0.98;
 
-/// The result of a count.
-#[derive(Default)]
-pub(super) struct Shares {
-    counted_at: UnixMillis,
-    /// The peers that should evict.
-    pub(super) peers: SmallVec<[NodeNumber; 4]>,
-    /// True if this node should evict its own entries.
-    pub(super) is_own_turn: bool,
-    /// True if this node owns entries that it may evict.
-    pub(super) has_own: bool,
-}
-
-/// The slots of one owner that this node stores, and their evictable entries.
+/// The slots of one owner that this node stores, and the bytes of their evictable entries.
 #[derive(Clone, Copy, Default)]
 struct Share {
     slots: usize,
-    entries: usize,
+    bytes: usize,
 }
 
 impl Shares {
@@ -54,9 +42,9 @@ impl Shares {
                 shares[owner].slots += 1;
             }
         }
-        node.store.count_evictable(scope, &mut |slot, entries| {
+        node.store.weigh_evictable(scope, &mut |slot, bytes| {
             if let Some(owner) = topology.owner_index(slot) {
-                shares[owner].entries += entries;
+                shares[owner].bytes += bytes;
             }
         });
         Shares::of(&topology, &shares, now)
@@ -66,7 +54,7 @@ impl Shares {
     fn of(topology: &Topology, shares: &[Share], now: UnixMillis) -> Shares {
         let most = shares.iter().map(Share::per_slot).fold(0.0, f64::max);
         let mut result = Shares { counted_at: now, ..Shares::default() };
-        for (owner, share) in topology.nodes().iter().zip(shares).filter(|(_, share)| share.entries > 0) {
+        for (owner, share) in topology.nodes().iter().zip(shares).filter(|(_, share)| share.bytes > 0) {
             let evicts = share.per_slot() >= most * NEARLY;
             if Some(owner.number) == topology.number_here() {
                 (result.is_own_turn, result.has_own) = (evicts, true);
@@ -92,6 +80,6 @@ impl Shares {
 
 impl Share {
     fn per_slot(&self) -> f64 {
-        self.entries as f64 / self.slots.max(1) as f64
+        self.bytes as f64 / self.slots.max(1) as f64
     }
 }

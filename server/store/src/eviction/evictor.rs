@@ -6,7 +6,6 @@ use smallvec::SmallVec;
 
 use super::{AccessContext, EvictionObserver, EvictionPolicy, EvictionScope};
 use crate::UnixMillis;
-use crate::database::INTERNAL_DB;
 use crate::garbage::Garbage;
 use crate::locking::ShardCell;
 use crate::store::Store;
@@ -52,22 +51,6 @@ impl Store {
         }
     }
 
-    /// Calls `visit` with a slot and its number of entries in the scope, once for each database in
-    /// which the slot has such entries.
-    pub fn count_evictable(&self, scope: EvictionScope, visit: &mut dyn FnMut(u16, usize)) {
-        for cell in self.cells().iter().filter(|cell| cell.evictable(scope) > 0) {
-            let shard = cell.lock();
-            for (_, database) in shard.databases().filter(|(db, _)| *db != INTERNAL_DB) {
-                for index in 0..database.slots() {
-                    let entries = database.evictable(index, scope);
-                    if entries > 0 {
-                        visit(shard.slot(index), entries);
-                    }
-                }
-            }
-        }
-    }
-
     /// Evicts up to `budget` entries from the whole scope of the current policy. Call it again as
     /// long as memory is short. `random` must return 64 random bits.
     pub fn evict_step(&self, now: UnixMillis, budget: usize, random: &mut impl FnMut() -> u64) -> EvictStep {
@@ -99,7 +82,7 @@ impl Store {
             let mut shard = self.cells()[picked.shard].lock();
             shard.update_trial(policy, picked.mean_entries, &context);
             let (before, in_a_row) = (step.evicted, picked.in_a_row.min(budget - step.evicted));
-            shard.evict((policy, scope), in_a_row, &context, (&mut step, &mut garbage), observer);
+            shard.evict(scope, in_a_row, &context, &mut step, &mut garbage, observer);
             failed_tries = if step.evicted > before { 0 } else { failed_tries + 1 };
         }
         step

@@ -3,9 +3,9 @@
 /// Is notified of each eviction. The shard is still locked then, so no other thread can write the
 /// key again before the notification.
 pub trait EvictionObserver {
-    /// True if entries of the slot may be evicted. A node usually returns false for a slot of which it
-    /// only has a replica. The slot's owner chooses the entries to evict, because a replica must have
-    /// the same entries as the owner. Also, the metadata in a replica does not show how often
+    /// True if entries of the slot may be evicted. A node usually returns false for a slot of which
+    /// it only has a replica. The slot's owner chooses the entries to evict, because a replica must
+    /// have the same entries as the owner. Also, the metadata in a replica does not show how often
     /// clients use an entry.
     ///
     /// This function must be fast. It is called at least once for each bucket that is examined, and

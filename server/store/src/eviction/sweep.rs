@@ -65,15 +65,17 @@ impl Shard {
     /// after [`MOST_BUCKETS`] buckets.
     pub(super) fn evict(
         &mut self,
-        (policy, scope): (EvictionPolicy, EvictionScope),
+        scope: EvictionScope,
         budget: usize,
         context: &AccessContext<'_>,
-        (step, garbage): (&mut EvictStep, &mut Garbage),
+        step: &mut EvictStep,
+        garbage: &mut Garbage,
         observer: &mut impl EvictionObserver,
     ) {
+        let policy = context.settings.policy();
         let kept = self.sweep.take().filter(|sweep| sweep.policy == policy);
         let mut sweep = kept.unwrap_or_else(|| Box::new(ClockSweep::new(policy, self, context)));
-        sweep.scope = scope;
+        sweep.scope = scope.min(policy.scope());
         sweep.prepare(self, context);
         sweep.prefetch(self, budget, observer);
         sweep.buckets_passed = 0;

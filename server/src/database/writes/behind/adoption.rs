@@ -24,8 +24,9 @@ use crate::node::Node;
 /// damage cannot pass for another cluster.
 pub const CLUSTER_SUFFIX: &str = "cluster";
 
-/// Makes the journal one of `cluster`. `of_log` is the cluster that the Raft log named at the
-/// start, for directories of releases without the file. Call it before the node takes over a slot.
+/// Adopts the journal's records if they were not written in `cluster`. `of_log` is the cluster that
+/// the Raft log named at the start, for directories of releases without the file. Call it before
+/// the node takes over a slot.
 pub async fn adopt(behind: &Behind, cluster: ClusterId, of_log: Option<ClusterId>) {
     if let Some(directory) = &behind.directory {
         let path = files::with_suffix(&directory.join(journal::FILE), CLUSTER_SUFFIX);
@@ -90,7 +91,9 @@ pub fn is_journal_report(name: &str) -> bool {
 pub async fn save_all_pending(node: &Node) -> Result<(), String> {
     let behind = &node.writes.behind;
     let mut pending = Vec::new();
-    (0..SLOT_COUNT).for_each(|slot| visit_pending(node, slot, |_, key, record| pending.push((key, record))));
+    for slot in 0..SLOT_COUNT {
+        visit_pending(node, slot, |_, key, record| pending.push((key, record)));
+    }
     let appending = stream::iter(pending).map(|(key, record)| append(behind, key, record.version(), record.encode()));
     if !appending.buffer_unordered(TOGETHER).all(std::future::ready).await {
         return Err(format!("{} cannot be written", journal::FILE));

@@ -23,10 +23,11 @@
 //!    older ones. The only member of a cluster does not wait while its journal cannot be written,
 //!    because no other journal counts.
 //!
-//! A member that has been down for long ([`Standing::Lost`]) could delay the writes to the database
-//! for days, and a member of release 0.2 or earlier offers its records without a report. The owner
-//! does not wait for these members. It then writes the slot's records without a claim, and relies
-//! on the records that it remembers as done ([`REMEMBERED`](super::REMEMBERED)).
+//! A member that has been down for a minute ([`Standing::Lost`]) could delay the writes to the
+//! database for days, and a member of release 0.2 or earlier offers its records without a report.
+//! The owner does not wait for these members. It then writes the slot's records without a claim,
+//! and relies on the records that it remembers as done ([`REMEMBERED`](super::REMEMBERED)). With
+//! `--min-acks` above 1, a member can be lost as soon as it is down. It still gets its minute.
 //!
 //! A node that has lost its Raft log still has its journal. It is removed from the cluster, and
 //! joins under a new number a moment later. No slot may be claimed in between, so a removed member
@@ -39,7 +40,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::membership::Membership;
+use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::{Applied, Change, ClusterState, Member, SlotSet, Standing};
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
 use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor};
@@ -99,18 +100,36 @@ impl Unclaimed {
     }
 }
 
-/// The members whose journals count: those of the cluster's state, and those that have just been
-/// removed, each with the time of its removal.
-#[derive(Default)]
-struct Members(Vec<(Member, Option<Instant>)>);
+/// The members whose journals count.
+struct Members {
+    /// Those of the cluster's state, and those that have just been removed, each with the time of
+    /// its removal.
+    all: Vec<(Member, Option<Instant>)>,
+    /// The time at which each lost member was first seen as lost.
+    lost_since: HashMap<NodeNumber, Instant>,
+    /// The time for which a lost member still counts as down.
+    grace: Duration,
+}
 
 impl Members {
+    fn new(min_acks: u8) -> Members {
+        let grace = if min_acks > 1 { Timing::default().lose_after } else { Duration::ZERO };
+        Members { all: Vec::new(), lost_since: HashMap::new(), grace }
+    }
+
     fn follow(&mut self, state: &ClusterState, now: Instant) {
-        self.0.retain_mut(|(member, removed)| {
+        self.all.retain_mut(|(member, removed)| {
             let is_removed = state.member_by_id(&member.description.id).is_none();
             is_removed && now - *removed.get_or_insert(now) < RETURNS_WITHIN
         });
-        self.0.extend(state.members().map(|member| (member.clone(), None)));
+        let is_lost = |member: &Member| member.standing == Standing::Lost;
+        self.lost_since.retain(|number, _| state.member(*number).is_some_and(is_lost));
+        for mut member in state.members().cloned() {
+            if is_lost(&member) && now - *self.lost_since.entry(member.number).or_insert(now) < self.grace {
+                member.standing = Standing::Down;
+            }
+            self.all.push((member, None));
+        }
     }
 }
 
@@ -120,7 +139,7 @@ pub async fn claim(engine: Arc<Engine>) -> Infallible {
     let node = engine.node();
     let Some(member) = node.member() else { return std::future::pending().await };
     let mut states = member.membership.state();
-    let (mut offers, mut members) = (Offers::new(node), Members::default());
+    let (mut offers, mut members) = (Offers::new(node), Members::new(member.min_acks));
     loop {
         let state = Arc::clone(&states.borrow_and_update());
         members.follow(&state, Instant::now());
@@ -182,7 +201,7 @@ fn unclaimed_since(state: &ClusterState, cutoffs: &Cutoffs) -> u64 {
 /// database nevertheless.
 fn claimable(node: &Node, state: &ClusterState, members: &Members, cutoffs: &Cutoffs) -> Vec<(u16, u64)> {
     let behind = &node.writes.behind;
-    let members: Vec<&Member> = members.0.iter().map(|(member, _)| member).collect();
+    let members: Vec<&Member> = members.all.iter().map(|(member, _)| member).collect();
     let has_offered = |member: &Member, since| cutoffs.offered_by(member.number) >= since;
     let is_waited_for = |member: &Member| member.standing != Standing::Lost && member.release() >= REPORTS_SINCE;
     let mut claimable = Vec::new();

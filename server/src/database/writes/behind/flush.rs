@@ -26,14 +26,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// If a key cannot be tried now ([`item`]), it is tried again after this pause.
 const UNAVAILABLE: Duration = Duration::from_millis(500);
 
-/// A write that exceeds `--write-behind-max` by itself is given up after it was too slow this often.
+/// A write above `--write-behind-max` becomes a dead letter after it was too slow this often.
 const OVERSIZED_ATTEMPTS: u32 = 3;
 
 /// Margin on top of the former owner's time limits, so that its last statement has ended before the
 /// new owner writes.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The log lines that a minute may have.
+/// Limits on the warnings of write-behind, in lines a minute.
 #[derive(Default)]
 pub(super) struct Logs {
     retries: LogLimit<20>,
@@ -85,9 +85,11 @@ pub(super) async fn round(node: &Node, due: Vec<Due>, lock_wait: Duration) -> bo
         match group.zip(node.origin.as_deref()) {
             Some((group, origin)) => round.write_group(origin, group, items).await,
             // If the writes stayed pending, reads would get their values for ever.
-            None => items
-                .into_iter()
-                .for_each(|item| round.refuse(item, "the key has no group any more that writes to the origin")),
+            None => {
+                for item in items {
+                    round.refuse(item, "the key has no group any more that writes to the origin");
+                }
+            }
         }
     }
     round.give_up_refused().await;

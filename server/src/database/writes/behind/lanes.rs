@@ -64,7 +64,9 @@ pub async fn flush(node: Arc<Node>) -> Infallible {
             lanes.entry(LaneId::of(node, &due)).or_insert_with(|| Lane::new(now)).due.push_back(due);
         }
         if must_hurry && !std::mem::replace(&mut is_hurried, true) {
-            lanes.values_mut().for_each(|lane| lane.ready_at = lane.ready_at.and(Some(now)));
+            for lane in lanes.values_mut() {
+                lane.ready_at = lane.ready_at.and(Some(now));
+            }
         }
         lanes.retain(|_, lane| !lane.due.is_empty() || !lane.is_ready(now));
         for (&id, lane) in lanes.iter_mut().filter(|(_, lane)| lane.is_ready(now)) {

@@ -1,7 +1,7 @@
 //! Plans when each pending key is written to the database. A key is *pending* while it has
 //! write-behind changes that the database does not have yet.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,8 +31,8 @@ pub(super) struct Schedule {
     /// from a node with a higher limit, and must not block all other writes.
     oversized_bytes: u64,
     last_number: u64,
-    /// Since [`Self::hurry`], the number of keys that could not be written when they were due.
-    postponed: Option<usize>,
+    /// Since [`Self::hurry`], the keys that could not be written when they were due.
+    postponed: Option<HashSet<Bytes>>,
 }
 
 /// A key that is due.
@@ -42,7 +42,7 @@ pub(super) struct Due {
     pub(super) setbacks: Setbacks,
 }
 
-/// The failures of a key that were not the whole database's.
+/// The failures of a key that were due to a lock or a slow write, and not to an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Setbacks {
     /// How often its row was locked, or its batch too slow.
@@ -208,7 +208,9 @@ impl Schedule {
 
     /// Plans a key from [`Self::take_due`] again, because it could not be written.
     pub(super) fn postpone(&mut self, due: Due, at: Instant) {
-        self.postponed = self.postponed.map(|keys| keys + 1);
+        if let Some(postponed) = &mut self.postponed {
+            postponed.insert(due.key.clone());
+        }
         self.plan(due, at);
     }
 
@@ -226,12 +228,12 @@ impl Schedule {
 
     /// True if each key that is left has had its chance since [`Self::hurry`].
     pub(super) fn has_tried_all(&self) -> bool {
-        self.postponed.is_some_and(|keys| keys >= self.len())
+        self.postponed.as_ref().is_some_and(|postponed| self.by_key.keys().all(|key| postponed.contains(key)))
     }
 
     /// Makes all keys due now, for a shutdown. Keys that [`Self::hold_back`] delays stay delayed.
     pub(super) fn hurry(&mut self) {
-        self.postponed = Some(0);
+        self.postponed = Some(HashSet::new());
         let now = Instant::now();
         for ((_, number), key) in std::mem::take(&mut self.by_time) {
             if let Some(planned) = self.by_key.get_mut(&key) {
