@@ -147,3 +147,22 @@ fn known_fields_are_saved_and_a_write_without_any_is_refused() {
     let letters = dead_letters(&mut server);
     assert!(letters.lines().count() == 1 && letters.contains(r#""value":{"nickname":"x"}"#), "{letters}");
 }
+
+#[test]
+fn a_shutdown_right_after_the_start_saves_what_it_can_and_reports_the_rest() {
+    let database = Database::start(SCHEMA);
+    let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
+    let (node, mut other) = (&mut cluster.nodes[0], Psql::open(&database.url()));
+    let groups = node.data().with_extension("toml");
+    std::fs::write(&groups, GROUPS).expect("the groups are written");
+    node.add_args(&["--origin", &database.url(), "--groups", &groups.to_string_lossy()]);
+    node.start();
+    node.await_settled();
+    other.run("BEGIN; SELECT FROM notes WHERE id = 1 FOR UPDATE").expect("the row is locked");
+    set_notes(&mut node.connect(), (1..=3).map(|id| (id, "new")));
+    node.terminate();
+    assert!(node.await_end().success());
+    assert_eq!(database.sql(NEW_NOTES), "2");
+    let log = node.output();
+    assert!(log.lines().any(|line| line.contains("lacks pending writes") && line.contains("keys=1")), "{log}");
+}

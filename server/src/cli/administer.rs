@@ -43,7 +43,7 @@ pub enum AdministerError {
     Refused(String),
     /// `forebay cluster status` has printed what the node knows, which may be out of date.
     #[error(
-        "{node} is cut off from its cluster\n  hint: name another node with --node. If most nodes have lost their disks, see `forebay cluster recover`"
+        "{node} is cut off from its cluster\n  hint: name another node with --node. If most nodes have lost their disks, do not restart a node that still has its keys, and see `forebay cluster recover`"
     )]
     CutOff { node: String },
 }

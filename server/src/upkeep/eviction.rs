@@ -163,7 +163,7 @@ fn evict_from(
         warn!(
             policy = %node.store.settings().policy(),
             "memory is short, so keys are evicted that have no ttl and cannot be loaded again, such as jobs or counters. \
-             To keep them, raise --maxmemory, or set --maxmemory-policy to volatile-lrfu or noeviction"
+             To keep them, raise --maxmemory, or set --maxmemory-policy to noeviction"
         );
     }
     step

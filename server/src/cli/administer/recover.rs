@@ -36,7 +36,7 @@ pub(super) async fn recover(admin: &Admin, config: &Config, is_confirmed: bool) 
         if let Some(state) =
             cluster_state(&connect(config)?).await.ok().filter(|state| state.cluster() != status.state.cluster())
         {
-            let next = "start the other nodes with empty data directories, and restart the frontends";
+            let next = "start the other nodes with empty data directories and a --join that names it, and restart the frontends";
             return Ok(writeln!(out, "{} serves the new cluster {}: {next}", config.node, state.cluster())?);
         }
         if printed.elapsed() >= REPEAT {
@@ -65,7 +65,7 @@ fn print_plan(status: &Status, node: &str, out: &mut impl Write) -> io::Result<(
         let address = member.description.peer_address();
         writeln!(out, "- node {} at {} cannot rejoin with its Raft log", member.number, address.escape_debug())?;
     }
-    writeln!(out, "If these nodes are only cut off from this one, there will be two clusters that accept writes.")
+    writeln!(out, "Stop these nodes first. If they still run, there may be two clusters that accept writes.")
 }
 
 fn ask(out: &mut impl Write) -> io::Result<bool> {

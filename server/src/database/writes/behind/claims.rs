@@ -369,7 +369,7 @@ impl Offers {
         if !records.is_empty() && self.made_at.is_none() {
             info!(
                 keys = records.len(),
-                "the journal has pending writes of other nodes' keys, which are sent to these nodes"
+                "the journal has pending writes, which are offered to the owners of their keys"
             );
         }
         let (mut has_failed, mut waiting) = (false, 0);
@@ -394,7 +394,7 @@ impl Offers {
             }
         }
         if self.is_waiting && waiting == 0 {
-            info!("the database has all pending writes that this node has sent to other nodes");
+            info!("the database has all pending writes that this node has offered");
         }
         self.is_waiting = waiting > 0;
         if !has_failed {

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use forebay_origin::GroupId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -33,6 +34,10 @@ const LOCK_WAIT: Duration = Duration::from_millis(50);
 /// time between two of its checks.
 const END: Duration = Duration::from_secs(3);
 const END_POLL: Duration = Duration::from_millis(5);
+
+/// The longest time that a shutdown waits before that for slots that are held back. It is enough
+/// for the default load timeout.
+const HELD_BACK: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct LaneId {
@@ -88,18 +93,30 @@ pub async fn flush(node: Arc<Node>) -> Infallible {
 }
 
 /// Waits until [`flush`] has written all pending records, or has failed to. Stops early at the time
-/// limit. The journal keeps the rest.
+/// limit. The journal keeps the rest, and a warning says so.
 pub async fn flush_before_the_end(node: &Node) {
     let behind = &node.writes.behind;
+    let is_owned = |key: &&Bytes| node.roles.get(forebay_cluster::slot_of(key)).owns();
+    let held_until = {
+        let (schedule, now) = (behind.schedule.lock(), Instant::now());
+        let ends = schedule.keys().filter(is_owned).filter_map(|key| schedule.held_until(key, now));
+        ends.filter(|end| *end <= now + HELD_BACK).max()
+    };
+    if let Some(end) = held_until {
+        tokio::time::sleep_until(end.into()).await;
+    }
     behind.schedule.lock().hurry();
     behind.due.notify_one();
-    let all = async {
-        while !behind.schedule.lock().has_tried_all() {
-            tokio::time::sleep(END_POLL).await;
-        }
-    };
-    if tokio::time::timeout(END, all).await.is_err() {
-        warn!("the database did not accept all pending writes in time; the rest stays in the journal");
+    let began = Instant::now();
+    while !behind.schedule.lock().has_tried_all() && began.elapsed() < END {
+        tokio::time::sleep(END_POLL).await;
+    }
+    let keys = behind.schedule.lock().keys().filter(is_owned).count();
+    if keys > 0 {
+        warn!(
+            keys,
+            "the database lacks pending writes: keep the data directory, and start this node again to save them"
+        );
     }
 }
 

@@ -84,6 +84,10 @@ impl Schedule {
         self.by_key.len()
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.by_key.keys()
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
