@@ -40,7 +40,7 @@ fn start(nodes: &[(&str, u32)]) -> Cluster {
         node.add_args(&["--maxmemory", limit, "--weight", &weight.to_string()]);
         node.start();
     }
-    cluster.running().for_each(Node::await_settled);
+    cluster.await_settled();
     cluster
 }
 

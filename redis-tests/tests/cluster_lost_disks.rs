@@ -51,6 +51,7 @@ fn a_late_survivor_brings_its_pending_writes_into_a_new_cluster() {
         fs::remove_file(cluster.nodes[2].data().join(file)).expect("the file is there");
     }
     database.start_again();
+    cluster.nodes.iter_mut().for_each(|node| node.replace_arg("--min-acks", "1"));
     // Two nodes form the cluster, and raise its cutoffs above the epochs of the old journal.
     for node in &mut cluster.nodes[..2] {
         node.replace_arg("--bootstrap-expect", "2");

@@ -269,8 +269,8 @@ impl<'c> Trial<'c> {
     fn do_damage(&self) {
         let path = self.path();
         // The node writes these files at a start only if they are missing.
-        let is_unwritten =
-            matches!(self.damage, NoSpace | SlowSync) && [NODE_ID, RELEASE, SUMMARY].contains(&self.file);
+        let is_unwritten = matches!(self.damage, NoSpace | SlowSync)
+            && [NODE_ID, RELEASE, SUMMARY, JOURNAL_CLUSTER].contains(&self.file);
         if self.damage == Removed || is_unwritten {
             fs::remove_file(&path).expect("the file is there");
         }

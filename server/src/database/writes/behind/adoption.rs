@@ -59,10 +59,8 @@ fn read(path: &Path) -> Option<ClusterId> {
     let bytes = std::fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&bytes);
     let cluster = ClusterId::parse(text.lines().next().unwrap_or_default()).ok().filter(|id| text == content(*id));
-    if cluster.is_none()
-        && let Ok(aside) = files::move_aside(path)
-    {
-        warn!("{} is damaged, and is written again; it is kept as {}", path.display(), aside.display());
+    if cluster.is_none() {
+        warn!("{} is damaged, and is written again", path.display());
     }
     cluster
 }
