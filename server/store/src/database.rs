@@ -5,6 +5,7 @@ use crate::UnixMillis;
 use crate::entry::Entry;
 use crate::eviction::{Evictable, EvictionScope};
 use crate::key::HashSeed;
+use crate::prefetch::{fetch_line, prefetch_value};
 use crate::table::{RecordPlace, Table};
 
 /// The time of the next death ([`Entry::dead_at`]) if no entry has a deadline.
@@ -171,6 +172,15 @@ impl Database {
     /// About the bytes of the slot's expendable entries.
     pub(crate) fn expendable_bytes(&self, slot: usize) -> usize {
         self.statistics.special.get(slot).map_or(0, |special| special.entries.expendable_bytes.max(0) as usize)
+    }
+
+    /// Prefetches the statistics that change with an expendable entry of the slot.
+    #[inline]
+    pub(crate) fn prefetch_statistics(&self, slot: usize) {
+        if let Some(special) = self.statistics.special.get(slot) {
+            prefetch_value(special);
+            fetch_line(&self.statistics.next_death[slot]);
+        }
     }
 
     pub(crate) fn slots(&self) -> usize {

@@ -104,11 +104,12 @@ impl Shard {
         }
     }
 
-    /// Prefetches the memory that [`Self::admit`] will read.
+    /// Prefetches the memory that [`Self::admit`] and the insertion will use.
     #[inline]
     pub(crate) fn prefetch_admission(&self, key: &Key<'_>) {
         if let Some(sweep) = &self.sweep {
             sweep.ghosts.prefetch(key.hash());
+            self.prefetch_statistics(key.db(), self.index_of(key));
         }
     }
 
@@ -161,6 +162,13 @@ impl Shard {
     #[inline]
     fn prefetch_bucket(&self, db: u16, slot: u16, trace: u64) -> Option<PrefetchedBucket<'_, Entry>> {
         self.database(db)?.table(usize::from(slot)).prefetch(trace)
+    }
+
+    #[inline]
+    fn prefetch_statistics(&self, db: u16, slot: usize) {
+        if let Some(database) = self.database(db) {
+            database.prefetch_statistics(slot);
+        }
     }
 
     fn evict_located(&mut self, located: &LocatedEntry, observer: &mut impl EvictionObserver) -> Entry {
@@ -218,6 +226,7 @@ impl ClockSweep {
         for newcomer in due() {
             self.ghosts.prefetch(newcomer.trace());
             shard.prefetch_bucket(newcomer.db, newcomer.slot, newcomer.trace());
+            shard.prefetch_statistics(newcomer.db, newcomer.slot.into());
         }
         self.hand.prefetch_entries(shard, &filter, self.buckets_passed);
         for newcomer in due() {
@@ -306,6 +315,7 @@ impl ClockSweep {
         may_evict: &impl Fn(u16) -> bool,
     ) -> Option<LocatedEntry> {
         while let Some(candidate) = self.pool.pop() {
+            shard.prefetch_statistics(candidate.db, candidate.slot.into());
             let Some(located) = shard.locate(candidate.db, candidate.slot, candidate.hash & TRACE) else { continue };
             let score = shard.score(self.policy, &located, context);
             let may_go = located.scope <= self.scope && may_evict(shard.slot(located.slot));
