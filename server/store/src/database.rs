@@ -174,9 +174,10 @@ impl Database {
         self.statistics.special.get(slot).map_or(0, |special| special.entries.expendable_bytes.max(0) as usize)
     }
 
-    /// Prefetches the statistics that change with an expendable entry of the slot.
+    /// Prefetches the slot's table, and the statistics that change with an expendable entry.
     #[inline]
-    pub(crate) fn prefetch_statistics(&self, slot: usize) {
+    pub(crate) fn prefetch_slot(&self, slot: usize) {
+        fetch_line(self.table(slot));
         if let Some(special) = self.statistics.special.get(slot) {
             prefetch_value(special);
             fetch_line(&self.statistics.next_death[slot]);

@@ -13,7 +13,7 @@ use crate::walk::pick_by_weight;
 
 /// Maximum number of entries that one shard evicts in a row. With this many, the cost of picking
 /// and locking a shard is negligible, and the lock is still released soon.
-const MAX_IN_A_ROW: usize = 16;
+pub(super) const MAX_IN_A_ROW: usize = 16;
 /// In a small store, a shard evicts fewer entries in a row, so that all shards stay about equally
 /// large. The limit is the mean number of entries per shard, divided by this constant.
 const ENTRIES_PER_ROW: usize = 64;

@@ -10,6 +10,9 @@
 //! An eviction spends most of its time on the processor's cache misses. So a shard does several
 //! evictions in a row, and first prefetches the memory that they will read.
 
+use smallvec::SmallVec;
+
+use super::evictor::MAX_IN_A_ROW;
 use super::ghosts::Ghosts;
 use super::hand::{Hand, SlotFilter};
 use super::observer::EvictionObserver;
@@ -109,7 +112,7 @@ impl Shard {
     pub(crate) fn prefetch_admission(&self, key: &Key<'_>) {
         if let Some(sweep) = &self.sweep {
             sweep.ghosts.prefetch(key.hash());
-            self.prefetch_statistics(key.db(), self.index_of(key));
+            self.prefetch_slot(key.db(), self.index_of(key));
         }
     }
 
@@ -165,9 +168,9 @@ impl Shard {
     }
 
     #[inline]
-    fn prefetch_statistics(&self, db: u16, slot: usize) {
+    fn prefetch_slot(&self, db: u16, slot: usize) {
         if let Some(database) = self.database(db) {
-            database.prefetch_statistics(slot);
+            database.prefetch_slot(slot);
         }
     }
 
@@ -222,17 +225,18 @@ impl ClockSweep {
         let filter = SlotFilter { scope: self.scope, may_evict: |slot| observer.may_evict(slot) };
         let entries = shard.evictable(self.scope);
         let due = || self.probation.next_due(entries, evictions);
-        self.hand.prefetch_buckets(shard, &filter, self.buckets_passed);
         for newcomer in due() {
             self.ghosts.prefetch(newcomer.trace());
-            shard.prefetch_bucket(newcomer.db, newcomer.slot, newcomer.trace());
-            shard.prefetch_statistics(newcomer.db, newcomer.slot.into());
+            shard.prefetch_slot(newcomer.db, newcomer.slot.into());
         }
+        self.hand.prefetch_buckets(shard, &filter, self.buckets_passed);
+        let mut buckets: SmallVec<[_; MAX_IN_A_ROW]> =
+            due().filter_map(|newcomer| shard.prefetch_bucket(newcomer.db, newcomer.slot, newcomer.trace())).collect();
         self.hand.prefetch_entries(shard, &filter, self.buckets_passed);
-        for newcomer in due() {
-            if let Some(bucket) = shard.prefetch_bucket(newcomer.db, newcomer.slot, newcomer.trace()) {
-                bucket.visit_likely(Entry::prefetch);
-            }
+        // A quarter of the entries is in an overflow bucket, which needs one more pass.
+        while !buckets.is_empty() {
+            let deeper = buckets.iter().filter(|bucket| !bucket.visit_likely(Entry::prefetch));
+            buckets = deeper.filter_map(PrefetchedBucket::overflow).collect();
         }
     }
 
@@ -247,14 +251,12 @@ impl ClockSweep {
         if !self.refill_pool(shard, context, may_evict) {
             return None;
         }
-        let Some(lowest_scored) = self.lowest_scored(shard, context, may_evict) else {
+        let Some((lowest_scored, score)) = self.lowest_scored(shard, context, may_evict) else {
             return self.any_newcomer(shard, may_evict);
         };
-        let outranked = self.outranked_newcomer(shard, &lowest_scored, context, may_evict);
+        let outranked = self.outranked_newcomer(shard, score, context, may_evict);
         match outranked {
-            Some(_) => {
-                self.pool.offer(Candidate::of(&lowest_scored, shard.score(self.policy, &lowest_scored, context)))
-            }
+            Some(_) => self.pool.offer(Candidate::of(&lowest_scored, score)),
             None => self.entries_to_pass = context.settings.maxmemory_samples(),
         }
         outranked.or(Some(lowest_scored))
@@ -306,40 +308,39 @@ impl ClockSweep {
         true
     }
 
-    /// Takes the lowest-scored entry from the pool. Skips entries that were removed or used after
-    /// the hand had passed them, and entries that may no longer be evicted.
+    /// Takes the lowest-scored entry from the pool, with its score. Skips entries that were removed
+    /// or used after the hand had passed them, and entries that may no longer be evicted.
     fn lowest_scored(
         &mut self,
         shard: &Shard,
         context: &AccessContext<'_>,
         may_evict: &impl Fn(u16) -> bool,
-    ) -> Option<LocatedEntry> {
+    ) -> Option<(LocatedEntry, u64)> {
         while let Some(candidate) = self.pool.pop() {
-            shard.prefetch_statistics(candidate.db, candidate.slot.into());
+            shard.prefetch_slot(candidate.db, candidate.slot.into());
             let Some(located) = shard.locate(candidate.db, candidate.slot, candidate.hash & TRACE) else { continue };
             let score = shard.score(self.policy, &located, context);
             let may_go = located.scope <= self.scope && may_evict(shard.slot(located.slot));
             if score <= candidate.score && may_go {
-                return Some(located);
+                return Some((located, score));
             }
             self.entries_to_pass = context.settings.maxmemory_samples();
         }
         None
     }
 
-    /// Compares the next entry whose probation has ended, the newcomer, with `lowest_scored`.
-    /// Returns the newcomer if it must be evicted instead of `lowest_scored`. Otherwise the
-    /// newcomer stays, and the result is `None`.
+    /// Compares the next entry whose probation has ended, the newcomer, with the `lowest` score of
+    /// the pool. Returns the newcomer if it must be evicted instead of the pool's entry. Otherwise
+    /// the newcomer stays, and the result is `None`.
     fn outranked_newcomer(
         &mut self,
         shard: &mut Shard,
-        lowest_scored: &LocatedEntry,
+        lowest: u64,
         context: &AccessContext<'_>,
         may_evict: &impl Fn(u16) -> bool,
     ) -> Option<LocatedEntry> {
         let newcomer = self.next_newcomer(shard)?;
-        let [new, lowest] = [&newcomer, lowest_scored].map(|located| shard.score(self.policy, located, context));
-        let stays = self.policy.outranks(new, lowest, context);
+        let stays = self.policy.outranks(shard.score(self.policy, &newcomer, context), lowest, context);
         if stays || newcomer.scope > self.scope || !may_evict(shard.slot(newcomer.slot)) {
             shard.end_probation(self.policy, &newcomer);
             return None;
