@@ -22,11 +22,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 pub use pgbouncer::{PoolMode, TestPgBouncer};
 use ports::free_ports;
+use rustix::process::{Pid, Signal, kill_process};
 
 mod pgbouncer;
 pub mod ports;
@@ -98,6 +100,7 @@ impl TestPostgres {
         let mut psql = Command::new(program("psql"));
         psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "--set=ON_ERROR_STOP=1"])
             .args(["--dbname", &self.url(database), "--command", text])
+            .env("PGGSSENCMODE", "disable")
             .stdin(Stdio::null());
         let output = tokio::task::spawn_blocking(move || psql.output())
             .await
@@ -116,7 +119,7 @@ impl TestPostgres {
         let Some(mut server) = self.server.take() else {
             return;
         };
-        send("QUIT", server.id());
+        send(Signal::QUIT, server.id());
         wait_until("PostgreSQL has stopped", || has_ended(&mut server)).await;
     }
 
@@ -130,26 +133,33 @@ impl TestPostgres {
         command.stdout(file.try_clone().expect("the log can be shared")).stderr(file);
         self.server = Some(command.spawn().expect("postgres can be run"));
         let deadline = Instant::now() + TIMEOUT;
-        while self.try_sql("postgres", "SELECT 1").await.is_err() {
+        while !self.is_ready() || self.try_sql("postgres", "SELECT 1").await.is_err() {
             let said = || std::fs::read_to_string(&log).unwrap_or_default();
             let is_gone = self.server.as_mut().is_none_or(has_ended);
             assert!(!is_gone, "PostgreSQL has ended:\n{}", said());
             assert!(Instant::now() < deadline, "PostgreSQL does not start:\n{}", said());
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// True if the server's lock file says that it accepts connections. This costs much less than
+    /// an attempt with `psql`.
+    fn is_ready(&self) -> bool {
+        let lock = std::fs::read_to_string(self.data_directory().join("postmaster.pid")).unwrap_or_default();
+        matches!(lock.lines().last().map(str::trim), Some("ready" | "standby"))
     }
 
     /// Stops the server's processes with SIGSTOP or continues them, to simulate a database that
     /// hangs.
     pub async fn freeze(&self, frozen: bool) {
-        let signal = if frozen { "STOP" } else { "CONT" };
+        let signal = if frozen { Signal::STOP } else { Signal::CONT };
         self.processes().into_iter().for_each(|pid| send(signal, pid));
     }
 
     /// Shuts the instance down cleanly. Replicas receive all of its log first.
     pub async fn shut_down(&mut self) {
         let mut server = self.server.take().expect("the instance runs");
-        send("INT", server.id());
+        send(Signal::INT, server.id());
         wait_until("PostgreSQL has shut down", || has_ended(&mut server)).await;
     }
 
@@ -208,7 +218,7 @@ impl TestPostgres {
     pub async fn crash_backend(&self) {
         let writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'";
         let killed = self.sql("postgres", writer).await;
-        send("KILL", killed.parse().expect("a pid is a number"));
+        send(Signal::KILL, killed.parse().expect("a pid is a number"));
         let deadline = Instant::now() + TIMEOUT;
         while !self.try_sql("postgres", writer).await.is_ok_and(|pid| !pid.is_empty() && pid != killed) {
             assert!(Instant::now() < deadline, "the server does not recover");
@@ -268,9 +278,9 @@ impl TestPostgres {
 
 impl Drop for TestPostgres {
     fn drop(&mut self) {
-        self.processes().into_iter().for_each(|pid| send("CONT", pid));
+        self.processes().into_iter().for_each(|pid| send(Signal::CONT, pid));
         if let Some(mut server) = self.server.take() {
-            send("QUIT", server.id());
+            send(Signal::QUIT, server.id());
             let deadline = Instant::now() + TIMEOUT;
             while !has_ended(&mut server) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(5));
@@ -354,9 +364,10 @@ fn create(data: &Path) {
     assert!(single.wait().expect("postgres can be waited for").success(), "the extension cannot be created");
 }
 
-/// Copies a data directory with its owner and permissions.
+/// Copies a data directory with its owner and permissions. A third of its bytes are zeros in the
+/// write-ahead log, which become holes.
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-Rp").args([from, to]).status().expect("cp can be run");
+    let copied = Command::new("cp").args(["-Rp", "--sparse=always"]).args([from, to]).status().expect("cp can be run");
     assert!(copied.success(), "{} cannot be copied to {}", from.display(), to.display());
 }
 
@@ -370,17 +381,18 @@ fn run<'a>(name: &str, arguments: impl IntoIterator<Item = &'a OsStr>) {
 /// through `su`, so that the pid of the child is the pid of the program.
 fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
-    if id("-u", None) == 0 {
-        command.uid(id("-u", Some(UNPRIVILEGED_USER))).gid(id("-g", Some(UNPRIVILEGED_USER))).current_dir("/");
+    if rustix::process::geteuid().is_root() {
+        static IDS: LazyLock<[u32; 2]> = LazyLock::new(|| ["-u", "-g"].map(unprivileged_id));
+        command.uid(IDS[0]).gid(IDS[1]).current_dir("/");
     }
     command
 }
 
-/// The numeric id of a user, or of its group; without a name, of the current user.
-fn id(which: &str, user: Option<&str>) -> u32 {
-    let output = Command::new("id").arg(which).args(user).output().expect("id can be run");
+/// The numeric id of the unprivileged user (`-u`), or of its group (`-g`).
+fn unprivileged_id(which: &str) -> u32 {
+    let output = Command::new("id").args([which, UNPRIVILEGED_USER]).output().expect("id can be run");
     let number = String::from_utf8_lossy(&output.stdout);
-    number.trim().parse().unwrap_or_else(|_| panic!("there is no user {user:?} to run PostgreSQL as"))
+    number.trim().parse().unwrap_or_else(|_| panic!("there is no user {UNPRIVILEGED_USER} to run PostgreSQL as"))
 }
 
 /// The path of a PostgreSQL program.
@@ -394,7 +406,7 @@ pub fn program(name: &str) -> PathBuf {
     found.unwrap_or_else(|| PathBuf::from(name))
 }
 
-fn send(signal: &str, pid: u32) {
+fn send(signal: Signal, pid: u32) {
     // A process that has just ended needs no signal any more.
-    let _ = Command::new("kill").args(["-s", signal, &pid.to_string()]).stderr(Stdio::null()).status();
+    let _ended = Pid::from_raw(pid.cast_signed()).map(|pid| kill_process(pid, signal));
 }
