@@ -57,6 +57,13 @@ impl Database {
         self.runtime.block_on(self.postgres.catch_up(&standby.postgres));
     }
 
+    /// Resumes a standby's replay. The replay can cancel this very statement, so it is repeated.
+    pub fn resume_replay(&self) {
+        if self.try_sql("SELECT pg_wal_replay_resume()").is_err() {
+            self.sql("SELECT pg_wal_replay_resume()");
+        }
+    }
+
     /// Starts a PgBouncer in front of this instance.
     pub fn pooler(&self, mode: PoolMode) -> TestPgBouncer {
         self.runtime.block_on(TestPgBouncer::start(&self.postgres, mode))

@@ -2,8 +2,6 @@
 //! `forebay cluster recover` keeps a survivor's keys.
 
 use std::fs;
-use std::thread;
-use std::time::Duration;
 
 use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
@@ -114,7 +112,7 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
 
     // The node that still has its old state must stay outside.
     cluster.nodes[1].start();
-    thread::sleep(Duration::from_secs(1));
+    cluster.nodes[1].await_words(&["belongs to cluster"]);
     assert!(!cluster.nodes[1].is_ready());
     assert_eq!(cluster.command(2, &["status"]).expect("a status").matches(" up ").count(), 2);
 }

@@ -455,7 +455,7 @@ fn a_lagging_replica_does_not_hide_changes() {
     }
     assert_eq!(standby.sql("SELECT name FROM products WHERE id = 7"), "product 7", "the replica does not lag");
     assert!(client.figure("forebay", "late_fills") > 0, "no load read from the replica");
-    standby.sql("SELECT pg_wal_replay_resume()");
+    standby.resume_replay();
     database.catch_up(&standby);
     for id in 1..=50 {
         assert_eq!(client.command(&format!("GET product:{id}")), Reply::bulk(&format!("new {id}")));

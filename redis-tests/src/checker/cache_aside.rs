@@ -77,7 +77,7 @@ pub fn check(check: &Check) -> Report {
             Fault::LaggingReplica => {
                 replica.sql("SELECT pg_wal_replay_pause()");
                 thread::sleep(pause);
-                replica.sql("SELECT pg_wal_replay_resume()");
+                replica.resume_replay();
             }
             _ => thread::sleep(pause),
         }

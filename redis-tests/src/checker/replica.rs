@@ -37,7 +37,7 @@ impl Replica {
 
     /// Resumes the replay.
     pub fn resume_replay(&self) {
-        self.database.sql("SELECT pg_wal_replay_resume()");
+        self.database.resume_replay();
     }
 
     /// Closes the connections and refuses new ones.
