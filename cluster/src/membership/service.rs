@@ -77,13 +77,18 @@ pub struct Status {
 }
 
 impl Status {
+    /// True if the node can reach its cluster. Otherwise the leader cannot renew the node's lease,
+    /// so the lease ends. In a cluster of one node, the lease has no end (`None`).
+    pub fn reaches_cluster(&self) -> bool {
+        self.lease.is_none_or(|left| !left.is_zero())
+    }
+
     /// The reason why the node must not give up its cluster, if there is one.
     pub fn refusal_to_recover(&self) -> Option<String> {
         if self.number.is_none() {
             return Some(format!("this node is not a member of a cluster: {}", self.phase));
         }
-        let is_in_touch = self.lease.is_none_or(|left| !left.is_zero());
-        is_in_touch.then(|| {
+        self.reaches_cluster().then(|| {
             "this node's cluster works, so there is nothing to recover\n  hint: take a lost node out with `forebay cluster remove`".to_owned()
         })
     }

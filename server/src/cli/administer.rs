@@ -91,13 +91,19 @@ fn print_result(applied: &Applied) -> Result<(), AdministerError> {
 async fn print_status(admin: &Admin, node: &str) -> Result<(), AdministerError> {
     let status = settled_status(admin).await?;
     let mut out = io::stdout().lock();
-    let is_cut_off = !reaches_cluster(&status);
+    let is_cut_off = !status.reaches_cluster();
     if is_cut_off {
         writeln!(out, "this node cannot reach its cluster, so this status may be out of date")?;
     }
     print_summary(&status, &mut out)?;
     print_members(&status, &mut out)?;
-    if is_cut_off { Err(AdministerError::CutOff { node: node.to_owned() }) } else { Ok(()) }
+    match (is_cut_off, status.number) {
+        (false, _) => Ok(()),
+        (true, Some(_)) => Err(AdministerError::CutOff { node: node.to_owned() }),
+        (true, None) => Err(AdministerError::Refused(format!(
+            "{node} is not a member of a cluster yet\n  hint: check its --join and --bootstrap-expect, or name another node with --node"
+        ))),
+    }
 }
 
 /// The status of the cluster as the node knows it. If the node cannot reach its cluster, this
@@ -107,17 +113,11 @@ async fn settled_status(admin: &Admin) -> Result<Status, AdminError> {
     let began = Instant::now();
     loop {
         let status = admin.status().await?;
-        if reaches_cluster(&status) || began.elapsed() >= ELECTION {
+        if status.reaches_cluster() || began.elapsed() >= ELECTION {
             return Ok(status);
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// True if the node can reach its cluster. Otherwise the leader cannot renew the node's lease, so
-/// the lease ends. In a cluster of one node, the lease has no end (`None`).
-fn reaches_cluster(status: &Status) -> bool {
-    status.lease.is_none_or(|left| !left.is_zero())
 }
 
 fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {

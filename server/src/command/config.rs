@@ -6,8 +6,6 @@ mod kind;
 mod parameter;
 mod parameters;
 
-use crate::client::session::EntryPort;
-use crate::node::Node;
 use std::collections::HashSet;
 
 use forebay_resp::Args;
@@ -16,6 +14,8 @@ use super::call::{Call, Flow};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Positions, Spec};
 use super::{glob, help};
+use crate::client::session::EntryPort;
+use crate::node::Node;
 use kind::Value;
 use parameter::{Access, Parameter};
 

@@ -7,7 +7,7 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::admin::Admin;
 use forebay_cluster::state::{Applied, ClusterState, Standing};
 
-use super::{AdministerError, held, reaches_cluster};
+use super::{AdministerError, held};
 
 /// The pause between two requests for the cluster's state.
 pub(super) const POLL: Duration = Duration::from_millis(250);
@@ -52,7 +52,7 @@ pub(super) async fn cluster_state(admin: &Admin) -> Result<ClusterState, String>
     match tokio::time::timeout(ANSWER_TIMEOUT, admin.status()).await {
         Err(_) => Err(format!("the asked node has not answered within {ANSWER_TIMEOUT:?}")),
         Ok(Err(error)) => Err(error.to_string()),
-        Ok(Ok(status)) if !reaches_cluster(&status) => {
+        Ok(Ok(status)) if !status.reaches_cluster() => {
             Err(format!("the asked node cannot reach its cluster ({})", status.phase))
         }
         Ok(Ok(status)) => Ok(status.state),
