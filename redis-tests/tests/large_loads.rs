@@ -94,7 +94,9 @@ impl Setup {
 
     /// Each key is asked by a client of its own, all at once. Returns the lengths of the values.
     fn get_together(&self, keys: impl Iterator<Item = String>) -> Vec<usize> {
-        let mut clients: Vec<(Connection, String)> = keys.map(|key| (self.node.connect(), key)).collect();
+        // The last client waits for all loads, which can take long on a busy machine.
+        let connect = || Connection::open_within(self.node.address(), TIMEOUT).expect("the node listens");
+        let mut clients: Vec<(Connection, String)> = keys.map(|key| (connect(), key)).collect();
         for (client, key) in &mut clients {
             client.send(&encode(&["GET", key])).expect("the node reads");
         }
