@@ -112,7 +112,7 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
 
     // The node that still has its old state must stay outside.
     cluster.nodes[1].start();
-    cluster.nodes[1].await_words(&["belongs to cluster"]);
+    cluster.nodes[1].await_words(&["belongs to another cluster"]);
     assert!(!cluster.nodes[1].is_ready());
     assert_eq!(cluster.command(2, &["status"]).expect("a status").matches(" up ").count(), 2);
 }

@@ -104,7 +104,7 @@ impl Node {
             && ours != theirs
             && logged.other_clusters.insert(theirs)
         {
-            tracing::error!("cluster: {address} belongs to cluster {theirs}, and this node to cluster {ours}");
+            tracing::error!("cluster: {address} belongs to another cluster ({theirs}) than this node ({ours})");
         }
         self.note_answer(greeting);
     }
