@@ -77,6 +77,16 @@ pub enum Refresh {
     Early,
 }
 
+/// The setting `reads`: which commits a read may miss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Reads {
+    /// A read misses the commits that the feed has not reported yet.
+    #[default]
+    Cached,
+    /// A read first waits until all acknowledged commits have taken effect.
+    Current,
+}
+
 /// The effect of a client's write on the origin, which is the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum WriteStrategy {
@@ -161,6 +171,8 @@ pub struct GroupConfig {
     pub invalidated_by: Vec<Invalidation>,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
+    /// Which commits a read may miss.
+    pub reads: Reads,
     /// The places of the settings in their file.
     pub(crate) places: Places,
 }
@@ -192,6 +204,7 @@ impl GroupConfig {
             remove: None,
             invalidated_by: Vec::new(),
             feed: None,
+            reads: Reads::Cached,
             places: Places::default(),
         }
     }

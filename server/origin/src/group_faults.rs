@@ -2,7 +2,7 @@
 
 use crate::config::OriginConfig;
 use crate::fault::Fault;
-use crate::group::{GroupConfig, MAX_GROUPS, WriteStrategy};
+use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, WriteStrategy};
 use crate::placeholder::Query;
 
 /// The faults of groups that can be found without the databases.
@@ -14,6 +14,7 @@ pub(crate) fn faults_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fa
         fault_load_many(group, &mut faults);
         faults.extend(fault_of_arrays(config, group));
         fault_invalidations(group, &mut faults);
+        faults.extend(fault_reads(group));
         fault_writes(group, &mut faults);
     }
     faults
@@ -150,6 +151,26 @@ pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) 
                 .to_owned(),
         );
     }
+}
+
+/// Refuses `reads = "current"` beside a setting with which a read could miss a commit.
+pub(crate) fn fault_reads(group: &GroupConfig) -> Option<Fault> {
+    let (problem, hint) = match (group.reads, group.change_feed()) {
+        (Reads::Cached, _) => return None,
+        (Reads::Current, None) if !group.places.has("invalidated_by") => (
+            "`current` needs `invalidated_by`, because a read waits for the feed that reports the changes",
+            "name the tables that the query reads, such as invalidated_by = [\"products(id)\"]",
+        ),
+        (Reads::Current, Some(Feed::Kafka)) => (
+            "`current` does not work with Kafka, which cannot tell whether it has all commits",
+            "write feed = \"wal\" or \"notify\"",
+        ),
+        (Reads::Current, _) if group.stale_if_error.is_some() => {
+            ("`current` forbids the old values that `stale_if_error` allows", "leave one of them out")
+        }
+        (Reads::Current, _) => return None,
+    };
+    Some(group.fault("reads", problem, hint))
 }
 
 /// Checks a group's `write`, `save` and `remove` without the database.

@@ -4,7 +4,7 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use crate::group::{Feed, GroupConfig, Refresh, WriteStrategy};
+use crate::group::{Feed, GroupConfig, Reads, Refresh, WriteStrategy};
 
 impl GroupConfig {
     /// The group as a `[[group]]` table, without comments and default values. So groups with the
@@ -52,6 +52,9 @@ impl GroupConfig {
             if let Some(feed) = self.feed.filter(|feed| *feed != Feed::Wal) {
                 set("feed", &Quoted(feed.as_str()));
             }
+        }
+        if self.reads == Reads::Current {
+            set("reads", &Quoted("current"));
         }
         text
     }

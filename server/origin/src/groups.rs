@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::dispatch::{Dispatch, GroupMatch};
-use crate::group::{Group, GroupConfig, GroupId, WriteStrategy};
+use crate::group::{Feed, Group, GroupConfig, GroupId, WriteStrategy};
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
 use crate::pattern::Misfit;
@@ -33,6 +33,8 @@ pub struct Groups {
     dispatch: Dispatch,
     served: Vec<Arc<Served>>,
     by_id: HashMap<GroupId, usize>,
+    /// For each feed, the place of the first group that uses it.
+    feed_users: [Option<usize>; 3],
 }
 
 /// A group, and a number that marks the entries that it has loaded.
@@ -135,8 +137,10 @@ impl Served {
 impl Groups {
     pub(crate) fn new(version: u64, served: Vec<Arc<Served>>) -> Self {
         let patterns = served.iter().map(|served| (served.id, served.rules.group.key.clone()));
+        let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
         Groups {
             version,
+            feed_users: [Feed::Wal, Feed::Notify, Feed::Kafka].map(user_of),
             dispatch: Dispatch::new(patterns),
             by_id: served.iter().enumerate().map(|(place, served)| (served.id, place)).collect(),
             served,
@@ -172,6 +176,11 @@ impl Groups {
     /// All groups in their order.
     pub fn iter(&self) -> impl Iterator<Item = &Group> {
         self.served.iter().map(|served| &*served.rules.group)
+    }
+
+    /// The first group whose changes this feed reports.
+    pub fn user_of(&self, feed: Feed) -> Option<&Group> {
+        self.feed_users[feed as usize].map(|place| &*self.served[place].rules.group)
     }
 
     /// The names of the groups whose changes no feed reports, although they name tables.

@@ -86,13 +86,13 @@ pub use duration::parse as parse_duration;
 pub use embedded::{EmbeddedDatabase, EmbeddedError};
 pub use fault::{Fault, nearest};
 pub use feed::{
-    Affected, AffectedKeys, Change, ChangeFeed, FeedConfig, FeedCounts, FeedEvent, FeedMemory, FeedObject, FeedState,
-    FeedStatus, FeedView, FootprintError, Gap, Inventory, KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism,
-    KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE,
-    MAX_KEYS_OF_TRANSACTION, Position, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects,
+    Affected, AffectedKeys, Barrier, BarrierError, Change, ChangeFeed, FeedConfig, FeedCounts, FeedEvent, FeedMemory,
+    FeedObject, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory, KafkaCertificate, KafkaConfig,
+    KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, MAX_BYTES_OF_CHANGE,
+    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION, Position, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects,
     remove_feed_objects, try_feeds,
 };
-pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Refresh, Shape, WriteStrategy};
+pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
 pub use group_file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
 pub use group_text::{length, to_toml};
 pub use groups::{Groups, Rules};

@@ -51,6 +51,8 @@ pub struct Origin {
     /// True if a group has a write strategy. While it is false, the engine does not look up the
     /// write strategy of a key.
     writes: AtomicBool,
+    /// True if a group has `reads = "current"`.
+    has_current_reads: AtomicBool,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
     /// `None` without a batch window.
@@ -87,6 +89,7 @@ impl Origin {
                 current_groups: watch::Sender::default(),
                 has_groups: AtomicBool::new(false),
                 writes: AtomicBool::new(false),
+                has_current_reads: AtomicBool::new(false),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -232,6 +235,12 @@ impl Origin {
     #[inline]
     pub fn writes(&self) -> bool {
         self.writes.load(Relaxed)
+    }
+
+    /// True if any group has `reads = "current"`.
+    #[inline]
+    pub fn has_current_reads(&self) -> bool {
+        self.has_current_reads.load(Relaxed)
     }
 
     /// The group of `key` and its rules, if it has a write strategy.

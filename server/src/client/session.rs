@@ -1,6 +1,7 @@
 //! The state of one connection between its requests.
 
 pub(crate) mod ahead;
+mod commits;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +18,7 @@ use crate::cluster::Member;
 use crate::hot::{Asker, Revocation};
 use crate::replication::Recorded;
 use ahead::Ahead;
+use commits::AwaitedCommits;
 
 /// State that only the connection's own task uses. The state that other tasks may see is in
 /// [`Client`].
@@ -63,6 +65,7 @@ pub struct Session {
     /// True once the connection has received messages of channels or of client tracking. Such a
     /// message uses up the registered waker, so the task must register it again before each wait.
     pub(crate) had_pushes: bool,
+    pub(crate) commits: AwaitedCommits,
 }
 
 /// Data that a session has written or read. Its replies and WAIT wait until enough replicas have
@@ -174,6 +177,7 @@ impl Session {
             lease: None,
             tracks: None,
             had_pushes: false,
+            commits: AwaitedCommits::default(),
         }
     }
 

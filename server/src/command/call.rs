@@ -37,6 +37,9 @@ pub enum Flow {
     /// Wait for replicas, then reply with the number of them that hold the connection's writes
     /// (`WAIT`).
     Replicas(ReplicaWait),
+    /// Reply OK when the database's commits have taken effect, or fail after this time
+    /// (`FOREBAY.SYNC`).
+    Sync(Duration),
     /// Reply OK when the other nodes know the prefixes that the clients of this node track, or
     /// after a time limit (`CLIENT TRACKING`).
     TrackingReady,
@@ -47,6 +50,9 @@ pub enum Flow {
     /// Run the command again later, because a slot of this node is moving.
     Unsettled,
 }
+
+/// The longest `WAIT` or `FOREBAY.SYNC`, even without a timeout.
+const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The conditions that end a `WAIT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +72,20 @@ impl<'c> Call<'c> {
         match self.command.spec.run {
             Run::Keys(handler) => handler(self, keyspace),
             Run::Node(_) | Run::Subcommand => unreachable!("{} does not run on keys", self.command.full_name),
+        }
+    }
+
+    /// Argument `at` as a timeout in milliseconds. 0 stands for [`LONGEST_WAIT`].
+    ///
+    /// # Errors
+    /// When it is no integer, or negative.
+    pub fn time_limit(&self, at: usize) -> Result<Duration, CommandError> {
+        let millis = forebay_store::parse_integer(self.arg(at));
+        match millis.map(u64::try_from) {
+            Some(Ok(0)) => Ok(LONGEST_WAIT),
+            Some(Ok(millis)) => Ok(Duration::from_millis(millis).min(LONGEST_WAIT)),
+            Some(Err(_)) => Err(CommandError::text("ERR timeout is negative")),
+            None => Err(CommandError::text("ERR timeout is not an integer or out of range")),
         }
     }
 

@@ -1,6 +1,6 @@
 //! FOREBAY.*: the commands for the read-through cache, and for requests between nodes.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::{Node, SLOT_COUNT};
 use forebay_origin::{Group, Groups, Rules, Xid};
@@ -15,6 +15,9 @@ use crate::database::writes::behind;
 
 /// The flags of commands that nodes send to each other. Clients cannot call these commands.
 const OF_NODES: Flags = Flags::FAST.union(Flags::INTERNAL);
+
+/// The timeout of `FOREBAY.SYNC` without an argument. A new feed leader starts within this time.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new(
@@ -89,6 +92,20 @@ pub(super) const TABLE: &[Spec] = &[
         .on_node(reached)
         .everywhere(Merge::AllOk)
         .docs("cluster", "7.2.0", "O(1)", "Checks whether the node has reached an epoch of the cluster.", "epoch"),
+    Spec::new(
+        "forebay.sync",
+        -1,
+        Flags::NOSCRIPT.union(Flags::NO_MULTI),
+        Categories::CONNECTION.union(Categories::BLOCKING),
+    )
+    .on_node(sync)
+    .docs(
+        "generic",
+        "7.2.0",
+        "O(1)",
+        "Waits until all commits that the database has acknowledged have taken effect on all nodes.",
+        "[timeout]",
+    ),
     Spec::new("forebay.topology", 1, Flags::READONLY.union(Flags::LOADING).union(Flags::STALE), Categories::empty())
         .on_node(topology)
         .docs(
@@ -245,11 +262,26 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if (call.node.topology.load().epoch() as i64) < epoch {
         return Err(CommandError::text("CLUSTERDOWN the node has not reached this epoch"));
     }
+    // The invalidation of a group has revoked the leases of its hot keys.
+    for revocation in call.node.member().map(|member| member.hot.grants.all_under_way()).unwrap_or_default() {
+        call.session.wait_for(revocation);
+    }
     call.reply.simple("OK");
     Ok(Flow::Continue)
 }
 
+fn sync(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    match call.args.len() {
+        1 => Ok(Flow::Sync(SYNC_TIMEOUT)),
+        2 => call.time_limit(1).map(Flow::Sync),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
 fn invalidate(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
+    for key in call.keys.iter().filter(|key| call.node.is_in_group(key.bytes())) {
+        call.node.freshness.memory.invalidated(key.slot(), Instant::now());
+    }
     let removed = call.keys.iter().filter(|key| keyspace.remove(key)).count();
     call.reply.integer(removed as i64);
     Ok(())

@@ -1,13 +1,8 @@
 //! Commands about replicas.
 
-use std::time::Duration;
-
 use super::call::{Call, Flow, ReplicaWait};
 use super::error::CommandError;
 use super::spec::{Categories, Flags, Spec};
-
-/// The longest WAIT. A WAIT without a timeout ends after this time, too.
-const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) static TABLE: &[Spec] = &[
     Spec::new("forebay.digest", 1, Flags::READONLY.union(Flags::LOADING).union(Flags::STALE), Categories::empty())
@@ -34,14 +29,7 @@ pub(super) static TABLE: &[Spec] = &[
 
 fn wait(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let wanted = usize::try_from(call.integer(1)?).unwrap_or_default();
-    let limit = forebay_store::parse_integer(call.arg(2));
-    let limit = limit.ok_or(CommandError::text("ERR timeout is not an integer or out of range"))?;
-    let limit = match u64::try_from(limit) {
-        Ok(0) => LONGEST_WAIT,
-        Ok(millis) => Duration::from_millis(millis).min(LONGEST_WAIT),
-        Err(_) => return Err(CommandError::text("ERR timeout is negative")),
-    };
-    Ok(Flow::Replicas(ReplicaWait { wanted, limit }))
+    Ok(Flow::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)? }))
 }
 
 /// Replies with an array for each slot that has entries here: its number, its digest, and the

@@ -48,6 +48,10 @@ pub enum Wait {
     KeyByKey(Merge),
     /// Replicas that hold the session's writes (`WAIT`), up to a time limit.
     Replicas(ReplicaWait),
+    /// The effect of the database's commits (`FOREBAY.SYNC`), up to a time limit.
+    Sync(std::time::Duration),
+    /// The same for a request with keys of a group with `reads = "current"`. It then runs again.
+    Commits,
     /// An element of a list or sorted set (`BLPOP`).
     Element,
     /// A change of a key, at the owner of the keys: then an attempt to take an element is made
@@ -88,6 +92,12 @@ impl Engine {
     /// [`Step::Misplaced`] if another node has forwarded the request to this one, and must route it
     /// again.
     pub async fn finish(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, wait: Wait) -> Step {
+        let step = self.finish_waits(session, args, reply, wait).await;
+        session.commits.are_awaited = false;
+        step
+    }
+
+    async fn finish_waits(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, wait: Wait) -> Step {
         let mut wait = wait;
         let mut load_results = LoadResults::new();
         let mut patience = Patience::new(session.entry_port);
@@ -180,8 +190,23 @@ impl Engine {
                 let split = Box::pin(self.split(session, args, reply, merge, patience)).await;
                 self.end(session, command, args, reply, split, &mut clock)
             }
-            Wait::Origin => Box::pin(self.write_to_origin(session, args, reply)).await,
+            Wait::Origin => {
+                session.commits.forget();
+                Box::pin(self.write_to_origin(session, args, reply)).await
+            }
+            Wait::Sync(limit) => {
+                let done = Box::pin(self.sync(session, limit, reply)).await;
+                self.end(session, command, args, reply, done, &mut clock)
+            }
+            Wait::Commits => match Box::pin(self.await_commits(session, args)).await {
+                Ok(()) => {
+                    session.now = self.node.clock.unix_millis();
+                    self.run_again(session, args, reply, load_results)
+                }
+                failed => self.end(session, command, args, reply, failed, &mut clock),
+            },
             Wait::KeyByKey(merge) => {
+                session.commits.forget();
                 let done = self.key_by_key(session, args, reply, merge).await;
                 self.end(session, command, args, reply, done, &mut clock)
             }
@@ -199,6 +224,8 @@ impl Engine {
                 self.end(session, command, args, reply, done, &mut clock)
             }
             Wait::Element => {
+                // An element may announce a commit, which the next request of the pipeline reads.
+                session.commits.forget();
                 let done = Box::pin(self.finish_blocking(session, args, reply)).await;
                 // The time of waiting does not count.
                 self.end(session, command, args, reply, done, &mut self.node.clock.instant())

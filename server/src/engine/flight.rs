@@ -21,7 +21,8 @@
 //!   load is repeated, and [`Flight::round`] rises before the new round takes its fence.
 //!   If the last round is voided, too, its result may be used by requests that joined in an earlier
 //!   round, because the last load began after they had joined. A request that joined in the last
-//!   round starts over.
+//!   round starts over. So does a request that joined after the value was accepted ([`CLOSED`]),
+//!   because a later write no longer voids the load.
 //! - *No client reads a new value while a replica that can be promoted has an older one.* A load
 //!   begins with a missing key, so the replicas were sent its removal, or never had it. An early
 //!   refresh, which loads an entry again before it expires, removes the old entry as soon as the
@@ -70,6 +71,9 @@ const MAX_WAITING: u64 = 200_000;
 /// The values that one request loads may have this share of `maxmemory`. The request holds them all
 /// until it is answered, even those that are evicted meanwhile.
 const SHARE_OF_REQUEST: u64 = 2;
+
+/// The round of a flight whose value was accepted, until the flight leaves the map.
+const CLOSED: u32 = u32::MAX;
 
 /// The flights under way.
 pub(super) struct Flights {
@@ -366,6 +370,7 @@ impl Joined {
     fn usable(&self, outcome: LoadOutcome) -> LoadOutcome {
         match outcome {
             LoadOutcome::Loaded { voided: Some(round), .. } if self.round >= round => LoadOutcome::Present,
+            LoadOutcome::Loaded { .. } if self.round == CLOSED => LoadOutcome::Present,
             outcome => outcome,
         }
     }

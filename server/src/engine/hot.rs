@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Keyspace;
 
-use super::{Engine, Request};
+use super::{Engine, Request, commits};
 use crate::client::session::{EntryPort, Session};
 use crate::cluster::Member;
 use crate::command::table::Command;
@@ -43,7 +43,7 @@ pub(super) fn after_run(
     }
     let ([key], Some(asker), Some(reply)) = (keys, session.asker, reply) else { return };
     let threshold = node.settings.hot_key_reads.load(Relaxed);
-    if threshold == 0 || !request.command.is_repeatable || reply.len() > MAX_REPLY {
+    if threshold == 0 || !request.command.is_repeatable || reply.len() > MAX_REPLY || commits::is_current(node, key) {
         return;
     }
     // The other node counts the reads that it answers from its cache, and adds their number to the

@@ -11,6 +11,7 @@ mod account;
 mod ahead;
 mod batch;
 mod blocking;
+mod commits;
 mod everywhere;
 pub mod fill;
 mod finish;

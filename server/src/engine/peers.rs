@@ -21,6 +21,7 @@ use crate::cluster::replication::ReplicationHost;
 use crate::command::spec::Flags;
 use crate::command::table::Command;
 use crate::database::freshness::meter::{self, LOOK};
+use crate::database::freshness::sync::{self, SYNC};
 use crate::hot::{self, Asker, REVOKE};
 
 /// Handles the calls of other nodes.
@@ -126,6 +127,17 @@ impl PeerHandler for PeerRequests {
         if request.first() == Some(&LOOK) {
             let node = Arc::clone(self.engine.node());
             self.runtime.spawn(async move { answer.send(&meter::answer(&node, request)) });
+            return;
+        }
+        if request.first() == Some(&SYNC) {
+            let node = Arc::clone(self.engine.node());
+            self.runtime.spawn(async move {
+                let synced = tokio::select! {
+                    synced = sync::answer(&node, &request) => synced,
+                    () = answer.caller_has_gone() => return,
+                };
+                answer.send(&synced);
+            });
             return;
         }
         let Some(mut bundle) = self.bundle(caller, epoch, request) else {

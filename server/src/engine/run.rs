@@ -95,6 +95,7 @@ impl Engine {
             Flow::Continue | Flow::Sleep(_) => Ok(Step::Done),
             Flow::Close => Ok(Step::Close),
             Flow::Replicas(goal) => Ok(Step::Wait(Wait::Replicas(goal))),
+            Flow::Sync(limit) => Ok(Step::Wait(Wait::Sync(limit))),
             Flow::TrackingReady => Ok(Step::Wait(Wait::TrackingReady)),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
             Flow::Element => Ok(Step::Wait(Wait::Element)),
@@ -153,7 +154,7 @@ impl Engine {
         };
         let writes = flags.contains(Flags::WRITE);
         let is_owned_alone = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()));
-        if (!is_owned_alone || (writes && self.node.writes_to_origin()))
+        if (!is_owned_alone || (writes && self.node.writes_to_origin()) || self.node.has_current_reads())
             && let Some(step) = self.check_place(session, request, keys, &mut keyspace, reply)?
         {
             return Ok(step);
@@ -222,7 +223,7 @@ impl Engine {
     }
 
     /// Decides whether a request may run on this node's entries now. Returns `None` if it may.
-    /// Otherwise another node has to run it, or the origin has to be written first.
+    /// Otherwise another node has to run it, or it has to wait for the origin first.
     fn check_place(
         &self,
         session: &mut Session,
@@ -237,6 +238,9 @@ impl Engine {
                 return Ok(Some(step));
             }
             groups::look_through_keys(&self.node, keyspace, keys, writes);
+        }
+        if self.node.has_current_reads() && self.must_await_commits(session, request, keys) {
+            return Ok(Some(Step::Wait(Wait::Commits)));
         }
         if writes && self.node.writes_to_origin() {
             let wait = self.wait_for_origin(session, request, keys)?;

@@ -112,6 +112,12 @@ impl Node {
         self.origin.as_ref().is_some_and(|origin| origin.writes())
     }
 
+    /// True if some group has `reads = "current"`.
+    #[inline]
+    pub fn has_current_reads(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
+    }
+
     /// True if this node may serve its slots. False when its lease has ended, because other nodes
     /// may own them by then.
     #[inline]

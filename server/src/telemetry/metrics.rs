@@ -233,6 +233,8 @@ fn freshness(node: &Node, families: &mut Families) {
     families.counters("forebay_feed_gaps_total", help, counts(|status| status.counts.gaps));
     let help = "Times that the feed stopped and tried again, for example because it lost its connection.";
     families.counters("forebay_feed_interruptions_total", help, counts(|status| status.counts.interruptions));
+    let help = "Waits for the database's commits. Concurrent calls of FOREBAY.SYNC and current reads share one.";
+    families.counters("forebay_feed_syncs_total", help, counts(|status| status.counts.barriers));
     let help = "Messages that could not be read. Each invalidates all entries of the groups with this feed.";
     families.counters("forebay_feed_unreadable_total", help, counts(|status| status.counts.unreadable));
     let help = "Changes of tables that are in no group's invalidated_by.";

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::barrier::Barrier;
 use super::history::Run;
 use super::kafka::TopicMemory;
 use crate::snapshot::{Snapshot, Xid};
@@ -40,6 +41,9 @@ pub enum FeedEvent {
     /// A new checkpoint, which covers only applied events. The cluster stores it for the next feed
     /// leader, in place of the last checkpoint.
     Remember(FeedMemory),
+    /// The answer to [`FeedView::barrier`](super::FeedView::barrier). Give it to
+    /// [`ChangeFeed::pass`](super::ChangeFeed::pass) when all earlier events are applied.
+    Barrier(Barrier),
 }
 
 /// The changes of a transaction, or a part of them.

@@ -6,6 +6,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::barrier::{Barrier, BarrierError, Barriers};
 use super::change::{FeedEvent, Position};
 use super::outlet::Waiting;
 use super::status::{FeedState, FeedStatus, Health};
@@ -16,6 +17,7 @@ use super::status::{FeedState, FeedStatus, Health};
 pub struct ChangeFeed {
     pub(super) events: mpsc::Receiver<Waiting>,
     pub(super) confirmed: watch::Sender<Position>,
+    pub(super) barriers: Barriers,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
     pub(super) task: JoinHandle<()>,
@@ -26,6 +28,7 @@ pub struct ChangeFeed {
 pub struct FeedView {
     health: Arc<Health>,
     confirmed: watch::Sender<Position>,
+    barriers: Barriers,
 }
 
 impl ChangeFeed {
@@ -41,9 +44,18 @@ impl ChangeFeed {
         raise(&self.confirmed, position);
     }
 
-    /// Returns a second handle for status and confirmations.
+    /// Answers the callers that wait for this barrier. All earlier events must be applied.
+    pub fn pass(&self, barrier: Barrier) {
+        self.barriers.pass(barrier);
+    }
+
+    /// Returns a second handle for status, confirmations and barriers.
     pub fn view(&self) -> FeedView {
-        FeedView { health: Arc::clone(&self.health), confirmed: self.confirmed.clone() }
+        FeedView {
+            health: Arc::clone(&self.health),
+            confirmed: self.confirmed.clone(),
+            barriers: self.barriers.clone(),
+        }
     }
 
     /// The current health and counters.
@@ -66,6 +78,15 @@ impl FeedView {
     /// See [`ChangeFeed::confirm`].
     pub fn confirm(&self, position: Position) {
         raise(&self.confirmed, position);
+    }
+
+    /// Waits until the events of all commits that the primary has acknowledged so far are applied.
+    /// The caller sets a time limit. The feed `kafka` has no barriers, and never answers.
+    ///
+    /// # Errors
+    /// When the feed is down or closed, or cannot report the changes of some groups.
+    pub async fn barrier(&self) -> Result<(), BarrierError> {
+        self.barriers.wait().await
     }
 
     /// See [`ChangeFeed::status`].

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
+//! | `barrier` | tells when the commits up to a moment have taken effect |
 //! | `mapping` | from a changed row to keys; pure |
 //! | `tables` | looks up the tables that groups name |
 //! | `definitions`, `catalog_watch` | notice altered tables, views, functions and types |
@@ -19,6 +20,7 @@
 
 mod address;
 mod attempts;
+mod barrier;
 mod catalog_watch;
 mod change;
 mod config;
@@ -43,6 +45,7 @@ mod usage;
 mod visibility;
 mod wal;
 
+pub use barrier::{Barrier, BarrierError};
 pub use change::{
     Affected, AffectedKeys, Change, FeedEvent, FeedMemory, Gap, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE,
     MAX_KEYS_OF_TRANSACTION, Position,

@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
+use super::barrier::{BarrierRequests, Barriers};
 use super::change::{FeedEvent, Gap, Position};
 use super::config::FeedConfig;
 use super::handle::ChangeFeed;
@@ -55,6 +56,7 @@ pub(super) struct Outlet {
     pub(super) groups: GroupsWatch,
     pub(super) queue: Queue,
     pub(super) confirmed: watch::Receiver<Position>,
+    pub(super) barriers: BarrierRequests,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
     /// The number of failures in a row.
@@ -129,18 +131,27 @@ impl Outlet {
         let (events, received) = mpsc::channel(config.max_events.max(1));
         let (confirming, confirmed) = watch::channel(Position::default());
         let (health, closing) = (Arc::new(Health::default()), CancellationToken::new());
+        let (barriers, requests) = Barriers::new(&health);
         let outlet = Outlet {
             config,
             groups,
             queue: Queue { events, memory: Arc::new(Semaphore::new(MAX_WAITING / MEMORY_UNIT)) },
             confirmed,
+            barriers: requests,
             health: Arc::clone(&health),
             closing: closing.clone(),
             failures: 0,
             following_since: None,
             logged: Mutex::default(),
         };
-        ChangeFeed { events: received, confirmed: confirming, health, closing, task: tokio::spawn(run(outlet)) }
+        ChangeFeed {
+            events: received,
+            confirmed: confirming,
+            barriers,
+            health,
+            closing,
+            task: tokio::spawn(run(outlet)),
+        }
     }
 
     /// Logs and counts a gap.

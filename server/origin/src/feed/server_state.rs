@@ -1,7 +1,7 @@
 //! The transactions of the primary database.
 
 use sqlx::Row;
-use sqlx::postgres::PgConnection;
+use sqlx::postgres::{PgConnection, PgRow};
 
 use crate::postgres::session_error;
 use crate::session::SessionError;
@@ -18,8 +18,13 @@ pub(super) async fn ask(control: &mut PgConnection) -> Result<ServerState, Sessi
     // A snapshot does not list the running transactions from its `xmax` on. `age` counts them.
     let sql = "SELECT s::text, age(xid(pg_snapshot_xmax(s))) > 0 FROM pg_current_snapshot() s";
     let row = sqlx::query(sql).fetch_one(control).await.map_err(session_error)?;
-    let text: String = row.try_get(0).map_err(session_error)?;
-    let snapshot: Snapshot = text.parse().map_err(|_| SessionError::unfit(format!("`{text}` is no snapshot"), ""))?;
+    let snapshot = snapshot_of(&row)?;
     let has_writers = row.try_get(1).map_err(session_error)? || !snapshot.in_progress().is_empty();
     Ok(ServerState { snapshot, has_writers })
+}
+
+/// The snapshot whose text is in the first column.
+pub(super) fn snapshot_of(row: &PgRow) -> Result<Snapshot, SessionError> {
+    let text: &str = row.try_get(0).map_err(session_error)?;
+    text.parse().map_err(|_| SessionError::unfit(format!("`{text}` is no snapshot"), ""))
 }

@@ -38,8 +38,17 @@ impl Settling {
 
     /// Returns the gap again if all awaited transactions ended before the snapshot `now`.
     pub(super) fn end(settling: &mut Option<Settling>, now: Snapshot) -> Option<Gap> {
-        let is_over = |settling: &mut Settling| settling.running.iter().all(|xid| now.sees(*xid));
-        let Settling { groups, .. } = settling.take_if(is_over)?;
+        let is_over = settling.as_ref()?.running.iter().all(|xid| now.sees(*xid));
+        is_over.then(|| Settling::advance(settling, now))?
+    }
+
+    /// Returns the gap again if any awaited transaction ended before the snapshot `now`. A barrier
+    /// needs this, because it cannot wait for the others.
+    pub(super) fn advance(settling: &mut Option<Settling>, now: Snapshot) -> Option<Gap> {
+        let Settling { running, groups } = settling.as_mut()?;
+        let ended = running.extract_if(.., |xid| now.sees(*xid)).count();
+        let groups = (ended > 0).then(|| groups.clone())?;
+        settling.take_if(|settling| settling.running.is_empty());
         let reason = "transactions that were open when the feed started have ended".to_owned();
         Some(Gap { groups, after: Some(now), reason, is_expected: true, memory: None, position: None })
     }
@@ -67,5 +76,13 @@ mod tests {
         let gap = end(&mut settling, "23:30:24").unwrap();
         assert_eq!(gap.groups, ["a".into(), "b".into()]);
         assert_eq!(end(&mut settling, "40:40:"), None, "the gap is repeated only once");
+    }
+
+    #[test]
+    fn a_barrier_repeats_the_gap_for_each_transaction_that_has_ended() {
+        let mut settling = begin("10:20:10,15", "a");
+        let mut repeats = |snapshot: &str| Settling::advance(&mut settling, snapshot.parse().unwrap()).is_some();
+        let snapshots = ["10:30:10,15", "10:30:10", "10:31:10", "31:31:", "32:32:"];
+        assert_eq!(snapshots.map(&mut repeats), [false, true, false, true, false]);
     }
 }

@@ -113,6 +113,8 @@ counters! {
     gaps,
     /// How often the feed has stopped and tried again, for example because it lost its connection.
     interruptions,
+    /// Barriers that the feed has sent. Each has cost the database a query or two.
+    barriers,
 }
 
 /// The feed's status and counters. Its task writes them.
@@ -138,6 +140,21 @@ impl Health {
                 AffectedKeys::These(keys) => add(&self.counters.keys, keys.len() as u64),
             }
         }
+    }
+
+    /// The error of the feed, while it tries again.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let status = self.status.lock();
+        (status.state == FeedState::Retrying).then(|| status.last_error.clone())
+    }
+
+    /// The groups whose changes the feed cannot report, and its first fault.
+    pub(crate) fn exclusion(&self) -> Option<(Vec<String>, String)> {
+        let status = self.status.lock();
+        let first = status.excluded.first()?;
+        let place = format!("group \"{first}\".");
+        let fault = status.faults.iter().find(|fault| fault.place.starts_with(&place)).or(status.faults.first());
+        Some((status.excluded.clone(), fault.map(|fault| fault.problem.clone()).unwrap_or_default()))
     }
 
     pub(crate) fn status(&self) -> FeedStatus {

@@ -9,14 +9,14 @@ use toml::de::{DeArray, DeTable, DeValue};
 use super::Abilities;
 use crate::duration;
 use crate::fault::{Fault, nearest};
-use crate::group::{Feed, GroupConfig, Places, Refresh, Shape, WriteStrategy};
-use crate::group_faults::{fault_invalidations, fault_load_many, fault_statements, fault_writes};
+use crate::group::{Feed, GroupConfig, Places, Reads, Refresh, Shape, WriteStrategy};
+use crate::group_faults::{fault_invalidations, fault_load_many, fault_reads, fault_statements, fault_writes};
 use crate::invalidation::{Invalidation, InvalidationError};
 use crate::lines::{Lines, Span};
 use crate::pattern::KeyPattern;
 
 /// The settings of a group.
-pub(super) const SETTINGS: [&str; 16] = [
+pub(super) const SETTINGS: [&str; 17] = [
     "name",
     "key",
     "load",
@@ -32,6 +32,7 @@ pub(super) const SETTINGS: [&str; 16] = [
     "remove",
     "invalidated_by",
     "feed",
+    "reads",
     "min_acks",
 ];
 
@@ -73,6 +74,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         let remove = self.text("remove").map(Cow::into_owned);
         let invalidated_by = self.invalidated_by();
         let feed = self.feed();
+        let reads = self.reads();
         self.refuse_unavailable(abilities);
         let mut group = GroupConfig::new(name, key?, load?, as_);
         group.load_many = load_many;
@@ -86,10 +88,12 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         group.remove = remove;
         group.invalidated_by = invalidated_by;
         group.feed = feed;
+        group.reads = reads;
         group.places = self.places();
         fault_statements(&group, self.faults);
         fault_load_many(&group, self.faults);
         fault_invalidations(&group, self.faults);
+        self.faults.extend(fault_reads(&group));
         // Without this feature, the setting `write` is refused already.
         if abilities.writes {
             fault_writes(&group, self.faults);
@@ -208,6 +212,17 @@ impl<'r, 'i> GroupReader<'r, 'i> {
                 let problem = format!("`{other}` is not a way to refresh");
                 self.refuse("refresh", problem, "write \"off\" or \"early\"");
                 Refresh::Off
+            }
+        }
+    }
+
+    fn reads(&mut self) -> Reads {
+        match self.text("reads").as_deref() {
+            None | Some("cached") => Reads::Cached,
+            Some("current") => Reads::Current,
+            Some(other) => {
+                self.refuse("reads", format!("`{other}` is not a way to read"), "write \"cached\" or \"current\"");
+                Reads::Cached
             }
         }
     }

@@ -14,7 +14,7 @@ use super::parsed_config::group_load;
 use crate::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::config::OriginConfig;
 use crate::fault::Fault;
-use crate::group::{GroupConfig, GroupId, WriteStrategy};
+use crate::group::{GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::group_faults::faults_of;
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
@@ -80,6 +80,7 @@ impl Origin {
             let gone: Vec<_> =
                 before.all().iter().filter(|served| after.served(served.id).is_none()).map(Arc::clone).collect();
             self.has_groups.store(!after.is_empty(), Relaxed);
+            self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
             let for_feeds = after.iter().cloned().collect();
             self.groups.store(Arc::new(after));

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 
-use super::message::{self, SubscriptionRequest};
+use super::drain::{DRAIN_LIMIT, await_removals};
+use super::message::{self, Drained, SubscriptionRequest};
 use crate::node::Node;
 
 /// Answers a message of a listening node.
@@ -28,6 +29,13 @@ pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
                 None => None,
             };
             answer.unwrap_or_else(message::unknown)
+        }
+        Some(SubscriptionRequest::Drain { token }) => {
+            let is_done = tokio::time::timeout(DRAIN_LIMIT, await_removals(&node)).await.is_ok();
+            match subscribers.find(token).filter(|_| is_done) {
+                Some(one) => Drained { queued: one.queued(), epoch: node.topology.load().epoch() }.write(),
+                None => message::unknown(),
+            }
         }
     }
 }

@@ -15,6 +15,7 @@ use tracing::debug;
 
 use super::message::{self, Change, ChangedKeys, SubscriptionRequest};
 use super::subscribers::SIGN_OF_LIFE;
+use super::subscriptions::Token;
 use super::{Reader, Writer};
 use crate::cluster::Cluster;
 use crate::node::Node;
@@ -197,7 +198,7 @@ impl Listener<'_> {
             OwnerAnswer::Begun(Some((token, informed_of))) => {
                 (state.token, state.informed_of) = (Some(token), informed_of);
                 let has_gap = std::mem::take(&mut state.has_gap);
-                self.node.tracking.subscriptions.tokens.write().insert(owner.clone(), token);
+                self.node.tracking.subscriptions.tokens.write().insert(owner.clone(), Token::new(token));
                 if has_gap {
                     // This owner did not report its changes until now. So clients with BCAST may
                     // have missed some.
@@ -209,6 +210,9 @@ impl Listener<'_> {
             OwnerAnswer::Change(Some(changes)) => {
                 let token = state.token;
                 changes.iter().for_each(|change| apply_change(self.node, change));
+                if let Some(token) = self.node.tracking.subscriptions.tokens.read().get(&owner) {
+                    token.applied.send_modify(|applied| *applied += changes.len() as u64);
+                }
                 if let Some(token) = token {
                     self.ask_changes(owner, token);
                 }

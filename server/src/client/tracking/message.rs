@@ -13,6 +13,7 @@ pub const LISTEN: u8 = 0x81;
 const BEGIN: u8 = 1;
 const PREFIXES: u8 = 2;
 const CHANGES: u8 = 3;
+const DRAIN: u8 = 4;
 
 /// The first byte of an answer. It says whether the listening node has a valid token.
 const KNOWN: u8 = 1;
@@ -33,6 +34,16 @@ pub(super) enum SubscriptionRequest {
     /// Asks for changes. The owner answers as soon as there is a change, or after
     /// [`SIGN_OF_LIFE`](super::subscribers::SIGN_OF_LIFE) without changes.
     Change { token: u64 },
+    /// Asks for the owner's progress ([`super::drain`]).
+    Drain { token: u64 },
+}
+
+/// The answer to [`SubscriptionRequest::Drain`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Drained {
+    /// The number of changes that the owner has queued for the token since it began.
+    pub(super) queued: u64,
+    pub(super) epoch: u64,
 }
 
 /// A change that an owner reports.
@@ -71,6 +82,10 @@ impl SubscriptionRequest {
                 out.put_u8(CHANGES);
                 out.put_u64_le(*token);
             }
+            SubscriptionRequest::Drain { token } => {
+                out.put_u8(DRAIN);
+                out.put_u64_le(*token);
+            }
         }
         out
     }
@@ -86,8 +101,22 @@ impl SubscriptionRequest {
                 Some(SubscriptionRequest::Prefixes { token: take_u64(&mut content)?, prefixes: take_all(content)? })
             }
             CHANGES => Some(SubscriptionRequest::Change { token: take_u64(&mut content)? }),
+            DRAIN => Some(SubscriptionRequest::Drain { token: take_u64(&mut content)? }),
             _ => None,
         }
+    }
+}
+
+impl Drained {
+    pub(super) fn write(self) -> BytesMut {
+        let mut out = known();
+        out.put_u64_le(self.queued);
+        out.put_u64_le(self.epoch);
+        out
+    }
+
+    pub(super) fn read(mut answer: Bytes) -> Option<Drained> {
+        Some(Drained { queued: take_u64(&mut answer)?, epoch: take_u64(&mut answer)? })
     }
 }
 

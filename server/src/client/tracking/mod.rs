@@ -62,6 +62,7 @@
 
 mod answer;
 mod broadcast;
+mod drain;
 pub mod listen;
 pub mod mailbox;
 pub mod message;
@@ -80,6 +81,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::client::clients::id::ClientId;
 pub use answer::{answer_listener, clear_up};
 use broadcast::Prefixes;
+pub use drain::drain;
 pub use notify::{Burst, watch};
 use subscribers::Subscribers;
 use subscriptions::Subscriptions;

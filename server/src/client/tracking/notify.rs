@@ -263,7 +263,7 @@ impl Tracking {
 
 /// Puts a message into the mailbox of a tracking connection. With REDIRECT, the message goes into
 /// the mailbox of the other connection instead.
-fn deliver(node: &Node, client: &Arc<Client>, push: impl FnOnce(bool) -> Push) {
+pub(super) fn deliver(node: &Node, client: &Arc<Client>, push: impl FnOnce(bool) -> Push) {
     let mut held = client.tracking.lock();
     let Some(terms) = held.as_mut() else { return };
     match terms.redirect {

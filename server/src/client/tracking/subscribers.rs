@@ -57,6 +57,8 @@ struct Queue {
     changes: Vec<Change>,
     /// The bytes of the keys in `changes`.
     bytes: usize,
+    /// The number of changes since the token began, with those that were fetched or dropped.
+    total: u64,
     /// True if the queue was too long, so changes were dropped. The node must request a new token.
     is_over: bool,
     fetched: Instant,
@@ -112,7 +114,7 @@ impl Subscribers {
         let token = number << RANDOM_BITS | u64::from(rand::random::<u32>());
         let has_room = all.len() < MAX_SUBSCRIBERS;
         if has_room {
-            let queue = Mutex::new(Queue { changes: Vec::new(), bytes: 0, is_over: false, fetched: now });
+            let queue = Mutex::new(Queue { changes: Vec::new(), bytes: 0, total: 0, is_over: false, fetched: now });
             let one = Subscriber { number, token, prefixes: RwLock::new(prefixes), queue, arrived: Notify::new() };
             all.insert(number, Arc::new(one));
         }
@@ -157,6 +159,7 @@ impl Subscriber {
             writer.filter(|writer| writer.reader == Reader::node(self.number)).map_or(0, |writer| writer.client);
         let mut queue = self.queue.lock();
         queue.bytes += key_bytes(&what);
+        queue.total += 1;
         queue.is_over |= queue.changes.len() >= MAX_QUEUED || queue.bytes > MAX_QUEUED_BYTES;
         match queue.is_over {
             true => queue.changes = Vec::new(),
@@ -164,6 +167,11 @@ impl Subscriber {
         }
         drop(queue);
         self.arrived.notify_one();
+    }
+
+    /// The number of changes since the token began.
+    pub(super) fn queued(&self) -> u64 {
+        self.queue.lock().total
     }
 
     fn has_gone(&self, now: Instant) -> bool {

@@ -21,7 +21,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Subscriptions {
     /// The tokens that identify this node's requests for changes. Each owner gives one. The map's
     /// keys are the owners' peer addresses.
-    pub(super) tokens: RwLock<HashMap<String, u64>>,
+    pub(super) tokens: RwLock<HashMap<String, Token>>,
     /// The version of the clients' prefixes. It rises when the first client begins to track, and
     /// when a client names prefixes.
     pub(super) wanted: AtomicU64,
@@ -30,6 +30,18 @@ pub struct Subscriptions {
     pub(super) ready: watch::Sender<u64>,
     /// A client has got its reply to CLIENT TRACKING before all owners knew the prefixes.
     pub(super) is_late: AtomicBool,
+}
+
+pub(super) struct Token {
+    value: u64,
+    /// The number of the owner's changes that this node has passed on to its clients.
+    pub(super) applied: watch::Sender<u64>,
+}
+
+impl Token {
+    pub(super) fn new(value: u64) -> Token {
+        Token { value, applied: watch::Sender::new(0) }
+    }
 }
 
 impl Default for Subscriptions {
@@ -43,7 +55,12 @@ impl Subscriptions {
     /// The token from the owner with this peer address. `None` while this node does not get the
     /// owner's changes.
     pub fn token(&self, owner: &str) -> Option<u64> {
-        self.tokens.read().get(owner).copied()
+        self.tokens.read().get(owner).map(|token| token.value)
+    }
+
+    /// The owner's token, and the number of its applied changes. The channel ends with the token.
+    pub(super) fn progress(&self, owner: &str) -> Option<(u64, watch::Receiver<u64>)> {
+        self.tokens.read().get(owner).map(|token| (token.value, token.applied.subscribe()))
     }
 
     /// Notes that the first client has begun to track, or that a client has named prefixes.

@@ -87,6 +87,7 @@ fn freshness(report: &mut Report<'_>) {
         write("_null_keys", &status.counts.null_keys);
         write("_untold_keys", &status.counts.untold_keys);
         write("_interruptions", &status.counts.interruptions);
+        write("_syncs", &status.counts.barriers);
         write("_fault", &status.faults.first().map(ToString::to_string).unwrap_or_default());
         write("_last_error", &status.last_error);
     }

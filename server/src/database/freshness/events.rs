@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::{Buf, Bytes};
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Change as Agreed};
 use forebay_origin::{
-    Affected, AffectedKeys, Change, Feed, FeedEvent, FeedMemory, Gap, Position, Seen, Visibility, Xid,
+    Affected, AffectedKeys, Barrier, Change, Feed, FeedEvent, FeedMemory, Gap, Position, Seen, Visibility, Xid,
 };
 use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
@@ -40,6 +41,15 @@ pub(super) struct EventHandler {
     /// The feeds' checkpoints, for a node without a cluster. They are lost with the process, and so
     /// are its loaded values.
     memories: Mutex<Vec<(Feed, FeedMemory)>>,
+    /// The latest epoch that all members are known to have reached.
+    reached: AtomicU64,
+}
+
+/// What the feed learns when an event and all earlier ones are applied.
+pub(super) enum Handled {
+    /// The position to confirm, if the event has one.
+    UpTo(Option<Position>),
+    Barrier(Barrier),
 }
 
 /// Groups to be invalidated together. While the cluster agrees on one batch, the next one gathers.
@@ -62,6 +72,7 @@ impl EventHandler {
             invalidating: Default::default(),
             to_invalidate: Default::default(),
             memories: Default::default(),
+            reached: AtomicU64::new(0),
         }
     }
 
@@ -86,12 +97,8 @@ impl EventHandler {
         }
     }
 
-    /// Applies an event on all nodes that it concerns. Returns the position to confirm after that.
-    pub(super) fn handle(
-        self: &Arc<Self>,
-        feed: Feed,
-        event: FeedEvent,
-    ) -> impl Future<Output = Option<Position>> + use<> {
+    /// Applies an event on all nodes that it concerns.
+    pub(super) fn handle(self: &Arc<Self>, feed: Feed, event: FeedEvent) -> impl Future<Output = Handled> + use<> {
         let handler = Arc::clone(self);
         if let (FeedEvent::Gap(Gap { after: None, .. }), Some(visibility)) = (&event, &self.visibility) {
             visibility.begin_anew();
@@ -101,11 +108,18 @@ impl EventHandler {
                 FeedEvent::Change(change) => {
                     handler.engine.node().freshness.meter.offer(&change, Instant::now());
                     handler.report_until_visible(&change).await;
-                    change.position
+                    Handled::UpTo(change.position)
                 }
                 FeedEvent::Remember(memory) => {
                     handler.invalidate([], Some((feed, memory))).await;
-                    None
+                    Handled::UpTo(None)
+                }
+                FeedEvent::Barrier(barrier) => {
+                    if let Some(member) = handler.engine.node().member() {
+                        let epoch = member.membership.state().borrow().epoch();
+                        handler.await_members(epoch).await;
+                    }
+                    Handled::Barrier(barrier)
                 }
                 FeedEvent::Gap(Gap { groups, reason, memory, position, is_expected, .. }) => {
                     let feed_name = feed.as_str();
@@ -122,12 +136,12 @@ impl EventHandler {
                         ),
                     }
                     if !handler.engine.node().freshness.guards.has(Guard::Gaps) {
-                        return position;
+                        return Handled::UpTo(position);
                     }
                     handler
                         .invalidate(groups.iter().map(|group| group.to_string()), memory.map(|memory| (feed, memory)))
                         .await;
-                    position
+                    Handled::UpTo(position)
                 }
             }
         }
@@ -245,9 +259,18 @@ impl EventHandler {
                 Err(error) => Err(error.to_string()),
             }
         });
-        let epoch = epoch.await.to_string();
+        let epoch = epoch.await;
         if concerns_entries {
-            self.run_until_done(&[b"FOREBAY.REACHED", epoch.as_bytes()]).await;
+            self.await_members(epoch).await;
+        }
+    }
+
+    /// Waits until all members use the groups and generations of this epoch, and until the cached
+    /// replies of earlier ones have ended.
+    async fn await_members(&self, epoch: u64) {
+        if self.reached.load(Relaxed) < epoch {
+            self.run_until_done(&[b"FOREBAY.REACHED", epoch.to_string().as_bytes()]).await;
+            self.reached.fetch_max(epoch, Relaxed);
         }
     }
 

@@ -9,13 +9,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::{ChangeFeed, Feed, Origin};
+use forebay_origin::{ChangeFeed, Feed};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
-use super::events::EventHandler;
+use super::events::{EventHandler, Handled};
 use super::{footprint, meter, unfollowed};
 use crate::cluster::Member;
 use crate::database::groups;
@@ -85,8 +85,8 @@ struct FeedLeader {
 impl FeedLeader {
     async fn follow_needed_feeds(&mut self) {
         let Some(origin) = &self.handler.engine.node().origin else { return };
-        let wanted: Vec<Feed> =
-            [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| needs(origin, *feed)).collect();
+        let groups = origin.groups();
+        let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
             if self.followed.is_empty() {
                 let node = Arc::clone(self.handler.engine.node());
@@ -118,10 +118,6 @@ impl FeedLeader {
     }
 }
 
-fn needs(origin: &Origin, feed: Feed) -> bool {
-    origin.groups().iter().any(|group| !group.invalidated_by.is_empty() && group.feed.unwrap_or(Feed::Wal) == feed)
-}
-
 async fn follow(handler: &Arc<EventHandler>, feed: Feed, term: u64) {
     let Some(origin) = handler.engine.node().origin.clone() else { return };
     let mut reported = None;
@@ -148,11 +144,11 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
     let mut handling = FuturesOrdered::new();
     loop {
         tokio::select! {
-            Some(position) = handling.next(), if !handling.is_empty() => {
-                if let Some(position) = position {
-                    events.confirm(position);
-                }
-            }
+            Some(handled) = handling.next(), if !handling.is_empty() => match handled {
+                Handled::UpTo(Some(position)) => events.confirm(position),
+                Handled::UpTo(None) => {}
+                Handled::Barrier(barrier) => events.pass(barrier),
+            },
             event = events.next(), if handling.len() < MAX_EVENTS_AT_ONCE => match event {
                 Some(event) => handling.push_back(handler.handle(feed, event)),
                 None => return,

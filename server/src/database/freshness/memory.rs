@@ -7,6 +7,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -42,6 +43,10 @@ const MAX_AWAITED: usize = 64;
 /// stored, but loaded again.
 const MAX_UNSEEN: usize = 500;
 
+/// How long read replicas must prove that they are newer than a `FOREBAY.INVALIDATE`. There is a
+/// limit because a transaction that stays open prevents the proof.
+const INVALIDATION_LASTS: Duration = Duration::from_secs(300);
+
 /// The primary. Higher numbers are replicas of the database.
 const PRIMARY: TargetId = TargetId(0);
 
@@ -67,10 +72,14 @@ pub struct Load<'l> {
 /// The remembered changes and loads of all slots.
 pub struct Memory {
     sections: Box<[Mutex<Section>]>,
+    /// False until [`Memory::invalidated`] is called, which spares other loads a lock.
+    has_invalidations: AtomicBool,
 }
 
 struct Section {
     floors: [Floor; SLOTS_PER_SECTION as usize],
+    /// The floors that `FOREBAY.INVALIDATE` has set.
+    invalidated: [Floor; SLOTS_PER_SECTION as usize],
     /// When [`Memory::forget`] was last called for the slot. Another node may have stored the
     /// entries from before that time. `None` if it was never called.
     since: [Option<Instant>; SLOTS_PER_SECTION as usize],
@@ -145,6 +154,25 @@ impl Memory {
     /// of the database may not have this transaction yet.
     pub fn changed_by_unknown(&self, slot: u16, now: Instant) {
         self.section(slot).lock().floors[place(slot)] = Floor::Forgotten { since: now, xid: None };
+    }
+
+    /// Notes that a client has invalidated a key of the slot, probably after a commit. Replicas of
+    /// the database may not have that commit yet.
+    pub fn invalidated(&self, slot: u16, now: Instant) {
+        self.has_invalidations.store(true, Relaxed);
+        self.section(slot).lock().invalidated[place(slot)] = Floor::Forgotten { since: now, xid: None };
+    }
+
+    /// False if the load is from a read replica, and may be older than [`Self::invalidated`]. The
+    /// invalidation itself has voided the key's earlier loads from the primary.
+    pub fn is_after_invalidations(&self, slot: u16, load: Load<'_>, now: Instant) -> bool {
+        let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
+        if !self.has_invalidations.load(Relaxed) {
+            return true;
+        }
+        let floor = &mut self.section(slot).lock().invalidated[place(slot)];
+        let is_over = now.checked_sub(INVALIDATION_LASTS).is_some_and(|long_ago| floor.is_before(long_ago));
+        floor.admits(target, snapshot, load.began) || target == PRIMARY || is_over
     }
 
     /// True if the result of this load may be stored. The load's snapshot is remembered then. Call
@@ -259,7 +287,8 @@ impl Memory {
             // A request may be about to compare a finished load with the changes of its key
             // ([`Self::sees_changes`]). So they stay until a load shows that they were undone.
             let changed = std::mem::take(&mut section.changed);
-            *section = Section { floors, since: [Some(now); SLOTS_PER_SECTION as usize], changed, ..Section::new() };
+            let (invalidated, since) = (section.invalidated, [Some(now); SLOTS_PER_SECTION as usize]);
+            *section = Section { floors, invalidated, since, changed, ..Section::new() };
         }
     }
 
@@ -274,7 +303,8 @@ impl Memory {
 
 impl Default for Memory {
     fn default() -> Self {
-        Memory { sections: (0..SLOT_COUNT / SLOTS_PER_SECTION).map(|_| Mutex::new(Section::new())).collect() }
+        let sections = (0..SLOT_COUNT / SLOTS_PER_SECTION).map(|_| Mutex::new(Section::new())).collect();
+        Memory { sections, has_invalidations: AtomicBool::new(false) }
     }
 }
 
@@ -287,7 +317,8 @@ impl Section {
         let floors = [Floor::None; SLOTS_PER_SECTION as usize];
         let loads = [Xid(0); SLOTS_PER_SECTION as usize];
         let since = [None; SLOTS_PER_SECTION as usize];
-        Section { floors, since, loads, changed: Aged::default(), own: Aged::default(), loaded: Aged::default() }
+        let (changed, own, loaded) = Default::default();
+        Section { floors, invalidated: floors, since, loads, changed, own, loaded }
     }
 
     fn floor(&self, slot: u16) -> Floor {

@@ -36,6 +36,8 @@
 //!    would ever see its transaction. A load from the primary shows this if it began after the
 //!    report. The slot then gets a floor. A commit that is not visible yet looks the same, so the
 //!    feed leader reports such a commit again when it is visible.
+//! 6. *After `FOREBAY.INVALIDATE`, a read replica cannot bring the old value back.* The slot gets a
+//!    floor that only loads from read replicas have to pass, in all groups.
 //!
 //! An entry stays if its own load has already seen the change. So a change that is reported twice,
 //! or just after the load, causes no second load.
@@ -48,6 +50,7 @@ mod footprint;
 mod guards;
 mod memory;
 pub mod meter;
+pub mod sync;
 pub mod unfollowed;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -105,6 +108,10 @@ impl Freshness {
     pub fn leftover_bytes(&self) -> Option<u64> {
         let is_followed = self.followed.lock().iter().any(|(feed, _)| *feed == Feed::Wal);
         Some(self.leftover_bytes.load(Relaxed)).filter(|bytes| *bytes > 0 && !is_followed)
+    }
+
+    fn view_of(&self, feed: Feed) -> Option<FeedView> {
+        self.followed.lock().iter().find(|(known, _)| *known == feed).map(|(_, view)| view.clone())
     }
 
     fn set_leftover_bytes(&self, bytes: u64) {

@@ -10,12 +10,13 @@ use forebay_cluster::membership::groups::{
 };
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, Change, ClusterState, Description, Member};
-use forebay_origin::{Checked, Fault, GroupConfig, MAX_GROUPS, WriteStrategy, length, parse_groups, to_toml};
+use forebay_origin::{Checked, Fault, GroupConfig, MAX_GROUPS, Reads, WriteStrategy, length, parse_groups, to_toml};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tracing::info;
 
 use super::{MAX_TEXT, one_line};
+use crate::database::freshness::sync::SYNC_SINCE;
 use crate::database::groups::follow::AGREED;
 use crate::node::Node;
 
@@ -184,6 +185,7 @@ fn new_setting(group: &GroupConfig) -> Option<NewSetting<'_>> {
     let names_columns = group.invalidated_by.iter().any(|named| !named.relevant.is_empty());
     let shape = group.as_.as_str();
     let (since, setting) = match group.as_.has_many_rows() {
+        _ if group.reads == Reads::Current => (SYNC_SINCE, "reads = \"current\"".to_owned()),
         true if group.write != WriteStrategy::None => {
             (COLLECTION_WRITES_SINCE, format!("`write` with as = \"{shape}\""))
         }

@@ -9,7 +9,7 @@ use forebay_origin::{GroupId, LoadError, Loaded, Rules, Value, WriteStrategy};
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, UnixMillis};
 
 use super::admission::Candidate;
-use super::{Flight, Inner, LoadReason, LoadStart};
+use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
 use crate::database::freshness::{Freshness, Guard, Load};
 use crate::engine::fill::{self, LoadOutcome};
 use crate::engine::gates;
@@ -150,6 +150,7 @@ impl Inner {
         };
         if stored == FillOutcome::Stored {
             self.finish_load(&mut keyspace, key, loaded, rules.keeps());
+            flight.round.store(CLOSED, Ordering::Release);
         }
         drop(keyspace);
         let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
@@ -236,9 +237,10 @@ impl Inner {
     /// ([`crate::database::freshness`]). Call it under the lock of the key's shard.
     fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
         let Freshness { memory, guards, .. } = &self.node.freshness;
-        let load = Load { loaded, began };
+        let (load, now) = (Load { loaded, began }, Instant::now());
         let is_invalidated = !group.group.invalidated_by.is_empty() || group.group.write != WriteStrategy::None;
-        !is_invalidated || memory.admits(slot, &flight.key, load, guards, Instant::now())
+        memory.is_after_invalidations(slot, load, now)
+            && (!is_invalidated || memory.admits(slot, &flight.key, load, guards, now))
     }
 }
 

@@ -3,6 +3,7 @@
 //! | request | answer |
 //! |---|---|
 //! | `GET /api?key=K` | 200 and the value; a hash as a JSON object. 404 `K not exist` |
+//! | `GET /api?key=K&sync=1` | the same, after `FOREBAY.SYNC` |
 //! | `PUT /api?key=K` | 200 `OK`: the body is the string value, as `SET` would write it |
 //! | `DELETE /api?key=K` | 200 and how many keys were removed, 0 or 1 |
 //!
@@ -10,7 +11,7 @@
 //!
 //! | status | reason |
 //! |---|---|
-//! | 400 | the request has no key, or its body is incomplete |
+//! | 400 | the request has no key, an invalid `sync`, or an incomplete body |
 //! | 401 | the password is missing or wrong |
 //! | 403 | the `Host` is not allowed |
 //! | 408 | the body did not arrive in time |
@@ -66,6 +67,14 @@ pub(super) async fn get(
     let Some(key) = key_of(query.as_deref()) else {
         return no_key();
     };
+    match parameter(query.as_deref(), "sync") {
+        None | Some("0" | "false") => {}
+        Some("1" | "true") => match run(&engine, &connection, &[b"FOREBAY.SYNC"]).await {
+            ParsedReply::Status(_) => {}
+            other => return unexpected(other),
+        },
+        Some(_) => return text(StatusCode::BAD_REQUEST, "write sync=1 to wait for the database's commits\n"),
+    }
     let mut answer = run(&engine, &connection, &[b"GET", &key]).await;
     if answer.is_wrong_type() {
         answer = run(&engine, &connection, &[b"HGETALL", &key]).await;
@@ -149,10 +158,14 @@ async fn run(engine: &Engine, connection: &Connection, arguments: &[&[u8]]) -> P
 
 /// The key of a query string, percent-decoded. It may have any bytes, but not be empty.
 fn key_of(query: Option<&str>) -> Option<Vec<u8>> {
-    let encoded = query?.split('&').find_map(|pair| pair.strip_prefix("key="))?;
-    let spaced = encoded.replace('+', " ");
+    let spaced = parameter(query, "key")?.replace('+', " ");
     let key: Cow<'_, [u8]> = percent_encoding::percent_decode_str(&spaced).into();
     (!key.is_empty()).then(|| key.into_owned())
+}
+
+fn parameter<'q>(query: Option<&'q str>, name: &str) -> Option<&'q str> {
+    let mut pairs = query?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
 }
 
 async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], value: &[u8]) -> &'static str {

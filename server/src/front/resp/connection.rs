@@ -416,6 +416,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     fn note_arrival(&mut self) {
         let now = self.engine.node().clock.unix_millis();
         self.session.now = now;
+        self.session.commits.forget();
         let (bytes, capacity) =
             self.buffers.as_ref().map_or((0, 0), |buffers| (buffers.input.len(), buffers.input.capacity()));
         let client = &self.session.client;
@@ -468,7 +469,12 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         };
         let Buffers { input, reply, .. } = &mut **buffers;
         *protocol = reply.protocol();
-        Sender { stream, session, engine, input, read_ahead }.send(reply, bulk).await
+        Sender { stream, session, engine, input, read_ahead }.send(reply, bulk).await?;
+        if self.read_ahead.is_some() {
+            // More requests may have arrived meanwhile.
+            self.session.commits.forget();
+        }
+        Ok(())
     }
 
     /// Starts the loads of the requests behind the next one.

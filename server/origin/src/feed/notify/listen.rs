@@ -9,6 +9,7 @@ use sqlx::postgres::{PgConnection, PgListener};
 use tokio::time::MissedTickBehavior;
 
 use super::payload::Payload;
+use super::probe::{Probed, probe};
 use super::triggers::{self, Completed};
 use crate::fault::Fault;
 use crate::feed::address::Address;
@@ -19,7 +20,7 @@ use crate::feed::footprint;
 use crate::feed::history::Run;
 use crate::feed::log_once::LogOnce;
 use crate::feed::mapping::{BoundRelation, Column, Facts, Mapping, Relation};
-use crate::feed::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
+use crate::feed::outlet::{End, FURTHER_TABLES, Outlet, Room, is_wanted};
 use crate::feed::pace::Pace;
 use crate::feed::server_state::ask;
 use crate::feed::settling::Settling;
@@ -54,12 +55,21 @@ struct Listening {
     settling: Option<Settling>,
     reader: Reader,
     collected: Collected,
-    /// The last result of [`triggers::is_queue_crowded`].
+    /// The last value of [`Probed::is_crowded`].
     is_crowded: bool,
     catalog: CatalogWatch,
     pace: Pace,
     /// The time of the last notification. If none arrives, the feed sends one to itself.
     last_received: Instant,
+    barrier: Option<AwaitedBarrier>,
+}
+
+/// A [barrier](crate::feed::barrier) that waits for the feed's own notification. Postgres delivers
+/// notifications in the order of the commits, so those of all earlier commits come before it.
+struct AwaitedBarrier {
+    number: u64,
+    /// Random, because a former feed leader sends such notifications, too.
+    payload: String,
 }
 
 /// Maps notifications to keys.
@@ -106,8 +116,17 @@ impl Source for Listener {
         let reader = Reader::new(&groups, survey.facts);
         self.outlet.follows();
         let (collected, last_received) = (Collected::default(), Instant::now());
-        let listening =
-            Listening { control, settling, reader, collected, is_crowded: false, catalog, pace, last_received };
+        let listening = Listening {
+            control,
+            settling,
+            reader,
+            collected,
+            is_crowded: false,
+            catalog,
+            pace,
+            last_received,
+            barrier: None,
+        };
         self.pump(listener, listening).await
     }
 
@@ -182,12 +201,22 @@ impl Listener {
     /// Postgres keeps the notifications. After the time limit, the feed starts again and reports a
     /// gap.
     async fn send_event(&self, weight: usize, event: FeedEvent) -> Result<(), End> {
+        self.room_for(weight).await?.send(event);
+        Ok(())
+    }
+
+    async fn send_barrier(&mut self, number: u64, refusal: Option<SessionError>) -> Result<(), End> {
+        let room = self.room_for(0).await?;
+        room.send(FeedEvent::Barrier(self.outlet.barriers.answer(number, refusal)));
+        Ok(())
+    }
+
+    async fn room_for(&self, weight: usize) -> Result<Room, End> {
         let timeout = self.outlet.config.timeout;
         let Ok(room) = tokio::time::timeout(timeout, self.outlet.queue.room_for(weight)).await else {
             return Err(SessionError::Unreachable(format!("the queue of events was full for {timeout:?}")).into());
         };
-        room?.send(event);
-        Ok(())
+        room
     }
 
     async fn pump(&mut self, mut listener: PgListener, mut listening: Listening) -> Result<Infallible, End> {
@@ -218,6 +247,9 @@ impl Listener {
                             changed.map_err(|_| End::Closed)?;
                             self.refresh_groups(&mut listening).await?;
                         }
+                        number = self.outlet.barriers.next(), if listening.barrier.is_none() => {
+                            self.begin_barrier(&mut listening, number).await?;
+                        }
                         received = &mut receiving => break received.map_err(session_error)?,
                     }
                 }
@@ -231,6 +263,9 @@ impl Listener {
             while let Some(notification) = notifications {
                 if notification.payload().starts_with('{') {
                     self.gather(notification.payload(), &mut listening).await?;
+                } else if let Some(barrier) = listening.barrier.take_if(|it| it.payload == notification.payload()) {
+                    self.send(&mut listening.collected).await?;
+                    self.send_barrier(barrier.number, None).await?;
                 }
                 notifications = listener.next_buffered();
             }
@@ -294,25 +329,51 @@ impl Listener {
         if !listening.pace.is_due() && !needs_beat {
             return Ok(());
         }
-        let Listening { control, catalog, pace, .. } = listening;
-        let asking = async {
-            let now = ask(control).await?.snapshot;
-            pace.note(&now);
-            if needs_beat {
-                let beat = sqlx::query("SELECT pg_catalog.pg_notify($1, 'beat')").bind(&self.outlet.config.name);
-                beat.execute(&mut *control).await.map_err(session_error)?;
-                pace.note_own_commit();
+        let probed = self.probe(listening, needs_beat.then_some("beat")).await?;
+        self.check(listening, probed, Settling::end).await
+    }
+
+    /// Sends the barrier's notification, and reports the gaps of commits before it.
+    async fn begin_barrier(&mut self, listening: &mut Listening, number: u64) -> Result<(), End> {
+        let payload = format!("barrier {:016x}", rand::random::<u64>());
+        match self.probe(listening, Some(&payload)).await {
+            Ok(probed) => {
+                listening.barrier = Some(AwaitedBarrier { number, payload });
+                self.check(listening, probed, Settling::advance).await
             }
-            Ok((triggers::is_queue_crowded(control).await?, catalog.is_due(control, &now).await?, now))
-        };
-        let (is_crowded, is_altered, now) = self.outlet.within(timeout, asking).await?;
+            Err(refusal @ SessionError::Statement { .. }) => self.send_barrier(number, Some(refusal)).await,
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn probe(&self, listening: &mut Listening, payload: Option<&str>) -> Result<Probed, SessionError> {
+        let probing = probe(&mut listening.control, &self.outlet.config.name, payload);
+        let probed = self.outlet.within(self.outlet.config.timeout, probing).await?;
+        listening.pace.note(&probed.now);
+        if payload.is_some() {
+            listening.pace.note_own_commit();
+        }
+        Ok(probed)
+    }
+
+    /// Reports the gaps of a crowded queue, of the transactions that `settle` finds ended, and of
+    /// altered tables.
+    async fn check(
+        &mut self,
+        listening: &mut Listening,
+        Probed { now, is_crowded }: Probed,
+        settle: fn(&mut Option<Settling>, Snapshot) -> Option<Gap>,
+    ) -> Result<(), End> {
+        let is_due = listening.catalog.is_due(&mut listening.control, &now);
+        let is_altered = self.outlet.within(self.outlet.config.timeout, is_due).await?;
         // The queue may have stayed crowded until just before this check. So the first check that
         // does not find it crowded reports one more gap.
         if std::mem::replace(&mut listening.is_crowded, is_crowded) || is_crowded {
             self.report_crowd(now.clone(), &mut listening.settling).await?;
         }
-        if let Some(gap) = Settling::end(&mut listening.settling, now) {
-            self.report_gap(Gap { memory: Some(self.memory.clone()), ..gap }).await?;
+        if let Some(gap) = settle(&mut listening.settling, now) {
+            let memory = listening.settling.is_none().then(|| self.memory.clone());
+            self.report_gap(Gap { memory, ..gap }).await?;
         }
         if is_altered { self.refresh_groups(listening).await } else { Ok(()) }
     }

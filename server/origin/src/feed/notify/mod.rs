@@ -6,6 +6,7 @@
 
 mod listen;
 mod payload;
+mod probe;
 pub(super) mod triggers;
 
 use super::address::Address;

@@ -28,13 +28,9 @@ use std::fmt::Write;
 
 use crc::{CRC_32_ISCSI, Crc};
 use serde_json::json;
-use sqlx::Row;
-use sqlx::postgres::PgConnection;
 
 use crate::feed::tables::Table;
 use crate::invalidation::{Name, TableName, literal};
-use crate::postgres::session_error;
-use crate::session::SessionError;
 use present::{Function, Trigger};
 
 /// The largest notification in bytes. Postgres refuses 8,000.
@@ -47,7 +43,7 @@ const MAX_BYTES_OF_TRANSACTION: usize = 8 << 20;
 
 /// The share of the notification queue above which a transaction sends nothing. The rest, 4 GB by
 /// default, is for transactions that have already begun to send.
-const CROWDED: f64 = 0.5;
+pub(super) const CROWDED: f64 = 0.5;
 
 /// The longest name of an object in Postgres, in bytes.
 const LONGEST_NAME: usize = 63;
@@ -157,16 +153,6 @@ fn hashed_name(feed: &str, table: &str) -> String {
         name.pop();
     }
     format!("{name}_{hash:08x}")
-}
-
-/// True if the queue may have been crowded since the last check, so that triggers sent nothing. The
-/// limit here is only half of [`CROWDED`], so that the check also notices a queue that has shrunk
-/// again. Between two checks, the queue does not shrink from [`CROWDED`] to this limit, because the
-/// difference is 2 GB by default.
-pub(super) async fn is_queue_crowded(connection: &mut PgConnection) -> Result<bool, SessionError> {
-    let asked = sqlx::query("SELECT pg_catalog.pg_notification_queue_usage() > $1").bind(CROWDED / 2.0);
-    let row = asked.fetch_one(connection).await.map_err(session_error)?;
-    row.try_get(0).map_err(session_error)
 }
 
 /// The call of `pg_notify` in the functions of the feed `feed`, up to the payload.

@@ -20,6 +20,7 @@ use crate::feed::status::FeedState;
 use crate::feed::tables::Survey;
 use crate::group::Feed;
 use crate::session::SessionError;
+use crate::snapshot::Snapshot;
 
 /// The longest time between two checks of an idle server, because new settings add nothing to the
 /// log. Serverless databases go to sleep after five minutes without a query.
@@ -82,9 +83,7 @@ impl Follower {
         self.note_withheld(stream);
         (stream.checks.read, stream.checks.at, stream.checks.has_writers) = (Some(read), Instant::now(), has_writers);
         stream.transactions.set_recent_xid(snapshot.xmax());
-        if self.outlet.within(timeout, stream.checks.catalog.is_due(&mut stream.control, &snapshot)).await? {
-            self.refresh_groups(stream).await?;
-        }
+        self.check_catalog(stream, &snapshot).await?;
         if let Some(gap) = Settling::end(&mut self.settling, snapshot) {
             self.report_gap(gap);
         }
@@ -95,6 +94,15 @@ impl Follower {
             }
             false => Ok(()),
         }
+    }
+
+    /// Looks up the tables again if a transaction that the snapshot `now` sees has altered them.
+    pub(super) async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
+        let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
+        if self.outlet.within(self.outlet.config.timeout, is_due).await? {
+            self.refresh_groups(stream).await?;
+        }
+        Ok(())
     }
 
     /// False if the last check has found nothing under way, and the log has not grown since. A

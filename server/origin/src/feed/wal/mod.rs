@@ -7,12 +7,14 @@
 //! | `continuity` | decides whether the slot has missed changes, and replaces it |
 //! | `pump`, `progress` | sends changes to the nodes, and reports confirmed positions to Postgres |
 //! | `checks` | checks the server and the tables while the stream runs |
+//! | `barrier` | finds the place of a barrier in the log |
 //! | `publication`, `published` | creates the publication, or returns the SQL for it |
 //! | `slot`, `server` | queries about slots, and about the server |
 //! | `trial` | starts the feed for a moment, for `forebay check` |
 //! | `session` | the replication connection |
 //! | `transaction`, `pgoutput` | from the stream's messages to the changes of each transaction |
 
+mod barrier;
 mod checks;
 mod continuity;
 mod follow;

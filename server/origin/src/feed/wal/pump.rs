@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use sqlx::postgres::PgConnection;
 use tokio::time::{Interval, MissedTickBehavior};
 
+use super::barrier::AwaitedBarrier;
 use super::checks::Checks;
 use super::follow::Follower;
 use super::progress::Progress;
@@ -33,6 +34,7 @@ pub(super) struct Stream {
     pub(super) transactions: Transactions,
     pub(super) progress: Progress,
     pub(super) checks: Checks,
+    pub(super) barrier: Option<AwaitedBarrier>,
     /// The end of the log when the stream started.
     backlog_end: Position,
     /// True after the connection for queries has failed.
@@ -58,6 +60,7 @@ impl Stream {
             transactions,
             progress,
             checks,
+            barrier: None,
             backlog_end,
             is_ending: false,
             pending: None,
@@ -68,6 +71,10 @@ impl Stream {
     /// True while the feed reads nothing, because the queue of events is full.
     pub(super) fn has_pending(&self) -> bool {
         self.pending.is_some()
+    }
+
+    fn has_reached_barrier(&self) -> bool {
+        self.barrier.as_ref().is_some_and(|barrier| barrier.behind <= self.progress.read())
     }
 }
 
@@ -102,6 +109,10 @@ impl Follower {
                 room = queue.room_for(weight.unwrap_or_default()), if weight.is_some() => {
                     self.send(room?, &mut stream);
                 }
+                number = self.outlet.barriers.next(), if stream.barrier.is_none() => {
+                    let begun = self.begin_barrier(&mut stream, number).await;
+                    self.after_queries(begun, &mut stream).await?;
+                }
                 received = stream.session.receive(), if stream.pending.is_none() => {
                     self.take(received?, &mut stream).await?;
                     if stream.transactions.take_alteration() {
@@ -120,15 +131,21 @@ impl Follower {
             self.report(stream, false).await?;
         }
         let confirmed = !self.must_not_confirm(stream);
-        match self.check(stream).await {
+        let checked = self.check(stream).await;
+        self.after_queries(checked, stream).await?;
+        if confirmed && self.must_not_confirm(stream) {
             // This report ends the feed's role as a synchronous standby.
-            Ok(()) if confirmed && self.must_not_confirm(stream) => self.report(stream, false).await,
-            Err(End::Failed(error @ SessionError::Unreachable(_))) => {
-                let _ended = tokio::time::timeout(LAST_READ, self.read_to_end(stream)).await;
-                Err(error.into())
-            }
-            checked => checked,
+            self.report(stream, false).await?;
         }
+        Ok(())
+    }
+
+    /// Returns the result of queries. If their connection has failed, reads the stream's end first.
+    async fn after_queries(&mut self, result: Result<(), End>, stream: &mut Stream) -> Result<(), End> {
+        if let Err(End::Failed(SessionError::Unreachable(_))) = result {
+            let _ended = tokio::time::timeout(LAST_READ, self.read_to_end(stream)).await;
+        }
+        result
     }
 
     /// Reads the stream after a check has failed, to learn whether the server shuts down cleanly.
@@ -147,7 +164,8 @@ impl Follower {
         let gap = self.gap.as_ref().map(Gap::weight);
         // While a gap is unfinished, its last event has the checkpoint.
         let memory = (self.has_new_memory && self.settling.is_none()).then_some(0);
-        gap.or_else(|| stream.pending.as_ref().map(Change::weight)).or(memory)
+        let barrier = stream.has_reached_barrier().then_some(0);
+        gap.or_else(|| stream.pending.as_ref().map(Change::weight)).or(barrier).or(memory)
     }
 
     fn send(&mut self, room: Room, stream: &mut Stream) {
@@ -156,6 +174,10 @@ impl Follower {
         } else if let Some(change) = stream.pending.take() {
             room.send(FeedEvent::Change(change));
             stream.last_received = Instant::now();
+        } else if stream.has_reached_barrier()
+            && let Some(AwaitedBarrier { number, refusal, .. }) = stream.barrier.take()
+        {
+            room.send(FeedEvent::Barrier(self.outlet.barriers.answer(number, refusal)));
         } else if std::mem::take(&mut self.has_new_memory) {
             room.send(FeedEvent::Remember(self.memory.clone()));
         }
