@@ -53,7 +53,7 @@ test-deploy: setup
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough tables writes writes_held_up writes_refused
+OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough sync tables writes writes_held_up writes_refused
 test-databases: setup
 	cargo nextest run --workspace --no-run
 	@failed=; \
@@ -83,9 +83,9 @@ test-clients: setup
 	cargo build --release -p forebay
 	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,cluster_matrix)
 
-# The commits of release 0.1, of the release before the present one, of the last one whose feeds had
-# other checkpoints, and of the last one without the cluster's secret.
-FROM ?= cf5729d e5533a2d 26d7cc01 0f1608a6
+# The commits of the releases 0.1, 0.3 and 0.4.1, the last one whose feeds had other checkpoints, and
+# the last one without the cluster's secret.
+FROM ?= cf5729d e5533a2d f9502ef8 26d7cc01 0f1608a6
 test-upgrade: setup
 	cargo build --release -p forebay
 	for commit in $(FROM); do \
@@ -139,7 +139,7 @@ show-cluster:
 	FOREBAY_HERD=9000 FOREBAY_ROUNDS=7 FOREBAY_CLIENTS=60 FOREBAY_ANSWERS=20000 FOREBAY_KEYS=100000 FOREBAY_FAULT_SECONDS=10 FOREBAY_FILLING=1000000 FOREBAY_KILLS=100 FOREBAY_LARGEST=512 FOREBAY_CHECK_SECONDS=600 FOREBAY_RETURNS=50 FOREBAY_CLAIMS=1 \
 		$(call IN_FULL_SIZE,$(SHOW_CLUSTER))
 
-SHOW_FRESHNESS = freshness feed_history feed_migrations cluster_freshness cluster_checker tracking cluster_tracking writes writes_behind writes_collections cluster_writes
+SHOW_FRESHNESS = freshness feed_history feed_migrations sync cluster_freshness cluster_checker cluster_sync tracking cluster_tracking writes writes_behind writes_collections cluster_writes
 show-freshness:
 	redis-tests/scripts/setup
 	cargo build --release -p forebay

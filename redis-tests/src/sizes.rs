@@ -62,6 +62,11 @@ pub fn check_readers() -> u64 {
     number("FOREBAY_CHECK_READERS", 12)
 }
 
+/// The checker's sessions that read their own commits.
+pub fn check_committers() -> u64 {
+    number("FOREBAY_CHECK_COMMITTERS", 2)
+}
+
 /// Transactions per second of all the checker's writers together.
 pub fn check_commits() -> f64 {
     number("FOREBAY_CHECK_COMMITS", 120.0)

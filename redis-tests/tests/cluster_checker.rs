@@ -26,6 +26,7 @@ fn default_check() -> Check {
         keys: 300,
         readers: sizes::check_readers(),
         writers: WRITERS.max((sizes::check_commits() / COMMITS_OF_A_WRITER) as u64),
+        committers: sizes::check_committers(),
         rate: sizes::check_commits(),
         faults: faults(),
         mutation: None,
@@ -65,6 +66,7 @@ fn no_stale_value_is_served_under_faults() {
     println!("Forebay: {report}");
     assert!(!report.has_faults(), "seed {}", check.seed);
     assert!(report.reads > 1_000 && report.commits > 100, "too few reads or commits for a check");
+    assert!(report.own_reads.after_sync > 20 && report.own_reads.current > 20, "too few reads of own commits");
 }
 
 #[test]
@@ -99,6 +101,7 @@ fn without(mutation: Mutation) -> Check {
     // remove a stale value before the checker reads it.
     Check {
         keys: 1000,
+        committers: 0,
         faults: mutation.faults.to_vec(),
         mutation: Some(mutation),
         duration: MUST_SHOW,

@@ -20,8 +20,11 @@ const KEPT: u32 = 2_000;
 /// The first release with lists, sets, sorted sets and transactions.
 const FIRST_WITH_COLLECTIONS: (u32, u32) = (0, 3);
 
+/// The first release with `--placement together`.
+const FIRST_WITH_PLACEMENTS: (u32, u32) = (0, 4);
+
 /// The first release with the present formats.
-const LATEST_FORMATS: (u32, u32) = (0, 4);
+const LATEST_FORMATS: (u32, u32) = (0, 5);
 
 /// The number of collections of each type that change during the upgrade.
 const COLLECTIONS: usize = 50;
@@ -87,8 +90,12 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let has_old_version = format!("has version {old}.");
     let refused = finish(&mut cluster, 0).expect_err("node 3 is of the earlier release");
     assert!(refused.contains(&has_old_version) && refused.contains("hint:"), "{refused}");
-    let refused = cluster.forebay(0, &["cluster", "placement", "together"]).expect_err("node 3 lacks the placement");
-    assert!(refused.contains(&has_old_version), "{refused}");
+    if old_release() < FIRST_WITH_PLACEMENTS {
+        let refused = cluster.forebay(0, &["cluster", "placement", "together"]).expect_err("node 3 lacks it");
+        assert!(refused.contains(&has_old_version), "{refused}");
+    }
+    let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
+    assert!(refused.words().contains("needs release 0.5 on all nodes"), "{refused}");
     if old_release() < FIRST_WITH_COLLECTIONS {
         for command in ["RPUSH new a", "SADD new a", "ZADD new 1 a", "MULTI"] {
             let refused = cluster.nodes[0].connect().command(command);
@@ -104,18 +111,18 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("release 0.4"), "{finished}");
+    assert!(finished.contains("release 0.5"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
     cluster.frontends[frontend]
-        .await_words(&["uses formats of release 0.4", &format!("this frontend is of release {old}")]);
+        .await_words(&["uses formats of release 0.5", &format!("this frontend is of release {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.4\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.5\n")));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["release 0.4", &old]);
+    cluster.nodes[2].await_words(&["release 0.5", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());

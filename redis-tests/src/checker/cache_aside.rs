@@ -17,7 +17,7 @@ use rand::{RngExt as _, SeedableRng};
 
 use super::faults::Fault;
 use super::psql::Psql;
-use super::readers::{self, GROUPS, Seen};
+use super::readers::{self, CACHED, GROUPS, Seen};
 use super::truth::{self, TABLES, Truth, Version};
 use super::writers::{Writers, Writing};
 use super::{Check, QUIET, Report};
@@ -92,6 +92,7 @@ pub fn check(check: &Check) -> Report {
     Report {
         reads: reads.load(Relaxed),
         failed_reads: 0,
+        own_reads: Default::default(),
         commits: truth.commits,
         injected_faults,
         faults: readers::faults(&truth, &seen),
@@ -117,7 +118,7 @@ impl Deletes {
         let Some(mut connection) = known.or_else(|| Connection::open_within(self.cache, TIMEOUT).ok()) else { return };
         let mut args = vec!["DEL".to_owned()];
         for (table, id) in changed {
-            args.extend(GROUPS.iter().filter(|(_, of)| of == table).map(|(name, _)| format!("{name}:{id}")));
+            args.extend(GROUPS[..CACHED].iter().filter(|(_, of)| of == table).map(|(name, _)| format!("{name}:{id}")));
         }
         if connection.call(&args).is_ok() {
             self.connections.lock().expect("no panic").push(connection);
@@ -140,7 +141,7 @@ impl Session {
     }
 
     fn read(&mut self, keys: u32) {
-        let group = self.random.random_range(0..GROUPS.len());
+        let group = self.random.random_range(0..CACHED);
         let id = if self.random.random_range(0..3) == 0 { 1 } else { self.random.random_range(1..=keys) };
         let key = format!("{}:{id}", GROUPS[group].0);
         let version = match self.ask(&["GET".as_bytes(), key.as_bytes()]) {
@@ -182,7 +183,7 @@ fn differences(cache: SocketAddr, database: &Database) -> Vec<String> {
     let mut connection = Connection::open(cache).expect("redis-server answers");
     let mut different = Vec::new();
     let tables: Vec<_> = TABLES.iter().map(|table| super::rows(&database.url(), table)).collect();
-    for (name, table) in GROUPS {
+    for (name, table) in GROUPS.into_iter().take(CACHED) {
         for (id, row) in (1..).zip(&tables[table]) {
             let cached = match connection.command(&format!("GET {name}:{id}")) {
                 Reply::Bulk(text) if text == NO_ROW => None,

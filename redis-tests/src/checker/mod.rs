@@ -8,12 +8,14 @@
 //!
 //! - [`readers`] are sessions that read from any node or from the owners; [`writers`] change rows
 //!   by many kinds of statements;
+//! - [`committers`] read their own commits;
 //! - [`faults`] and [`node_faults`] inject faults; [`guard`] switches off protections against
 //!   stale values, and then the checker must find such values;
 //! - [`transactions`] checks transactions instead, in a cluster without a database;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
 
 pub mod cache_aside;
+pub mod committers;
 pub mod faults;
 pub mod guard;
 pub mod node_faults;
@@ -37,6 +39,7 @@ use crate::cluster::nodes::{Cluster, ClusterOptions};
 use crate::connection::Connection;
 use crate::database::Database;
 use crate::process::eventually;
+use committers::{Committers, OwnReads};
 use faults::{Fault, FaultInjector};
 use guard::Mutation;
 use node_faults::{EXTRA_NODE, NodeFaults};
@@ -65,6 +68,8 @@ pub struct Check {
     pub keys: u32,
     pub readers: u64,
     pub writers: u64,
+    /// Sessions that read their own commits.
+    pub committers: u64,
     /// Transactions per second of all writers together.
     pub rate: f64,
     /// The kinds of faults. Each time, the check picks one of them at random.
@@ -78,6 +83,7 @@ pub struct Check {
 pub struct Report {
     pub reads: u64,
     pub failed_reads: u64,
+    pub own_reads: OwnReads,
     pub commits: usize,
     /// The injected faults, in their order.
     pub injected_faults: Vec<Fault>,
@@ -98,10 +104,20 @@ impl Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Report { reads, failed_reads, commits, injected_faults, faults, different, took } = self;
+        let Report {
+            reads,
+            failed_reads,
+            own_reads: OwnReads { after_sync, current },
+            commits,
+            injected_faults,
+            faults,
+            different,
+            took,
+        } = self;
         write!(
             formatter,
-            "{reads} reads ({failed_reads} failed), {commits} SQL commits, {} faults injected in {took:.0?}: {} values that were stale or never \
+            "{reads} reads ({failed_reads} failed), own commits read {after_sync} times after FOREBAY.SYNC and {current} times \
+             by current reads, {commits} SQL commits, {} faults injected in {took:.0?}: {} values that were stale or never \
              committed, {} keys differ after the last change",
             injected_faults.len(),
             faults.len(),
@@ -173,6 +189,25 @@ as = "string"
 absent_ttl = "1d"
 invalidated_by = ["notes(id)"]
 feed = "notify"
+
+[[group]]
+name = "item_now"
+key = "item_now:{id}"
+load = "SELECT version || '.' || xid FROM items WHERE id = $1"
+as = "string"
+absent_ttl = "1d"
+invalidated_by = ["items(id)"]
+reads = "current"
+
+[[group]]
+name = "note_now"
+key = "note_now:{id}"
+load = "SELECT version || '.' || xid FROM notes WHERE id = $1"
+as = "string"
+absent_ttl = "1d"
+invalidated_by = ["notes(id)"]
+feed = "notify"
+reads = "current"
 "#;
     let mut options = ClusterOptions::with("--hot-key-reads 50").in_front_of(&database.url(), groups);
     options.has_link_proxies = check.faults.iter().any(|fault| matches!(fault, Fault::Cut | Fault::CutAndKill));
@@ -197,6 +232,7 @@ fn round(
     let seed = check.seed.wrapping_add(report.reads);
     let writers = Writers::start(check.writers, &writing, seed);
     let readers = Readers::start(check.readers, check.keys, nodes.to_vec(), seed + 1_000);
+    let committers = Committers::start(check.committers, &readers.shared, &writing.url, seed + 2_000);
     let began = Instant::now();
     let mut last = None;
     while began.elapsed() < duration && !readers.shared.has_gone_back.load(Relaxed) {
@@ -209,11 +245,13 @@ fn round(
         injector.inject(fault);
         report.injected_faults.push(fault);
     }
+    readers.shared.is_quiet.store(true, Relaxed);
     writers.end();
     thread::sleep(QUIET);
     report.reads += readers.shared.reads.load(Relaxed);
     report.failed_reads += readers.shared.failed.load(Relaxed);
-    let seen = readers.end();
+    let mut seen = readers.end();
+    seen.extend(committers.end(&mut report.own_reads));
     let truth = Truth::read(&injector.database.url());
     report.commits = truth.commits;
     report.faults.extend(readers::faults(&truth, &seen));

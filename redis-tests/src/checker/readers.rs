@@ -21,7 +21,7 @@ use crate::reply::Reply;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed read.
-const REST: Duration = Duration::from_millis(5);
+pub(super) const REST: Duration = Duration::from_millis(5);
 
 /// One in this many reads uses the hot key, which has the id 1. As many use one of the first
 /// [`WARM`] keys, and the rest use any key.
@@ -32,7 +32,11 @@ const HOT: u32 = 3;
 pub const WARM: u32 = 20;
 
 /// The name of each group, and the index of its table in [`TABLES`](super::truth::TABLES).
-pub const GROUPS: [(&str, usize); 3] = [("item", 0), ("row", 0), ("note", 1)];
+pub const GROUPS: [(&str, usize); 5] = [("item", 0), ("row", 0), ("note", 1), ("item_now", 0), ("note_now", 1)];
+
+/// The number of groups at the start of [`GROUPS`] that these sessions read. The others have
+/// `reads = "current"`.
+pub const CACHED: usize = 3;
 
 /// One of this many sessions is a cluster client.
 const CLUSTER_CLIENTS: u64 = 2;
@@ -54,6 +58,8 @@ pub struct Reading {
     pub keys: u32,
     pub nodes: Vec<NodeAddresses>,
     pub ends: AtomicBool,
+    /// True when no row may change any more.
+    pub is_quiet: AtomicBool,
     pub reads: AtomicU64,
     /// Reads with an error or without a reply.
     pub failed: AtomicU64,
@@ -85,8 +91,8 @@ pub struct Readers {
 
 impl Readers {
     pub fn start(sessions: u64, keys: u32, nodes: Vec<NodeAddresses>, seed: u64) -> Self {
-        let (ends, reads, failed, has_gone_back) = Default::default();
-        let shared = Arc::new(Reading { keys, nodes, ends, reads, failed, has_gone_back });
+        let (ends, is_quiet, reads, failed, has_gone_back) = Default::default();
+        let shared = Arc::new(Reading { keys, nodes, ends, is_quiet, reads, failed, has_gone_back });
         let session = |number| {
             let shared = Arc::clone(&shared);
             thread::spawn(move || {
@@ -118,29 +124,29 @@ pub fn faults(truth: &Truth, sessions: &[Seen]) -> Vec<String> {
     faults
 }
 
-enum Kind {
+pub(super) enum Kind {
     AnyNode,
     /// The known owner of each group and id.
     Owners(HashMap<(usize, u32), usize>),
 }
 
-struct Session<'s> {
+pub(super) struct Session<'s> {
     shared: &'s Reading,
     kind: Kind,
     random: StdRng,
     connections: Vec<Option<Connection>>,
-    seen: Seen,
+    pub(super) seen: Seen,
 }
 
 impl<'s> Session<'s> {
-    fn new(shared: &'s Reading, kind: Kind, seed: u64) -> Self {
+    pub(super) fn new(shared: &'s Reading, kind: Kind, seed: u64) -> Self {
         let connections = shared.nodes.iter().map(|_| None).collect();
         Self { shared, kind, random: StdRng::seed_from_u64(seed), connections, seen: Seen::new() }
     }
 
     fn read(mut self) -> Seen {
         while !self.shared.ends.load(Relaxed) {
-            let group = self.random.random_range(0..GROUPS.len());
+            let group = self.random.random_range(0..CACHED);
             let ids: Vec<u32> = match self.random.random_range(0..10) {
                 0 if matches!(self.kind, Kind::AnyNode) => (0..5).map(|_| self.any_key()).collect(),
                 _ => vec![self.any_key()],
@@ -159,7 +165,7 @@ impl<'s> Session<'s> {
         self.seen
     }
 
-    fn any_key(&mut self) -> u32 {
+    pub(super) fn any_key(&mut self) -> u32 {
         match self.random.random_range(0..HOT) {
             0 => 1,
             1 => self.random.random_range(1..=WARM),
@@ -168,7 +174,7 @@ impl<'s> Session<'s> {
     }
 
     /// Reads keys from a node. If the node redirects, asks the owner that it names.
-    fn ask(&mut self, group: usize, ids: &[u32]) -> Option<Versions> {
+    pub(super) fn ask(&mut self, group: usize, ids: &[u32]) -> Option<Versions> {
         for _ in 0..REDIRECTS {
             let node = self.node_for(group, ids)?;
             match self.ask_at(node, group, ids) {
@@ -185,6 +191,16 @@ impl<'s> Session<'s> {
             }
         }
         None
+    }
+
+    /// Calls `FOREBAY.SYNC` at any node. True if it has succeeded.
+    pub(super) fn sync(&mut self) -> bool {
+        let node = self.random.random_range(0..self.connections.len());
+        let reply = self.connection(node).map(|connection| connection.call(&["FOREBAY.SYNC", "1000"]));
+        if let Some(Err(_)) = reply {
+            self.connections[node] = None;
+        }
+        matches!(reply, Some(Ok(raw)) if Reply::parse(&raw) == Reply::ok())
     }
 
     fn ask_at(&mut self, node: usize, group: usize, ids: &[u32]) -> Option<ReadResult> {
@@ -226,7 +242,7 @@ impl<'s> Session<'s> {
         connection.as_mut()
     }
 
-    fn note(&mut self, group: usize, id: u32, version: Option<Version>) {
+    pub(super) fn note(&mut self, group: usize, id: u32, version: Option<Version>) {
         if note(&mut self.seen, group, id, version) {
             self.shared.has_gone_back.store(true, Relaxed);
         }
