@@ -82,12 +82,21 @@ impl Forebay {
         let before = client.figure("forebay", "groups_version");
         let file = self.process().directory().join("groups.toml");
         std::fs::write(&file, text).expect("the file is written");
-        let peer = format!("127.0.0.1:{}", self.ports().peer);
-        let mut command = Command::new(forebay_binary());
-        command.args(["groups", "apply", "--unchecked", "--node", &peer]).arg(file);
-        let done = command.stdin(Stdio::null()).output().expect("the binary can be run");
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        let applied = self.administer(&["groups", "apply", "--unchecked", &file.to_string_lossy()]);
+        applied.unwrap_or_else(|errors| panic!("{errors}"));
         client.await_figure("groups_version", before + 1);
+    }
+
+    /// Runs a command of the binary at this node, and returns its output.
+    ///
+    /// # Errors
+    /// The command's error output, if it fails.
+    pub fn administer(&self, args: &[&str]) -> Result<String, String> {
+        let mut command = Command::new(forebay_binary());
+        command.args(args).args(["--node", &format!("127.0.0.1:{}", self.ports().peer)]);
+        let done = command.stdin(Stdio::null()).output().expect("the binary can be run");
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
     }
 }
 

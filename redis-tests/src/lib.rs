@@ -39,6 +39,7 @@ pub mod differential;
 pub mod disk_node;
 pub mod expectation;
 pub mod faulty_disk;
+pub mod generated;
 pub mod herd;
 pub mod http;
 pub mod kafka;

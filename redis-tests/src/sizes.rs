@@ -62,6 +62,11 @@ pub fn check_readers() -> u64 {
     number("FOREBAY_CHECK_READERS", 12)
 }
 
+/// The random queries whose rules are derived.
+pub fn queries() -> usize {
+    number("FOREBAY_QUERIES", 100)
+}
+
 /// The checker's sessions that read their own commits.
 pub fn check_committers() -> u64 {
     number("FOREBAY_CHECK_COMMITTERS", 2)

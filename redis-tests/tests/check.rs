@@ -21,10 +21,10 @@ const TABLES: &str = "
     GRANT SELECT ON ALL TABLES IN SCHEMA public TO feed;
 ";
 
-struct Checked {
-    is_right: bool,
-    sql: String,
-    complaints: String,
+pub(crate) struct Checked {
+    pub(crate) is_right: bool,
+    pub(crate) sql: String,
+    pub(crate) complaints: String,
 }
 
 /// A group that reads products and is invalidated by these tables.
@@ -35,7 +35,7 @@ fn groups(invalidated_by: &str, feed: &str) -> String {
     )
 }
 
-fn check(url: &str, groups: &str) -> Checked {
+pub(crate) fn check(url: &str, groups: &str) -> Checked {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("groups.toml");
     std::fs::write(&file, groups).expect("a file");

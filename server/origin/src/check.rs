@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::config::OriginConfig;
+use crate::derived::{self, DerivedGroups, Findings};
 use crate::fault::Fault;
 use crate::feed;
 use crate::feed_origin;
 use crate::group::{GroupConfig, WriteStrategy};
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
-use crate::key_columns::{self, Findings};
 use crate::load::TargetId;
 use crate::origin::ParsedConfig;
 use crate::session::{LoadedColumn, Session, SessionError};
@@ -32,10 +32,14 @@ pub struct Checked {
     /// The SQL that prepares the primary for the change feeds. Steps that are already done are
     /// listed as comments. Empty if no group uses a feed, or if the primary cannot be checked.
     pub feed_sql: String,
+    /// The rules of the groups with `invalidated_by = "auto"`.
+    pub derived: DerivedGroups,
     /// Set if no connection to the primary can be opened.
     pub primary_unreachable: Option<Fault>,
     /// One fault for each replica to which no connection can be opened.
     pub replicas_unreachable: Vec<Fault>,
+    /// True if the primary was checked.
+    has_primary: bool,
 }
 
 /// As [`examine`], but returns only the faults.
@@ -44,11 +48,11 @@ pub fn check(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'stati
 }
 
 impl Checked {
-    fn add_key_columns(&mut self, found: Result<Findings, SessionError>) {
+    fn add_review(&mut self, found: Result<Findings, SessionError>) {
         match found {
-            Ok(Findings { other_spellings, mismatches }) => {
+            Ok(Findings { other_spellings, warnings }) => {
                 self.stale_keys = other_spellings;
-                self.advice.extend(mismatches);
+                self.advice.extend(warnings);
             }
             Err(error) => {
                 let problem = format!("its columns could not be compared with the queries: {error}");
@@ -69,6 +73,18 @@ impl Checked {
 /// because they may accept a connection a moment later.
 pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, Checked> {
     async move {
+        let mut checked = prepare(config.clone(), groups.clone()).await;
+        if checked.has_primary {
+            checked.add_review(derived::review(&config.url, &groups).await);
+        }
+        checked
+    }
+    .boxed()
+}
+
+/// As [`examine`], without the findings that a running node logs itself ([`derived::warn`]).
+pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, Checked> {
+    async move {
         let mut checked = Checked::default();
         let parsed = match ParsedConfig::parse(&config, &groups) {
             Ok(parsed) => parsed,
@@ -84,11 +100,12 @@ pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'sta
                         Ok(examined) => {
                             faults.extend(examined.faults);
                             (checked.advice, checked.feed_sql) = (examined.advice, examined.sql);
+                            checked.derived = examined.derived;
                         }
                         Err(error) => faults.push(Fault::unplaced("feed", error.to_string(), "")),
                     }
                     checked.advice.extend(advice);
-                    checked.add_key_columns(key_columns::check(&parsed.targets, &groups).await);
+                    checked.has_primary = true;
                     faults
                 }
                 (Err(unreachable), Role::Primary) => {

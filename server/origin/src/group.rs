@@ -169,6 +169,10 @@ pub struct GroupConfig {
     pub remove: Option<String>,
     /// The tables whose changes invalidate keys of this group.
     pub invalidated_by: Vec<Invalidation>,
+    /// True for `invalidated_by = "auto"`: the feed derives the list from `load`.
+    pub is_auto: bool,
+    /// True if `--tables` has made the group.
+    pub is_of_table: bool,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
     /// Which commits a read may miss.
@@ -203,6 +207,8 @@ impl GroupConfig {
             save: None,
             remove: None,
             invalidated_by: Vec::new(),
+            is_auto: false,
+            is_of_table: false,
             feed: None,
             reads: Reads::Cached,
             places: Places::default(),
@@ -211,7 +217,7 @@ impl GroupConfig {
 
     /// The feed that reports changes of the group's rows. `None` without `invalidated_by`.
     pub fn change_feed(&self) -> Option<Feed> {
-        (!self.invalidated_by.is_empty()).then(|| self.feed.unwrap_or(Feed::Wal))
+        (self.is_auto || !self.invalidated_by.is_empty()).then(|| self.feed.unwrap_or(Feed::Wal))
     }
 
     /// True if both load the same values for the same keys.

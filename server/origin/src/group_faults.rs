@@ -115,12 +115,12 @@ pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) 
     let mut refuse = |setting, problem: String, hint: String| faults.push(group.fault(setting, problem, hint));
     let captures = group.key.names().len();
     for (place, table) in group.invalidated_by.iter().enumerate() {
-        if !table.columns.is_empty() && table.columns.len() != captures {
+        if !table.columns.is_empty() && table.width() != captures {
             let names: Vec<&str> = group.key.names().collect();
             let hint = match captures {
                 0 => format!("write \"{}\"", table.table),
                 _ => format!(
-                    "write a column for each of {}; or write \"{}\" alone, so that any change invalidates all keys of the group",
+                    "write a column or a * for each of {}; or write \"{}\" alone, so that any change invalidates all keys of the group",
                     names.join(", "),
                     table.table
                 ),
@@ -129,7 +129,7 @@ pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) 
                 "invalidated_by",
                 format!(
                     "`{table}` names {}, but `{}` has {}",
-                    counted(table.columns.len(), "column"),
+                    counted(table.width(), "column"),
                     group.key,
                     counted(captures, "capture")
                 ),
@@ -142,7 +142,7 @@ pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) 
         }
     }
     // If the file has an `invalidated_by` that could not be read, that is reported already.
-    let names_no_table = group.invalidated_by.is_empty() && !group.places.has("invalidated_by");
+    let names_no_table = group.change_feed().is_none() && !group.places.has("invalidated_by");
     if let Some(feed) = group.feed.filter(|_| names_no_table) {
         refuse(
             "feed",
@@ -159,7 +159,7 @@ pub(crate) fn fault_reads(group: &GroupConfig) -> Option<Fault> {
         (Reads::Cached, _) => return None,
         (Reads::Current, None) if !group.places.has("invalidated_by") => (
             "`current` needs `invalidated_by`, because a read waits for the feed that reports the changes",
-            "name the tables that the query reads, such as invalidated_by = [\"products(id)\"]",
+            "write invalidated_by = \"auto\"",
         ),
         (Reads::Current, Some(Feed::Kafka)) => (
             "`current` does not work with Kafka, which cannot tell whether it has all commits",

@@ -45,9 +45,10 @@ impl GroupConfig {
                 set(setting, &Quoted(statement));
             }
         }
-        if !self.invalidated_by.is_empty() {
+        if self.change_feed().is_some() {
             let tables = self.invalidated_by.iter().map(|table| Quoted(&table.to_string()).to_string());
-            set("invalidated_by", &format!("[{}]", tables.collect::<Vec<_>>().join(", ")));
+            let list = format!("[{}]", tables.collect::<Vec<_>>().join(", "));
+            set("invalidated_by", &if self.is_auto { "\"auto\"" } else { &list });
             // `feed` is refused without `invalidated_by`.
             if let Some(feed) = self.feed.filter(|feed| *feed != Feed::Wal) {
                 set("feed", &Quoted(feed.as_str()));
@@ -154,8 +155,8 @@ mod tests {
             group.refresh = if early && ttl.is_some() { Refresh::Early } else { Refresh::Off };
             if feed.is_some() {
                 let name = TableName { schema: None, name: table };
-                let one = Invalidation { table: name.clone(), columns: vec!["id".to_owned()], relevant: vec!["a b".to_owned()] };
-                group.invalidated_by = vec![one, Invalidation { table: name, columns: Vec::new(), relevant: Vec::new() }];
+                let one = Invalidation { relevant: vec!["a b".to_owned()], ..Invalidation::of(name.clone(), vec!["id".to_owned()]) };
+                group.invalidated_by = vec![one, Invalidation::of(name, Vec::new())];
                 group.feed = feed;
             }
             let text = group.to_toml();

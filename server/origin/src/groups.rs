@@ -17,6 +17,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::derived::{Derived, Keying};
 use crate::dispatch::{Dispatch, GroupMatch};
 use crate::group::{Feed, Group, GroupConfig, GroupId, WriteStrategy};
 use crate::group_load::GroupLoad;
@@ -46,6 +47,8 @@ pub struct Rules {
     pub definition: u16,
     /// The longest lifetime of new entries, while no feed reports the group's changes.
     pub unfollowed_ttl: Option<Duration>,
+    /// The rules of `invalidated_by` that the cluster has agreed on, if the group needs any.
+    pub derived: Option<Arc<Derived>>,
 }
 
 /// One group with its loads, its writes and its queues.
@@ -93,8 +96,14 @@ impl Queue {
 impl Rules {
     /// `generation` is the number of times that the group was invalidated. With a new generation,
     /// all older entries are outdated.
-    pub(crate) fn of(group: GroupConfig, generation: u16, unfollowed_ttl: Option<Duration>) -> Self {
-        Rules { definition: group.fingerprint().wrapping_add(generation), group: Arc::new(group), unfollowed_ttl }
+    pub(crate) fn of(group: GroupConfig, generation: u16) -> Self {
+        let definition = group.fingerprint().wrapping_add(generation);
+        Rules { definition, group: Arc::new(group), unfollowed_ttl: None, derived: None }
+    }
+
+    /// `None` if changes name each key of the group by its whole name.
+    pub fn keying(&self) -> Option<&Keying> {
+        self.derived.as_ref().map(|derived| &derived.keying).filter(|keying| !keying.is_plain())
     }
 
     /// The lifetime of a new entry with a value. `None`: until it is evicted or invalidated.
@@ -181,6 +190,11 @@ impl Groups {
     /// The first group whose changes this feed reports.
     pub fn user_of(&self, feed: Feed) -> Option<&Group> {
         self.feed_users[feed as usize].map(|place| &*self.served[place].rules.group)
+    }
+
+    /// The rules of all groups in their order.
+    pub fn rules(&self) -> impl Iterator<Item = &Rules> {
+        self.served.iter().map(|served| &served.rules)
     }
 
     /// The names of the groups whose changes no feed reports, although they name tables.

@@ -5,6 +5,7 @@
 //! | text | a change of a row invalidates |
 //! |---|---|
 //! | `products(id)`, `shop.prices(product_id)` | the key whose captures have the values of these columns |
+//! | `posts(customer, *)` | the keys whose first capture has the value of `customer` |
 //! | `scores` | all keys of the group |
 //! | `products(id; name, price)` | the key whose capture has the value of `id`; an update counts only if it changes `id`, `name` or `price` |
 //! | `products(; name)` | all keys of the group; an update counts only if it changes `name` |
@@ -15,6 +16,12 @@
 use std::fmt;
 use std::iter::Peekable;
 use std::str::{CharIndices, FromStr};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::feed::Lookup;
+use crate::pattern::MAX_CAPTURES;
 
 /// A table whose changes invalidate keys of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,6 +34,52 @@ pub struct Invalidation {
     /// An update invalidates keys only if it changes a column of this list or of `columns`. If this
     /// list is empty, every update invalidates keys.
     pub relevant: Vec<String>,
+    /// The captures that have no column. A change invalidates the keys with any values there.
+    pub open: Open,
+    /// The query that finds the captures, in a derived rule. `columns` are its parameters then.
+    pub(crate) lookup: Option<Arc<Lookup>>,
+}
+
+/// A set of captures, by their indexes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Open(u8);
+
+impl Invalidation {
+    /// The rule by which these columns spell the key.
+    pub(crate) fn of(table: TableName, columns: Vec<String>) -> Invalidation {
+        Invalidation { table, columns, relevant: Vec::new(), open: Open::default(), lookup: None }
+    }
+
+    /// The number of columns and `*` before the semicolon.
+    pub(crate) fn width(&self) -> usize {
+        self.columns.len() + self.open.0.count_ones() as usize
+    }
+
+    /// Each of the `columns`, with the index of its capture.
+    pub(crate) fn captures(&self) -> impl Iterator<Item = (usize, &String)> {
+        (0..).filter(|index| !self.open.has(*index)).zip(&self.columns)
+    }
+}
+
+impl Open {
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub(crate) fn has(self, index: usize) -> bool {
+        index < MAX_CAPTURES && self.0 >> index & 1 == 1
+    }
+
+    pub(crate) fn bits(self) -> u8 {
+        self.0
+    }
+}
+
+impl FromIterator<usize> for Open {
+    /// The indexes must be below [`MAX_CAPTURES`].
+    fn from_iter<I: IntoIterator<Item = usize>>(indexes: I) -> Open {
+        Open(indexes.into_iter().fold(0, |bits, index| bits | 1 << index))
+    }
 }
 
 /// A table's name.
@@ -96,10 +149,11 @@ impl FromStr for Invalidation {
                 TableName { schema: Some(first), name }
             }
         };
-        let (columns, relevant) = if reader.takes('(') { reader.columns()? } else { Default::default() };
+        let whole = Invalidation::of(table, Vec::new());
+        let read = if reader.takes('(') { reader.columns(whole)? } else { whole };
         match reader.next_sign() {
             Some((at, sign)) => Err(reader.unexpected(at, sign)),
-            None => Ok(Invalidation { table, columns, relevant }),
+            None => Ok(read),
         }
     }
 }
@@ -111,25 +165,33 @@ struct Reader<'t> {
 
 impl Reader<'_> {
     /// Reads the columns of the captures, the relevant columns, and the closing parenthesis.
-    fn columns(&mut self) -> Result<(Vec<String>, Vec<String>), InvalidationError> {
-        let columns = self.names()?;
+    fn columns(&mut self, whole: Invalidation) -> Result<Invalidation, InvalidationError> {
+        let captures = self.names(MAX_CAPTURES)?;
+        let open = (0..captures.len()).filter(|index| captures[*index].is_none()).collect();
+        let columns: Vec<String> = captures.into_iter().flatten().collect();
         let has_semicolon = self.takes(';');
-        let relevant = if has_semicolon { self.names()? } else { Vec::new() };
+        let relevant: Vec<String> =
+            if has_semicolon { self.names(0)?.into_iter().flatten().collect() } else { Vec::new() };
         match (self.takes(')'), has_semicolon) {
             (false, _) => Err(self.unexpected_or(InvalidationError::Unclosed)),
             (true, true) if relevant.is_empty() => Err(InvalidationError::NoRelevantColumns(self.text.to_owned())),
             (true, false) if columns.is_empty() => Err(InvalidationError::NoColumns(self.text.to_owned())),
-            (true, _) => Ok((columns, relevant)),
+            (true, _) if columns.is_empty() => Ok(Invalidation { relevant, ..whole }),
+            (true, _) => Ok(Invalidation { columns, relevant, open, ..whole }),
         }
     }
 
-    /// Reads any number of names, with commas between them.
-    fn names(&mut self) -> Result<Vec<String>, InvalidationError> {
+    /// Reads any number of names, with commas between them. The first `stars` of them may be `*`,
+    /// which is `None`.
+    fn names(&mut self, stars: usize) -> Result<Vec<Option<String>>, InvalidationError> {
         let mut names = Vec::new();
         loop {
             match self.name()? {
-                Some(name) if names.contains(&name) => return Err(InvalidationError::DuplicateColumn(name)),
-                Some(name) => names.push(name),
+                Some(name) if names.contains(&Some(name.clone())) => {
+                    return Err(InvalidationError::DuplicateColumn(name));
+                }
+                Some(name) => names.push(Some(name)),
+                None if names.len() < stars && self.takes('*') => names.push(None),
                 None if names.is_empty() => return Ok(names),
                 None if matches!(self.next_sign(), Some((_, ')' | ';'))) => {
                     return Err(InvalidationError::TrailingComma(self.text.to_owned()));
@@ -204,10 +266,14 @@ fn begins_name(sign: char) -> bool {
 impl fmt::Display for Invalidation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.table.fmt(out)?;
-        match (self.columns.is_empty(), self.relevant.is_empty()) {
+        let mut captures: Vec<String> = self.columns.iter().map(|column| Name(column).to_string()).collect();
+        for index in (0..MAX_CAPTURES).filter(|index| self.open.has(*index)) {
+            captures.insert(index.min(captures.len()), "*".to_owned());
+        }
+        match (captures.is_empty(), self.relevant.is_empty()) {
             (true, true) => Ok(()),
-            (false, true) => write!(out, "({})", names(&self.columns)),
-            (_, false) => write!(out, "({}; {})", names(&self.columns), names(&self.relevant)),
+            (false, true) => write!(out, "({})", captures.join(", ")),
+            (_, false) => write!(out, "({}; {})", captures.join(", "), names(&self.relevant)),
         }
     }
 }
@@ -265,7 +331,9 @@ mod tests {
         assert_eq!(parsed("scores").to_string(), "scores");
         let read = parsed("products ( id ;Name , price)");
         assert_eq!((read.columns, read.relevant), (vec!["id".to_owned()], vec!["name".to_owned(), "price".to_owned()]));
-        for text in ["products(id; name, price)", "products(; name)", "products(id; id)"] {
+        for text in
+            ["products(id; name, price)", "products(; name)", "products(id; id)", "posts(*, customer, *; title)"]
+        {
             assert_eq!(parsed(text).to_string(), text);
         }
         assert_eq!(parsed("Größen(a$1)").to_string(), "\"größen\"(\"a$1\")");
@@ -291,6 +359,8 @@ mod tests {
             ("products(id; name", Unclosed),
             ("products(id; name; price)", Unexpected(';', 18)),
             ("products(; name, name)", DuplicateColumn("name".into())),
+            ("products(*, *)", NoColumns("products(*, *)".into())),
+            ("products(id; *)", Unexpected('*', 14)),
             ("products(id) x", Unexpected('x', 14)),
             ("products id", Unexpected('i', 10)),
             ("é products", Unexpected('p', 3)),
@@ -312,7 +382,7 @@ mod tests {
             relevant in prop::collection::btree_set("\\PC{1,5}", 0..4),
         ) {
             let [columns, relevant] = [columns, relevant].map(|names| names.into_iter().collect());
-            let invalidation = Invalidation { table: TableName { schema, name }, columns, relevant };
+            let invalidation = Invalidation { relevant, ..Invalidation::of(TableName { schema, name }, columns) };
             prop_assert_eq!(invalidation.to_string().parse(), Ok(invalidation));
         }
 

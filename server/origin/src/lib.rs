@@ -23,7 +23,7 @@
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
 //! | `tables` | groups for the tables of a database, without a groups file |
 //! | `check` | checking a configuration with the databases |
-//! | `key_columns` | checking that `invalidated_by` spells the keys that `load` reads |
+//! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
 //! | `feed_origin` | checking that feeds and loads reach the same tables |
 //! | `status`, `failures`, `group_errors`, `log_text` | the status of an origin, and its log lines |
 //! | `embedded` | creating an SQLite database |
@@ -33,6 +33,7 @@ mod breaker;
 mod check;
 mod config;
 mod connect;
+mod derived;
 mod dispatch;
 mod document;
 mod duration;
@@ -50,7 +51,6 @@ mod group_text;
 mod group_writes;
 mod groups;
 mod invalidation;
-mod key_columns;
 mod latency;
 mod lines;
 mod load;
@@ -80,6 +80,7 @@ mod write_plan;
 pub use breaker::{BreakerConfig, BreakerState};
 pub use check::{Checked, check, examine};
 pub use config::OriginConfig;
+pub use derived::{Derived, DerivedGroups, Keying};
 pub use dispatch::GroupMatch;
 pub use document::{Document, parse_document};
 pub use duration::parse as parse_duration;
@@ -88,15 +89,15 @@ pub use fault::{Fault, nearest};
 pub use feed::{
     Affected, AffectedKeys, Barrier, BarrierError, Change, ChangeFeed, FeedConfig, FeedCounts, FeedEvent, FeedMemory,
     FeedObject, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory, KafkaCertificate, KafkaConfig,
-    KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, MAX_BYTES_OF_CHANGE,
-    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION, Position, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects,
-    remove_feed_objects, try_feeds,
+    KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, Lookup, Lookups,
+    MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION, Position, Seen, Visibility,
+    feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
 };
 pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
 pub use group_file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
 pub use group_text::{length, to_toml};
 pub use groups::{Groups, Rules};
-pub use invalidation::{Invalidation, InvalidationError, TableName};
+pub use invalidation::{Invalidation, InvalidationError, Open, TableName};
 pub use lines::{Lines, Span};
 pub use load::{LoadError, Loaded, TargetId, Value};
 pub use load_memory::UnsentReply;

@@ -25,6 +25,8 @@ pub struct Loaded {
     pub target: Option<TargetId>,
     /// The snapshot of the query, even if it found no row. `None` without a query, and from SQLite.
     pub snapshot: Option<Arc<Snapshot>>,
+    /// True for a key such as `product:007`. Changes name it `product:7`, so it must not be cached.
+    pub is_other_spelling: bool,
 }
 
 impl Loaded {
@@ -36,7 +38,7 @@ impl Loaded {
     /// The answer for a key that needs no query. Either the key does not match the group's pattern,
     /// or no row can have it, such as `user:ann` if the query's parameter is an integer.
     pub(crate) fn absent_without_query() -> Self {
-        Loaded { value: None, took: Duration::ZERO, target: None, snapshot: None }
+        Loaded { value: None, took: Duration::ZERO, target: None, snapshot: None, is_other_spelling: false }
     }
 }
 

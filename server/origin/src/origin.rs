@@ -19,13 +19,13 @@ use tokio::task::JoinSet;
 
 use crate::check::{self, Checked};
 use crate::config::OriginConfig;
+use crate::derived;
 use crate::fault::Fault;
 use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover};
 use crate::feed_origin;
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
 use crate::group_writes::{GroupWrites, Sending, with_captures};
 use crate::groups::{Groups, Queue, Rules, Served};
-use crate::key_columns;
 use crate::load::{LoadError, Loaded, TargetId};
 use crate::load_memory::{LoadMemory, UnsentReply};
 use crate::request::{LoadRequest, Recipient, Waiter};
@@ -53,6 +53,8 @@ pub struct Origin {
     writes: AtomicBool,
     /// True if a group has `reads = "current"`.
     has_current_reads: AtomicBool,
+    /// True if changes can name parts of a group.
+    has_parts: AtomicBool,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
     /// `None` without a batch window.
@@ -90,6 +92,7 @@ impl Origin {
                 has_groups: AtomicBool::new(false),
                 writes: AtomicBool::new(false),
                 has_current_reads: AtomicBool::new(false),
+                has_parts: AtomicBool::new(false),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -99,7 +102,7 @@ impl Origin {
                 targets,
             };
             origin.replace(groups, 0).await?;
-            let warn = key_columns::warn(Arc::clone(&origin.targets), origin.current_groups.subscribe());
+            let warn = derived::warn(origin.config.url.clone(), origin.current_groups.subscribe());
             origin.maintenance.lock().await.spawn(warn);
             Ok(origin)
         }
@@ -110,6 +113,11 @@ impl Origin {
     /// the primary is not Postgres.
     pub fn visibility(&self) -> Option<feed::Visibility> {
         feed::Visibility::of(self.config.feed_url(), &self.config.feed_name)
+    }
+
+    /// Creates the connection for reverse queries. `None` if the primary is not Postgres.
+    pub fn lookups(&self) -> Option<feed::Lookups> {
+        feed::Lookups::of(self.config.feed_url(), &self.config.feed_name)
     }
 
     /// The configuration of the feeds, for a node that is the feed leader with this term: see
@@ -131,6 +139,7 @@ impl Origin {
     /// When the feed's name or the primary's URL is invalid, or the primary is SQLite. Later
     /// problems are in [`ChangeFeed::status`].
     pub fn follow(&self, feed: Feed, config: FeedConfig) -> Result<ChangeFeed, Fault> {
+        let config = FeedConfig { url_of_loads: self.config.url.clone(), ..config };
         feed::follow(self.config.feed_url(), feed, config, self.current_groups.subscribe())
     }
 
@@ -187,7 +196,7 @@ impl Origin {
 
     /// Checks groups with the databases, without serving them.
     pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, Checked> {
-        async move { check::examine(self.config.clone(), groups).await }.boxed()
+        async move { check::prepare(self.config.clone(), groups).await }.boxed()
     }
 
     /// The current group of `key`.
@@ -241,6 +250,12 @@ impl Origin {
     #[inline]
     pub fn has_current_reads(&self) -> bool {
         self.has_current_reads.load(Relaxed)
+    }
+
+    /// True if changes can name parts of any group ([`crate::Keying`]).
+    #[inline]
+    pub fn has_parts(&self) -> bool {
+        self.has_parts.load(Relaxed)
     }
 
     /// The group of `key` and its rules, if it has a write strategy.

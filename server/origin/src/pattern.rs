@@ -31,7 +31,7 @@ pub const MAX_CAPTURES: usize = 8;
 const SEPARATOR: u8 = b':';
 
 /// A parsed key pattern. `Display` prints the original text.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KeyPattern {
     text: String,
     /// The literal before the first capture.
@@ -39,7 +39,7 @@ pub struct KeyPattern {
     captures: Vec<Capture>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Capture {
     name: String,
     takes_rest: bool,
@@ -86,6 +86,13 @@ impl KeyPattern {
         }
         let captures = self.matches(&key)?;
         captures.of(&key).eq(parts.iter().copied()).then_some(key)
+    }
+
+    /// A key in words: `capture` gives the text for the capture with an index.
+    pub(crate) fn describe(&self, capture: impl Fn(usize) -> String) -> String {
+        let rest =
+            self.captures.iter().enumerate().map(|(index, it)| capture(index) + &String::from_utf8_lossy(&it.until));
+        String::from_utf8_lossy(&self.prefix).into_owned() + &rest.collect::<String>()
     }
 
     /// True if `self` matches all keys of `other`. Keys of `other` whose captures contain a literal

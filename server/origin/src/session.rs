@@ -9,7 +9,7 @@ use crate::connect::{Database, Purpose};
 use crate::group::Shape;
 use crate::pattern::Captures;
 use crate::placeholder::Query;
-use crate::postgres::{Catalog, PostgresConnector, PostgresPlan, PostgresSession};
+use crate::postgres::{PostgresConnector, PostgresPlan, PostgresSession};
 use crate::results::{Oversize, Results};
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
 use crate::write::{WriteError, Written};
@@ -191,12 +191,6 @@ impl Connector {
         }
     }
 
-    /// A connection for questions about the catalog. `None` for SQLite.
-    pub(crate) async fn catalog(&self, purpose: Purpose<'_>) -> Result<Option<Catalog>, SessionError> {
-        let Connector::Postgres(connector) = self else { return Ok(None) };
-        Catalog::of(connector.database.log_in(purpose).await?, connector.timeout).await.map(Some)
-    }
-
     pub(crate) async fn connect(&self, purpose: Purpose<'_>) -> Result<Session, SessionError> {
         match self {
             Connector::Postgres(connector) => {
@@ -346,6 +340,11 @@ impl Plan {
             Plan::Postgres(plan) => plan.accepts(matched),
             Plan::Sqlite(plan) => plan.accepts(matched),
         }
+    }
+
+    /// See [`crate::Loaded::is_other_spelling`].
+    pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {
+        matches!(self, Plan::Postgres(plan) if plan.is_other_spelling(matched))
     }
 
     /// True if many keys need at most one round trip. SQLite needs a query for each key, but no

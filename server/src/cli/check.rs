@@ -3,7 +3,7 @@
 use std::fmt;
 
 use forebay_cluster::discovery::Seeds;
-use forebay_origin::{Checked, Fault, GroupConfig, ServedTables, serve_tables};
+use forebay_origin::{Checked, DerivedGroups, Fault, GroupConfig, ServedTables, serve_tables};
 
 use crate::config::{ClusterRole, Config};
 use crate::start::tables;
@@ -13,6 +13,7 @@ use crate::start::tls;
 pub struct Findings {
     has_origin: bool,
     groups: Vec<GroupConfig>,
+    derived: DerivedGroups,
     /// Sentences about the tables of `--tables`. They say how a node learns of the changes of a
     /// table (from the write-ahead log, from triggers, or not at all), and what prevents a better
     /// way.
@@ -38,6 +39,7 @@ pub async fn check(config: &Config) -> Findings {
         None => Checked::default(),
     };
     let (advice, feed_sql) = (std::mem::take(&mut checked.advice), std::mem::take(&mut checked.feed_sql));
+    let derived = std::mem::take(&mut checked.derived);
     let (undiscoverable, own_port) = discovery_faults(config);
     faults.extend(undiscoverable);
     // If the primary does not answer, `checked` already has a fault that says so.
@@ -51,6 +53,7 @@ pub async fn check(config: &Config) -> Findings {
     Findings {
         has_origin: config.origin.is_some(),
         groups,
+        derived,
         following: served.sentences(),
         advice: own_port
             .into_iter()
@@ -108,6 +111,9 @@ impl fmt::Display for Findings {
         self.following.iter().try_for_each(|sentence| writeln!(f, "  {sentence}"))?;
         for group in &self.groups {
             writeln!(f, "  group \"{}\": {} as {}", group.name, group.key, group.as_.as_str())?;
+            for sentence in self.derived.get(&group.name).iter().flat_map(|derived| &derived.sentences) {
+                writeln!(f, "    {sentence}")?;
+            }
         }
         let count = self.groups.len();
         let groups = if count == 1 { "group is" } else { "groups are" };

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use forebay_cluster::{Node, SLOT_COUNT};
-use forebay_origin::{Group, Groups, Rules, Xid};
+use forebay_origin::{Groups, Rules, Xid};
 use forebay_resp::Reply;
 use forebay_store::{Access, Key, Keyspace, Presence};
 
@@ -72,6 +72,16 @@ pub(super) const TABLE: &[Spec] = &[
         "Removes keys from the cache, including those cached as absent, so that the next read loads them again.",
         "key [key ...]",
     ),
+    Spec::new("forebay.parts", -3, OF_NODES.union(Flags::READONLY), Categories::empty())
+        .on_node(parts)
+        .everywhere(Merge::Append)
+        .docs(
+            "generic",
+            "7.2.0",
+            "O(N), N being the number of listed keys",
+            "Lists the cached keys that have the same captures as a changed row.",
+            "transaction part [part ...]",
+        ),
     Spec::new(
         "forebay.pending",
         3,
@@ -163,17 +173,22 @@ impl Facts {
         };
         let groups = origin.groups();
         match groups.rules_of(key.bytes()) {
-            Some(Rules { group, .. }) => self.group(group),
+            Some(rules) => self.group(rules),
             None => self.nearest_group(&groups, key),
         }
     }
 
-    fn group(&mut self, group: &Group) {
+    fn group(&mut self, Rules { group, derived, .. }: &Rules) {
         self.text("group", group.name.as_str());
         self.text("as", group.as_.as_str());
         self.text("query", group.load.as_str());
         if let Some(many) = &group.load_many {
             self.text("query_for_many", many.as_str());
+        }
+        for (name, lines) in derived.iter().flat_map(|it| [("rules", &it.sentences), ("warnings", &it.remarks)]) {
+            if !lines.is_empty() {
+                self.text(name, lines.join("; "));
+            }
         }
     }
 
@@ -243,12 +258,22 @@ impl Facts {
 
 fn changed(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let change = ReportedChange {
-        xid: if call.is(1, "-") { None } else { Some(Xid(call.integer(1)? as u64)) },
+        xid: transaction(call)?,
         committed_at: if call.is(2, "-") { None } else { Some(call.integer(2)?) },
     };
     let dropped = call.keys.iter().filter(|key| freshness::apply(call.node, keyspace, key, change)).count();
     call.reply.integer(dropped as i64);
     Ok(())
+}
+
+fn parts(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let parts: Vec<&[u8]> = call.args.iter().skip(2).collect();
+    freshness::parts::list(call.node, transaction(call)?, &parts, call.reply)?;
+    Ok(Flow::Continue)
+}
+
+fn transaction(call: &Call<'_>) -> Result<Option<Xid>, CommandError> {
+    Ok(if call.is(1, "-") { None } else { Some(Xid(call.integer(1)? as u64)) })
 }
 
 fn pending(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

@@ -22,6 +22,8 @@ use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Value};
 use forebay_store::{Access, Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, UnixMillis};
 use smallvec::SmallVec;
 
+use crate::command::error::CommandError;
+
 /// The result of the load of one key.
 #[derive(Clone)]
 pub struct LoadResult {
@@ -203,6 +205,19 @@ pub(super) fn failure<'b>(keys: &[Key<'_>], load_results: &'b [LoadResult]) -> O
         }
         _ => None,
     })
+}
+
+/// The error of a request that could use none of its loads.
+pub(super) fn unsettled(load_results: &[LoadResult]) -> CommandError {
+    let is_other_spelling =
+        |result: &LoadResult| matches!(&result.outcome, LoadOutcome::Loaded { loaded, .. } if loaded.is_other_spelling);
+    if load_results.iter().any(is_other_spelling) {
+        CommandError::text(
+            "ERR this spelling of the key is not cached, so it can only be read: spell the key as its row does",
+        )
+    } else {
+        CommandError::Unsettled
+    }
 }
 
 /// The keys of a request, sorted by name. A request can have 100,000 keys and as many load results,

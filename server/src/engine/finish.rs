@@ -8,7 +8,7 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use super::fill::LoadResult;
+use super::fill::{self, LoadResult};
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
@@ -129,7 +129,7 @@ impl Engine {
                         session.end_transaction();
                         session.end_caching();
                     }
-                    self.answer_error(&CommandError::Unsettled, reply);
+                    self.answer_error(&fill::unsettled(&load_results), reply);
                     return Step::Done;
                 }
                 Wait::Loads(loads) => {

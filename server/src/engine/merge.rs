@@ -88,6 +88,17 @@ pub(super) fn number(content: &mut Bytes, kind: u8) -> Option<i64> {
     forebay_store::parse_integer(digits)
 }
 
+/// The elements of an array of bulk strings.
+pub fn bulks(mut content: Bytes) -> Option<Vec<Bytes>> {
+    let count = number(&mut content, b'*')?;
+    let bulk = |_| {
+        let mut element = take_reply(&mut content)?;
+        let length = usize::try_from(number(&mut element, b'$')?).ok()?;
+        Some(element.split_to(length))
+    };
+    (0..count).map(bulk).collect()
+}
+
 /// Takes one reply of any type, as raw RESP.
 pub(super) fn take_reply(content: &mut Bytes) -> Option<Bytes> {
     let (mut end, mut left) = (0, 1usize);

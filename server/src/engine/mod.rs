@@ -35,6 +35,8 @@ pub mod unsure;
 mod wait;
 mod writing;
 
+pub use merge::bulks;
+
 use std::sync::Arc;
 
 use forebay_cluster::Topology;

@@ -242,6 +242,9 @@ impl Engine {
         if self.node.has_current_reads() && self.must_await_commits(session, request, keys) {
             return Ok(Some(Step::Wait(Wait::Commits)));
         }
+        if writes && self.node.has_parts() && !request.command.spec.flags.contains(Flags::CACHE_ONLY) {
+            crate::database::freshness::parts::enter_written(&self.node, keys);
+        }
         if writes && self.node.writes_to_origin() {
             let wait = self.wait_for_origin(session, request, keys)?;
             return Ok(wait.map(Step::Wait));

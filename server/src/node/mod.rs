@@ -118,6 +118,12 @@ impl Node {
         self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
     }
 
+    /// True if changes can name parts of some group.
+    #[inline]
+    pub fn has_parts(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_parts())
+    }
+
     /// True if this node may serve its slots. False when its lease has ended, because other nodes
     /// may own them by then.
     #[inline]

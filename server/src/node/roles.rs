@@ -1,7 +1,7 @@
 //! This node's role in each slot, and the slots whose entries need revalidation, because the groups
 //! ([`crate::database::groups`]) have changed.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::Keyspace;
@@ -33,6 +33,8 @@ pub enum Role {
 /// flag is in the same byte as the role, so an ordinary slot costs requests nothing more.
 pub struct Roles {
     by_slot: Box<[AtomicU8]>,
+    /// For each slot, see [`Self::was_searched`].
+    searched: Box<[AtomicBool]>,
     /// How often slots have been marked for revalidation.
     revalidations: AtomicU64,
 }
@@ -45,6 +47,7 @@ impl Roles {
     pub fn all(role: Role) -> Roles {
         Roles {
             by_slot: (0..SLOT_COUNT).map(|_| AtomicU8::new(role as u8)).collect(),
+            searched: (0..SLOT_COUNT).map(|_| AtomicBool::new(role.serves())).collect(),
             revalidations: AtomicU64::new(0),
         }
     }
@@ -74,6 +77,7 @@ impl Roles {
     /// # Panics
     /// When there is no such slot.
     pub fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
+        self.searched[usize::from(slot)].fetch_and(role.serves(), Relaxed);
         let byte = &self.by_slot[usize::from(slot)];
         byte.store(role as u8 | byte.load(Relaxed) & NEEDS_REVALIDATION, Relaxed);
     }
@@ -93,6 +97,12 @@ impl Roles {
     /// Notes that the slot was revalidated. `_locked` as with [`Self::set`].
     pub fn clear(&self, _locked: &mut Keyspace<'_>, slot: u16) {
         self.by_slot[usize::from(slot)].fetch_and(!NEEDS_REVALIDATION, Relaxed);
+        self.searched[usize::from(slot)].store(self.get(slot).serves(), Relaxed);
+    }
+
+    /// True if the slot was revalidated since this node began to serve it, or was empty then.
+    pub fn was_searched(&self, slot: u16) -> bool {
+        self.searched[usize::from(slot)].load(Relaxed)
     }
 
     /// How often slots have been marked. If the number is the same under two successive locks of a

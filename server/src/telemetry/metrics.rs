@@ -190,6 +190,12 @@ fn freshness(node: &Node, families: &mut Families) {
             "Loads that were repeated because they may have read a row before it was changed.",
             &counts.late,
         ),
+        ("forebay_reverse_lookups_total", "Changes whose keys a reverse query had to find.", &counts.lookups),
+        (
+            "forebay_reverse_lookups_failed_total",
+            "Changes that invalidated a whole group, because their reverse query failed or found too many keys.",
+            &counts.failed_lookups,
+        ),
     ] {
         families.counter(name, help, count.load(Relaxed));
     }

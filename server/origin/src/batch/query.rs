@@ -1,5 +1,6 @@
 //! Sends one query to a database, and to another one if the first cannot be queried.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
@@ -47,6 +48,7 @@ struct Query<'q> {
 /// The results of a query's keys.
 struct Answered<'g> {
     results: Results<'g>,
+    plan: Arc<Plan>,
     took: Duration,
 }
 
@@ -123,7 +125,7 @@ impl Loader {
                 return Err(QueryError::Unbatched);
             }
             let error = match self.run(query, &plan, session, lease).await {
-                Ok(answered) => return Ok(answered),
+                Ok((results, took)) => return Ok(Answered { results, plan, took }),
                 Err(error) => error,
             };
             let may_replan = error.may_be_schema_change() && new_plans < MOST_NEW_PLANS;
@@ -154,24 +156,24 @@ impl Loader {
         plan: &Plan,
         session: &mut Session,
         lease: &Lease,
-    ) -> Result<Answered<'_>, SessionError> {
+    ) -> Result<(Results<'_>, Duration), SessionError> {
         let (keys, began) = (query.keys(), Instant::now());
         let mut results = Results::new(keys.len(), self.group.limits(query.limit));
         if keys.is_empty() {
-            return Ok(Answered { results, took: Duration::ZERO });
+            return Ok((results, Duration::ZERO));
         }
         let statements = plan.statements_for(keys.len());
         self.group.counters.count_query(keys.len(), statements);
         let loaded = session.load(plan, &keys, &mut results).await;
         let took = began.elapsed();
         lease.measured(took, statements);
-        loaded.map(|()| Answered { results, took })
+        loaded.map(|()| (results, took))
     }
 
     fn deliver(
         &self,
         query: &Query<'_>,
-        Answered { mut results, took }: Answered<'_>,
+        Answered { mut results, plan, took }: Answered<'_>,
         target: TargetId,
     ) -> Option<Duration> {
         if query.part.is_empty() {
@@ -182,7 +184,12 @@ impl Loader {
         for (&index, result) in query.part.iter().zip(results.keys.drain(..)) {
             match result {
                 Ok(Found { value, snapshot }) => {
-                    self.answer(query.batch, index, Ok(Loaded { value, took, target: Some(target), snapshot }));
+                    let is_other_spelling = plan.is_other_spelling(query.batch.key(index));
+                    self.answer(
+                        query.batch,
+                        index,
+                        Ok(Loaded { value, took, target: Some(target), snapshot, is_other_spelling }),
+                    );
                 }
                 Err(problem) => self.fail_key(query.batch, index, self.group.key_error(problem)),
             }

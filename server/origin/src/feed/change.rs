@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::barrier::Barrier;
 use super::history::Run;
 use super::kafka::TopicMemory;
+use super::lookup::Lookup;
 use crate::snapshot::{Snapshot, Xid};
 
 /// A [`Change`] is sent as soon as it has this many keys, so a larger transaction is reported in
@@ -81,6 +82,19 @@ pub enum AffectedKeys {
     All,
     /// These keys, without duplicates.
     These(Vec<Bytes>),
+    /// The keys that belong to these parts ([`crate::Keying`]).
+    Parts(Vec<Bytes>),
+    /// The keys that a reverse query finds for these rows ([`super::Lookups`]). A zero byte separates
+    /// the values of a row.
+    Rows(Arc<Lookup>, Vec<Bytes>),
+}
+
+/// The meaning of a name that [`Gathered`] collects.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Route {
+    Key,
+    Part,
+    Row(Arc<Lookup>),
 }
 
 /// Changes may have been missed, so earlier entries may be outdated.
@@ -225,13 +239,13 @@ pub(crate) struct Gathered {
 #[derive(Debug)]
 enum GatheredKeys {
     All,
-    These { keys: Vec<Bytes>, known: HashSet<Bytes> },
+    These { keys: Vec<(Route, Bytes)>, known: HashSet<(Route, Bytes)> },
 }
 
 const EVERY_KEY: usize = usize::MAX;
 
 impl Gathered {
-    pub(crate) fn add(&mut self, group: &Arc<str>, key: Vec<u8>) {
+    pub(crate) fn add(&mut self, group: &Arc<str>, route: &Route, key: Vec<u8>) {
         let reported = self.reported(group);
         if reported == EVERY_KEY {
             return;
@@ -243,14 +257,14 @@ impl Gathered {
         let GatheredKeys::These { keys, known } = self.by_group.entry(Arc::clone(group)).or_insert_with(empty) else {
             return;
         };
-        let key = Bytes::from(key);
+        let key = (route.clone(), Bytes::from(key));
         if !known.insert(key.clone()) {
             return;
         }
         if reported + keys.len() >= MAX_KEYS_OF_TRANSACTION {
             return self.add_all(group);
         }
-        self.bytes += weight(&key);
+        self.bytes += weight(&key.1);
         keys.push(key);
         self.keys += 1;
     }
@@ -261,7 +275,7 @@ impl Gathered {
         }
         if let Some(GatheredKeys::These { keys, .. }) = self.by_group.insert(Arc::clone(group), GatheredKeys::All) {
             self.keys -= keys.len();
-            self.bytes -= keys.iter().map(weight).sum::<usize>();
+            self.bytes -= keys.iter().map(|(_, key)| weight(key)).sum::<usize>();
         }
     }
 
@@ -287,22 +301,35 @@ impl Gathered {
     pub(crate) fn take(&mut self) -> Vec<Affected> {
         (self.keys, self.bytes) = (0, 0);
         let by_group = std::mem::take(&mut self.by_group);
-        let affected = by_group.into_iter().map(|(group, keys)| {
+        let affected = by_group.into_iter().flat_map(|(group, keys)| {
             let reported = self.reported.entry(Arc::clone(&group)).or_default();
             let keys = match keys {
                 GatheredKeys::All => {
                     *reported = EVERY_KEY;
-                    AffectedKeys::All
+                    vec![AffectedKeys::All]
                 }
                 GatheredKeys::These { keys, .. } => {
                     *reported += keys.len();
-                    AffectedKeys::These(keys)
+                    by_route(keys)
                 }
             };
-            Affected { group, keys }
+            keys.into_iter().map(move |keys| Affected { group: Arc::clone(&group), keys })
         });
         affected.collect()
     }
+}
+
+fn by_route(mut names: Vec<(Route, Bytes)>) -> Vec<AffectedKeys> {
+    let mut affected = Vec::new();
+    while let Some((route, _)) = names.first().cloned() {
+        let own = names.extract_if(.., |(other, _)| *other == route).map(|(_, name)| name).collect();
+        affected.push(match route {
+            Route::Key => AffectedKeys::These(own),
+            Route::Part => AffectedKeys::Parts(own),
+            Route::Row(lookup) => AffectedKeys::Rows(lookup, own),
+        });
+    }
+    affected
 }
 
 fn weight(key: &Bytes) -> usize {
@@ -314,7 +341,9 @@ impl Change {
     pub(crate) fn weight(&self) -> usize {
         let of = |affected: &Affected| match &affected.keys {
             AffectedKeys::All => 0,
-            AffectedKeys::These(keys) => keys.iter().map(weight).sum(),
+            AffectedKeys::These(keys) | AffectedKeys::Parts(keys) | AffectedKeys::Rows(_, keys) => {
+                keys.iter().map(weight).sum()
+            }
         };
         BYTES_BESIDE_KEY + self.affected.iter().map(of).sum::<usize>()
     }
@@ -362,11 +391,11 @@ mod tests {
         let groups: [Arc<str>; 2] = ["a".into(), "b".into()];
         let mut gathered = Gathered::default();
         for key in ["a:2", "a:1", "a:2"] {
-            gathered.add(&groups[0], key.into());
+            gathered.add(&groups[0], &Route::Key, key.into());
         }
-        gathered.add(&groups[1], "b:1".into());
+        gathered.add(&groups[1], &Route::Key, "b:1".into());
         gathered.add_all(&groups[1]);
-        gathered.add(&groups[1], "b:2".into());
+        gathered.add(&groups[1], &Route::Key, "b:2".into());
         assert_eq!(gathered.keys, 2);
         let these = AffectedKeys::These(vec!["a:2".into(), "a:1".into()]);
         let [a, b] = groups;
@@ -383,7 +412,7 @@ mod tests {
         let mut gathered = Gathered::default();
         let mut parts = Vec::new();
         for key in 0..2 * MAX_KEYS_OF_TRANSACTION {
-            gathered.add(&group, key.to_string().into());
+            gathered.add(&group, &Route::Key, key.to_string().into());
             if gathered.is_full() {
                 parts.extend(gathered.take());
             }
@@ -400,9 +429,9 @@ mod tests {
         gathered.add_all(&group);
         assert!(gathered.is_empty(), "all keys were reported already");
         gathered.begin();
-        gathered.add(&group, vec![b'x'; MAX_BYTES_OF_CHANGE - BYTES_BESIDE_KEY]);
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE - BYTES_BESIDE_KEY]);
         assert!(gathered.is_full());
-        gathered.add(&group, vec![b'x'; MAX_BYTES_OF_CHANGE + 1]);
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE + 1]);
         assert_eq!((gathered.keys, gathered.bytes), (0, 0));
         assert_eq!(gathered.take(), [Affected { group, keys: AffectedKeys::All }]);
     }

@@ -32,6 +32,8 @@ pub struct FeedConfig {
     pub first_pause: Duration,
     /// The longest pause between two attempts.
     pub longest_pause: Duration,
+    /// The URL at which the feed analyses queries. [`crate::Origin::follow`] sets it.
+    pub url_of_loads: String,
 }
 
 impl FeedConfig {
@@ -48,6 +50,7 @@ impl FeedConfig {
             timeout: Duration::from_secs(30),
             first_pause: Duration::from_millis(50),
             longest_pause: Duration::from_secs(5),
+            url_of_loads: String::new(),
         }
     }
 }

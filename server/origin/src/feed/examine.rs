@@ -18,6 +18,7 @@ use super::wal::server::server_fault;
 use super::wal::slot::ListedSlot;
 use super::wal::trial::start_briefly;
 use crate::config::OriginConfig;
+use crate::derived::{DerivedGroups, Deriver};
 use crate::fault::Fault;
 use crate::group::{Feed, GroupConfig};
 use crate::invalidation::{Name, TableName};
@@ -27,6 +28,9 @@ use crate::session::SessionError;
 /// The time limit for all requests to the database together, and for each request to a Kafka
 /// broker.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The additional time for each group whose rules are derived. That takes four round trips.
+const TIME_PER_DERIVATION: Duration = Duration::from_millis(500);
 
 /// The result for all feeds that the groups use.
 #[derive(Debug, Default)]
@@ -40,6 +44,7 @@ pub(crate) struct Examined {
     pub(crate) advice: Vec<Fault>,
     /// The SQL that the feeds need. Statements that are already done are comments.
     pub(crate) sql: String,
+    pub(crate) derived: DerivedGroups,
 }
 
 /// Returns the SQL that the groups' feeds need in the primary. When a feed starts, it creates its
@@ -65,12 +70,12 @@ pub fn try_feeds<'a>(config: &'a OriginConfig, groups: &'a [GroupConfig]) -> Box
         }
         let address = Address::parse(config.feed_url(), "forebay check");
         let address = address.map_err(|problem| SessionError::unfit(problem, ""))?;
-        start_briefly(&mut address.connect(&[]).await?, &address, &config.feed_name, groups).await
+        let mut control = address.connect(&[]).await?;
+        let survey = Survey::make(&mut control, groups, Feed::Wal, &mut Deriver::new(&config.url)).await?;
+        start_briefly(&mut control, &address, &config.feed_name, &survey).await
     };
     async move {
-        let late = |_| Err(SessionError::Unreachable(format!("the origin did not answer within {TIME_LIMIT:?}")));
-        let tried = tokio::time::timeout(TIME_LIMIT, trying).await.unwrap_or_else(late);
-        tried.unwrap_or_else(|error| Some(Fault::unplaced("feed", error.to_string(), "")))
+        within_limit(groups, trying).await.unwrap_or_else(|error| Some(Fault::unplaced("feed", error.to_string(), "")))
     }
     .boxed()
 }
@@ -99,12 +104,12 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
             address.refuse_pooled_replication().await?;
         }
         for (feed, _) in feeds.into_iter().filter(|(_, wanted)| *wanted) {
-            examined.check_feed(&mut connection, groups, feed).await?;
+            let survey = Survey::make(&mut connection, groups, feed, &mut Deriver::new(&config.url)).await?;
+            examined.check_feed(&mut connection, survey, feed).await?;
         }
         Ok(())
     };
-    let late = |_| SessionError::Unreachable(format!("the origin did not answer within {TIME_LIMIT:?}"));
-    match tokio::time::timeout(TIME_LIMIT, asking).await.map_err(late)? {
+    match within_limit(groups, asking).await {
         Err(error) if is_pooled(&error) => {
             examined.faults.push(Fault::unplaced("feed", error.to_string(), USE_FEED_ORIGIN))
         }
@@ -118,14 +123,23 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
     Ok(examined)
 }
 
+async fn within_limit<T>(
+    groups: &[GroupConfig],
+    asking: impl Future<Output = Result<T, SessionError>>,
+) -> Result<T, SessionError> {
+    let limit = TIME_LIMIT + TIME_PER_DERIVATION * groups.iter().filter(|group| group.is_auto).count() as u32;
+    let late = |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
+    tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
+}
+
 impl Examined {
     async fn check_feed(
         &mut self,
         connection: &mut PgConnection,
-        groups: &[GroupConfig],
+        mut survey: Survey,
         feed: Feed,
     ) -> Result<(), SessionError> {
-        let survey = Survey::make(connection, groups, feed).await?;
+        self.derived.append(&mut survey.derived);
         self.faults.extend(survey.faults.iter().cloned());
         self.advice.extend(survey.advice.iter().cloned());
         let rights = Rights::ask(connection, &self.name).await?;

@@ -10,6 +10,7 @@ use super::barrier::{Barrier, BarrierError, Barriers};
 use super::change::{FeedEvent, Position};
 use super::outlet::Waiting;
 use super::status::{FeedState, FeedStatus, Health};
+use crate::derived::DerivedGroups;
 
 /// An open feed. Dropping it ends the feed. The next feed leader, the node that then reads the
 /// feed, gets unconfirmed changes again, or a [`Gap`](super::Gap) in their place.
@@ -18,6 +19,7 @@ pub struct ChangeFeed {
     pub(super) events: mpsc::Receiver<Waiting>,
     pub(super) confirmed: watch::Sender<Position>,
     pub(super) barriers: Barriers,
+    pub(super) derived: watch::Receiver<Arc<DerivedGroups>>,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
     pub(super) task: JoinHandle<()>,
@@ -42,6 +44,12 @@ impl ChangeFeed {
     /// log, Postgres may then drop the log of their changes.
     pub fn confirm(&self, position: Position) {
         raise(&self.confirmed, position);
+    }
+
+    /// The rules of the feed's groups. It signals each survey of the tables, before the first event
+    /// that follows the new rules.
+    pub fn derived(&self) -> watch::Receiver<Arc<DerivedGroups>> {
+        self.derived.clone()
     }
 
     /// Answers the callers that wait for this barrier. All earlier events must be applied.

@@ -8,9 +8,10 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::change::Gathered;
+use super::change::{Gathered, Route};
+use crate::derived::part;
 use crate::group::{Feed, GroupConfig};
-use crate::invalidation::TableName;
+use crate::invalidation::{Open, TableName};
 use crate::pattern::KeyPattern;
 
 /// A table as a feed describes it.
@@ -120,6 +121,8 @@ struct Rule {
     table: TableName,
     columns: Vec<String>,
     relevant: Vec<String>,
+    open: Open,
+    route: Route,
     group: Arc<str>,
     pattern: KeyPattern,
 }
@@ -135,6 +138,8 @@ pub(crate) struct BoundRelation {
 struct BoundRule {
     group: Arc<str>,
     pattern: KeyPattern,
+    open: Open,
+    route: Route,
     /// The columns whose values take the place of the captures in the key's pattern, such as `{id}`
     /// in `product:{id}`. `None`: any change invalidates all keys.
     captures: Option<Vec<BoundColumn>>,
@@ -273,6 +278,12 @@ impl Mapping {
                 table: invalidation.table.clone(),
                 columns: invalidation.columns.clone(),
                 relevant: invalidation.relevant.clone(),
+                open: invalidation.open,
+                route: match &invalidation.lookup {
+                    Some(lookup) => Route::Row(Arc::clone(lookup)),
+                    None if invalidation.open.is_empty() => Route::Key,
+                    None => Route::Part,
+                },
                 group: Arc::clone(&name),
                 pattern: group.key.clone(),
             }));
@@ -298,14 +309,15 @@ impl Mapping {
 
     /// Prepares the rules for `relation`.
     pub(crate) fn bind(&self, relation: &Relation, facts: &Facts) -> BoundRelation {
-        let bound = |name: &String| {
+        let bound = |rule: &Rule, name: &String| {
             let index = relation.columns.iter().position(|column| column.name == *name)?;
             let column = &relation.columns[index];
             let spelling = facts.spelling(relation, column);
             (spelling != Spelling::Ambiguous).then_some(BoundColumn {
                 index,
                 in_identity: column.in_identity,
-                spelling,
+                // A reverse query takes the values as Postgres prints them.
+                spelling: if matches!(rule.route, Route::Row(_)) { Spelling::Printed } else { spelling },
             })
         };
         let has_complete_rows = facts.has_complete_rows(relation);
@@ -313,9 +325,11 @@ impl Mapping {
         let rules = self.rules_of(relation, facts).map(|rule| BoundRule {
             group: Arc::clone(&rule.group),
             pattern: rule.pattern.clone(),
+            open: rule.open,
+            route: rule.route.clone(),
             captures: match rule.columns.is_empty() {
                 true => None,
-                false => rule.columns.iter().map(bound).collect(),
+                false => rule.columns.iter().map(|name| bound(rule, name)).collect(),
             },
             relevant: match has_complete_rows && !rule.relevant.is_empty() {
                 true => rule.columns.iter().chain(&rule.relevant).map(index_of).collect(),
@@ -391,12 +405,24 @@ impl BoundRule {
             CaptureValue::Null | CaptureValue::Unknown => None,
         });
         match values.collect::<Option<Vec<&[u8]>>>() {
-            // Values that do not fit the pattern belong to no key.
-            Some(values) => self.pattern.key(&values).into_iter().for_each(|key| into.add(&self.group, key)),
+            Some(values) => {
+                if let Some(name) = self.name(values) {
+                    into.add(&self.group, &self.route, name);
+                }
+            }
             None => {
                 mapped.untold_keys += 1;
                 into.add_all(&self.group);
             }
+        }
+    }
+
+    /// `None` if the values do not fit the pattern, and so belong to no key.
+    fn name(&self, values: Vec<&[u8]>) -> Option<Vec<u8>> {
+        match self.route {
+            Route::Key => self.pattern.key(&values),
+            Route::Part => Some(part(&self.group, self.open, values)),
+            Route::Row(_) => Some(values.join(&0)),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
 //! | `barrier` | tells when the commits up to a moment have taken effect |
 //! | `mapping` | from a changed row to keys; pure |
+//! | `lookup` | reverse queries, from a changed row to keys by joins |
 //! | `tables` | looks up the tables that groups name |
 //! | `definitions`, `catalog_watch` | notice altered tables, views, functions and types |
 //! | `history` | notices that the database may have gone back in time |
@@ -33,6 +34,7 @@ mod inventory;
 mod kafka;
 mod lasting;
 mod log_once;
+mod lookup;
 mod mapping;
 mod notify;
 mod outlet;
@@ -54,6 +56,7 @@ pub use config::FeedConfig;
 pub use footprint::{FootprintError, Leftover};
 pub use handle::{ChangeFeed, FeedView};
 pub use kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken};
+pub use lookup::{Lookup, Lookups, MAX_KEYS_OF_LOOKUP};
 pub use status::{FeedCounts, FeedState, FeedStatus};
 pub use visibility::{Seen, Visibility};
 pub use wal::slot::ListedSlot;
@@ -63,6 +66,7 @@ pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_object
 
 pub(crate) use examine::examine;
 pub(crate) use footprint::Footprint;
+pub(crate) use mapping::Spelling;
 pub(crate) use outlet::GroupsWatch;
 
 use crate::fault::Fault;

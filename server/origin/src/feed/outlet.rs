@@ -18,6 +18,7 @@ use super::lasting::lasting_fault;
 use super::log_once::LogOnce;
 use super::status::{FeedState, Health, count};
 use super::tables::Survey;
+use crate::derived::{DerivedGroups, Deriver};
 use crate::fault::Fault;
 use crate::group::{Feed, GroupConfig};
 use crate::session::SessionError;
@@ -57,6 +58,8 @@ pub(super) struct Outlet {
     pub(super) queue: Queue,
     pub(super) confirmed: watch::Receiver<Position>,
     pub(super) barriers: BarrierRequests,
+    deriver: Deriver,
+    derived: watch::Sender<Arc<DerivedGroups>>,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
     /// The number of failures in a row.
@@ -132,7 +135,10 @@ impl Outlet {
         let (confirming, confirmed) = watch::channel(Position::default());
         let (health, closing) = (Arc::new(Health::default()), CancellationToken::new());
         let (barriers, requests) = Barriers::new(&health);
+        let (deriving, derived) = watch::channel(Arc::default());
         let outlet = Outlet {
+            deriver: Deriver::new(&config.url_of_loads),
+            derived: deriving,
             config,
             groups,
             queue: Queue { events, memory: Arc::new(Semaphore::new(MAX_WAITING / MEMORY_UNIT)) },
@@ -147,11 +153,24 @@ impl Outlet {
         ChangeFeed {
             events: received,
             confirmed: confirming,
+            derived,
             barriers,
             health,
             closing,
             task: tokio::spawn(run(outlet)),
         }
+    }
+
+    /// Looks up the groups' tables, and announces their rules ([`ChangeFeed::derived`]).
+    pub(super) async fn survey(
+        &mut self,
+        control: &mut PgConnection,
+        groups: &[GroupConfig],
+        feed: Feed,
+    ) -> Result<Survey, SessionError> {
+        let mut survey = Survey::make(control, groups, feed, &mut self.deriver).await?;
+        self.derived.send_replace(Arc::new(std::mem::take(&mut survey.derived)));
+        Ok(survey)
     }
 
     /// Logs and counts a gap.

@@ -138,6 +138,7 @@ impl Health {
             match &affected.keys {
                 AffectedKeys::All => count(&self.counters.whole_groups),
                 AffectedKeys::These(keys) => add(&self.counters.keys, keys.len() as u64),
+                AffectedKeys::Parts(_) | AffectedKeys::Rows(..) => {}
             }
         }
     }

@@ -5,12 +5,14 @@ mod found;
 mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, Uses, words_of};
-use super::mapping::{ColumnFact, Facts};
+use super::mapping::{ColumnFact, Facts, Mapping};
+use crate::derived::{Derived, DerivedGroups, Deriver, is_passing};
 use crate::fault::{Fault, nearest};
 use crate::group::{Feed, GroupConfig};
 use crate::invalidation::{Invalidation, TableName};
@@ -19,9 +21,16 @@ use crate::session::SessionError;
 use found::{Found, FoundColumn};
 use queries::{COLUMNS, TABLES};
 
+/// How often one survey derives rules, while migrations alter their tables.
+const DERIVATIONS: usize = 3;
+
 /// The tables of all groups that use one feed.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
+    /// The rules of the groups, including the derived ones.
+    pub(crate) mapping: Mapping,
+    /// The part of the rules that every node needs.
+    pub(crate) derived: DerivedGroups,
     /// The types of the columns, and how keys spell their values.
     pub(crate) facts: Facts,
     /// The tables that the feed can follow, with their schemas.
@@ -79,8 +88,36 @@ impl Survey {
         connection: &mut PgConnection,
         groups: &[GroupConfig],
         feed: Feed,
+        deriver: &mut Deriver,
     ) -> Result<Survey, SessionError> {
         let groups: Vec<&GroupConfig> = groups.iter().filter(|group| group.change_feed() == Some(feed)).collect();
+        deriver.retain(&groups);
+        let mut derivations = 0;
+        loop {
+            let (mut survey, sums) = Survey::look_up(connection, &groups, feed, deriver).await?;
+            let is_due = |(group, sum): &(&GroupConfig, u64)| {
+                group.is_auto
+                    && (!deriver.has_tried(group, *sum) || derivations == 0 && deriver.failure(group).is_some())
+            };
+            let due: Vec<(&GroupConfig, u64)> = groups.iter().copied().zip(sums).filter(is_due).collect();
+            if due.is_empty() || derivations == DERIVATIONS {
+                survey.covered.retain(|name, _| due.iter().all(|(group, _)| group.name != *name));
+                survey.is_unfinished |= !due.is_empty();
+                return Ok(survey);
+            }
+            deriver.derive(&due).await;
+            derivations += 1;
+        }
+    }
+
+    /// Looks up the tables of the present rules. Also returns the sum of each group's definitions.
+    async fn look_up(
+        connection: &mut PgConnection,
+        groups: &[&GroupConfig],
+        feed: Feed,
+        deriver: &Deriver,
+    ) -> Result<(Survey, Vec<u64>), SessionError> {
+        let groups: Vec<GroupConfig> = groups.iter().map(|group| deriver.with_rules(group)).collect();
         let named: BTreeSet<&TableName> =
             groups.iter().flat_map(|group| &group.invalidated_by).map(|i| &i.table).collect();
         let texts: Vec<String> = named.iter().map(ToString::to_string).collect();
@@ -101,16 +138,17 @@ impl Survey {
             // Groups can name the same table with its schema and without it.
             found.values_mut().filter(|table| table.oid == oid).for_each(|table| table.columns.push(column.clone()));
         }
-        let mut survey = Survey::of(&groups, &found, feed);
+        let mut survey = Survey::of(&groups, &found, feed, deriver);
         let uses: Vec<Uses> = groups.iter().map(|group| uses_of(group, &found)).collect();
         let roots: Vec<&Uses> = uses.iter().collect();
         survey.definitions = Definitions::look_up(connection, &roots).await.map_err(session_error)?;
-        for (group, uses) in groups.iter().zip(&uses) {
+        let sums: Vec<u64> = uses.iter().map(|uses| survey.definitions.sum(uses)).collect();
+        for (group, sum) in groups.iter().zip(&sums) {
             if let Some(description) = survey.covered.get_mut(&group.name) {
-                description.push(format!("{:x}", survey.definitions.sum(uses)));
+                description.push(format!("{sum:x}"));
             }
         }
-        Ok(survey)
+        Ok((survey, sums))
     }
 
     /// Adds a stamp for each table to the descriptions of its groups. A stamp changes whenever the
@@ -136,8 +174,8 @@ impl Survey {
         named.flat_map(|table| table.groups.iter().cloned()).collect()
     }
 
-    fn of(groups: &[&GroupConfig], found: &BTreeMap<String, Found>, feed: Feed) -> Survey {
-        let mut survey = Survey::default();
+    fn of(groups: &[GroupConfig], found: &BTreeMap<String, Found>, feed: Feed, deriver: &Deriver) -> Survey {
+        let mut survey = Survey { mapping: Mapping::of(groups, feed), ..Survey::default() };
         for table in found.values() {
             for column in &table.columns {
                 let spelling = column.spelling(table);
@@ -155,10 +193,16 @@ impl Survey {
             }
         }
         for group in groups {
-            let faults_before = survey.faults.len();
+            let (faults_before, advice_before) = (survey.faults.len(), survey.advice.len());
+            survey.faults.extend(deriver.obstacle(group));
+            survey.advice.extend(deriver.advice(group));
+            survey.is_unfinished |= deriver.failure(group).is_some_and(is_passing);
             for named in &group.invalidated_by {
                 survey.check_table(group, named, found.get(&named.table.to_string()), feed);
             }
+            let remarks = survey.faults[faults_before..].iter().chain(&survey.advice[advice_before..]);
+            let derived = Some(deriver.derived(group, remarks)).filter(|derived| *derived != Derived::default());
+            survey.derived.extend(derived.map(|derived| (group.name.clone(), Arc::new(derived))));
             if survey.faults.len() == faults_before {
                 let of = |named: &Invalidation| {
                     let table = found.get(&named.table.to_string());
@@ -168,7 +212,8 @@ impl Survey {
                     let full = if compares && table.is_some_and(|table| table.is_full) { " full" } else { "" };
                     // The description has the key's pattern, because it decides which keys belong
                     // to a row.
-                    format!("{named} {}{full}", group.key)
+                    let lookup = named.lookup.as_ref().map_or("", |lookup| &lookup.sql);
+                    format!("{named} {}{full}{lookup}", group.key)
                 };
                 survey.covered.insert(group.name.clone(), group.invalidated_by.iter().map(of).collect());
             }
@@ -192,9 +237,8 @@ impl Survey {
             self.unpublishable.insert(table.full_name());
             return self.faults.push(fault(problem, hint));
         }
-        for child in
-            table.children.iter().filter(|child| !group.invalidated_by.iter().any(|named| named.table.may_be(child)))
-        {
+        let is_named = |child: &&TableName| group.invalidated_by.iter().any(|named| named.table.may_be(child));
+        for child in table.children.iter().filter(|child| !group.is_auto && !is_named(child)) {
             let problem = format!("queries of `{}` also return rows of `{child}`, which inherits from it", named.table);
             let columns =
                 named.to_string().split_once('(').map(|(_, columns)| format!("({columns}")).unwrap_or_default();
@@ -212,11 +256,12 @@ impl Survey {
             };
             let advice = match named.columns.contains(name) {
                 true => table.advice(column, named, feed),
-                false => table.advice_on_relevant(column, feed),
+                false => table.advice_on_relevant(column, feed).filter(|_| !group.is_auto),
             };
-            self.advice.extend(advice.map(|(problem, hint)| fault(problem, hint)));
+            let advice = advice.map(|(problem, hint)| fault(problem, hint)).filter(|it| !self.advice.contains(it));
+            self.advice.extend(advice);
         }
-        if let (false, Feed::Wal, false) = (named.relevant.is_empty(), feed, table.is_full) {
+        if !named.relevant.is_empty() && feed == Feed::Wal && !table.is_full && !group.is_auto {
             let (problem, hint) = table.advice_on_rows();
             self.advice.push(fault(problem, hint));
         }

@@ -72,7 +72,8 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         let write = self.write(abilities);
         let save = self.text("save").map(Cow::into_owned);
         let remove = self.text("remove").map(Cow::into_owned);
-        let invalidated_by = self.invalidated_by();
+        let is_auto = self.is_auto();
+        let invalidated_by = if is_auto { Vec::new() } else { self.invalidated_by() };
         let feed = self.feed();
         let reads = self.reads();
         self.refuse_unavailable(abilities);
@@ -86,7 +87,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         group.write = write;
         group.save = save;
         group.remove = remove;
-        group.invalidated_by = invalidated_by;
+        (group.invalidated_by, group.is_auto) = (invalidated_by, is_auto);
         group.feed = feed;
         group.reads = reads;
         group.places = self.places();
@@ -246,6 +247,10 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         strategy
     }
 
+    fn is_auto(&mut self) -> bool {
+        matches!(self.value("invalidated_by"), Some(DeValue::String(text)) if text.eq_ignore_ascii_case("auto"))
+    }
+
     fn invalidated_by(&mut self) -> Vec<Invalidation> {
         let texts = match self.value("invalidated_by") {
             None => return Vec::new(),
@@ -256,7 +261,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             self.refuse(
                 "invalidated_by",
                 "it is not a list of tables",
-                "write [\"products(id)\"] with a column for each {…} in `key`, in the same order, or [\"products\"]",
+                "write \"auto\"; or [\"products(id)\"] with a column for each {…} in `key`, in the same order, or [\"products\"]",
             );
             return Vec::new();
         };

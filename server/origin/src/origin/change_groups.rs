@@ -13,8 +13,9 @@ use super::Origin;
 use super::parsed_config::group_load;
 use crate::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::config::OriginConfig;
+use crate::derived::{DerivedGroups, Keying};
 use crate::fault::Fault;
-use crate::group::{GroupConfig, GroupId, Reads, WriteStrategy};
+use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::group_faults::faults_of;
 use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
@@ -31,6 +32,8 @@ pub(super) struct Batchers {
     generations: HashMap<String, u16>,
     /// The groups whose changes no feed reports.
     unfollowed: BTreeSet<String>,
+    /// For each feed, the agreed rules of its groups.
+    derived: [DerivedGroups; 3],
     pub(super) is_closed: bool,
 }
 
@@ -114,7 +117,12 @@ impl Origin {
     fn rules_of(&self, batchers: &Batchers, group: GroupConfig) -> Rules {
         let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.contains(&group.name);
         let generation = batchers.generation(&group.name);
-        Rules::of(group, generation, is_unfollowed.then_some(self.config.feed_down_ttl))
+        let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
+        Rules {
+            unfollowed_ttl: is_unfollowed.then_some(self.config.feed_down_ttl),
+            derived,
+            ..Rules::of(group, generation)
+        }
     }
 
     /// Sets the groups whose changes no feed reports. Their new entries get a short lifetime
@@ -125,9 +133,23 @@ impl Origin {
             return;
         }
         batchers.unfollowed = unfollowed;
+        self.renew_rules(&batchers);
+    }
+
+    /// Sets the agreed rules of a feed's groups. Afterwards, the caller must invalidate each group
+    /// whose [`Keying`] has changed.
+    pub async fn set_derived(&self, feed: Feed, derived: DerivedGroups) {
+        let mut batchers = self.batchers.lock().await;
+        batchers.derived[feed as usize] = derived;
+        let mut keyings = batchers.derived.iter().flat_map(DerivedGroups::values).map(|derived| &derived.keying);
+        self.has_parts.store(keyings.any(Keying::has_parts), Relaxed);
+        self.renew_rules(&batchers);
+    }
+
+    fn renew_rules(&self, batchers: &Batchers) {
         let before = self.groups.load_full();
         let renewed =
-            |served: &Arc<Served>| served.with(served.id, self.rules_of(&batchers, (*served.rules.group).clone()));
+            |served: &Arc<Served>| served.with(served.id, self.rules_of(batchers, (*served.rules.group).clone()));
         let after = before.all().iter().map(renewed).map(Arc::new).collect();
         self.groups.store(Arc::new(Groups::new(before.version(), after)));
     }

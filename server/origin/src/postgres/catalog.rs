@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgConnection, PgDatabaseError, PgRow};
-use sqlx::{AssertSqlSafe, Connection, Executor};
+use sqlx::{AssertSqlSafe, Connection, Executor, Row};
 
 use crate::connect::{Login, Reported};
 use crate::invalidation::literal;
@@ -31,16 +32,45 @@ impl Catalog {
         Ok(Catalog { connection: login.into_connection(0).await?, prelude })
     }
 
+    /// Adds statements to the start of each message. They must return no rows.
+    pub(crate) fn with(self, settings: &str) -> Self {
+        Catalog { prelude: self.prelude + settings, ..self }
+    }
+
     /// The rows of all statements.
     pub(crate) async fn rows(&mut self, sql: &str) -> Result<Vec<PgRow>, SessionError> {
-        let message = sqlx::raw_sql(AssertSqlSafe(format!("{}{sql}", self.prelude)));
-        self.connection.fetch_all(message).await.map_err(session_error)
+        self.send(format!("{}{sql}", self.prelude)).await
+    }
+
+    /// The JSON in the last row of the statements.
+    pub(crate) async fn json<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
+        json_in(&self.rows(sql).await?)
+    }
+
+    /// As [`Self::json`], for statements whose changes are undone.
+    pub(crate) async fn json_and_roll_back<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
+        let rows = self.send(format!("BEGIN READ WRITE; {}{sql}; ROLLBACK", self.prelude)).await;
+        if rows.is_err() {
+            // If this fails, the connection is gone, and its transaction with it.
+            let _ended = self.send("ROLLBACK".to_owned()).await;
+        }
+        json_in(&rows?)
+    }
+
+    async fn send(&mut self, message: String) -> Result<Vec<PgRow>, SessionError> {
+        self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(message))).await.map_err(session_error)
     }
 
     pub(crate) async fn close(self) {
         // The connection is gone in any case.
         let _closed = self.connection.close().await;
     }
+}
+
+fn json_in<T: DeserializeOwned>(rows: &[PgRow]) -> Result<T, SessionError> {
+    let row = rows.last().ok_or_else(|| SessionError::unfit("the database returned no row", ""))?;
+    let text: &str = row.try_get_unchecked(0).map_err(session_error)?;
+    serde_json::from_str(text).map_err(|error| SessionError::unfit(error.to_string(), ""))
 }
 
 /// Classifies an error of sqlx by its cause.

@@ -38,6 +38,7 @@ mod writes;
 
 pub(crate) use catalog::{Catalog, session_error};
 pub(crate) use describe::place_among;
+pub(crate) use parameter::{is_printed_integer, is_printed_uuid};
 pub(crate) use plan::PostgresPlan;
 pub(crate) use session::{PostgresConnector, PostgresSession};
 pub(crate) use writes::PostgresWrites;

@@ -4,9 +4,9 @@
 //! keys at once. One invalid text would fail the whole batch. So a text is sent only if its cast is
 //! sure to succeed. A key with any other text is absent, and needs no query.
 //!
-//! Integers and UUIDs are accepted only in the spelling that Postgres prints, so that each row has
-//! one key. If `product:007` also loaded row 7, a change of row 7 would invalidate only
-//! `product:7`.
+//! Integers and UUIDs have *other spellings* than the one that Postgres prints, such as `007`. Loads
+//! accept them, but their values are not cached, because a change of row 7 invalidates only
+//! `product:7`. Writes refuse them.
 
 use super::argument::SentAs;
 use super::describe::Type;
@@ -140,13 +140,25 @@ impl ParameterType {
             ParameterType::Float8 => is_float(text, |text| text.parse::<f64>().is_ok_and(is_held)),
             ParameterType::Numeric => is_decimal(text),
             ParameterType::Bool => matches!(text, "true" | "false"),
-            ParameterType::Uuid => is_uuid(text),
+            ParameterType::Uuid => is_printed_uuid(text),
             ParameterType::Name => is_text(text) && text.len() <= LONGEST_NAME,
             ParameterType::Date => after_date(text, LAST_YEAR_OF_DATES) == Some(""),
             ParameterType::Timestamp => is_timestamp(text, |zone| zone.is_empty()),
             ParameterType::Timestamptz => is_timestamp(text, is_zone),
             _ => is_text(text),
         }
+    }
+
+    /// True if `text` is another spelling of a value that [`Self::accepts`].
+    pub(super) fn is_other_spelling(&self, text: &[u8]) -> bool {
+        let printed = |text: &str| match self {
+            ParameterType::Int2 | ParameterType::Int4 | ParameterType::Int8 if !is_plain_integer(text) => {
+                Some(text.trim_matches(' ').parse::<i64>().ok()?.to_string())
+            }
+            ParameterType::Uuid if !is_printed_uuid(text) => printed_uuid(text),
+            _ => None,
+        };
+        std::str::from_utf8(text).ok().and_then(printed).is_some_and(|printed| self.accepts(printed.as_bytes()))
     }
 
     /// The name of the type in SQL.
@@ -191,8 +203,33 @@ fn is_text(text: &str) -> bool {
 }
 
 fn is_canonical<N: std::str::FromStr>(text: &str) -> bool {
-    let is_plain = matches!(text.as_bytes(), [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    is_plain && text.parse::<N>().is_ok()
+    is_plain_integer(text) && text.parse::<N>().is_ok()
+}
+
+fn is_plain_integer(text: &str) -> bool {
+    matches!(
+        text.as_bytes(),
+        [b'0']
+            | [b'1'..=b'9', .., b'0'..=b'9']
+            | [b'1'..=b'9']
+            | [b'-', b'1'..=b'9', .., b'0'..=b'9']
+            | [b'-', b'1'..=b'9']
+    )
+}
+
+pub(crate) fn is_printed_integer(text: &str) -> bool {
+    is_canonical::<i64>(text)
+}
+
+/// Postgres also reads a UUID in capitals, in braces, and without hyphens.
+fn printed_uuid(text: &str) -> Option<String> {
+    let mut text = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text).to_ascii_lowercase();
+    if text.len() == 32 && text.is_ascii() {
+        for at in [8, 13, 18, 23] {
+            text.insert(at, '-');
+        }
+    }
+    is_printed_uuid(&text).then_some(text)
 }
 
 /// Digits, with an optional minus sign and an optional fraction.
@@ -219,7 +256,7 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn is_uuid(text: &str) -> bool {
+pub(crate) fn is_printed_uuid(text: &str) -> bool {
     text.len() == 36
         && text.bytes().enumerate().all(|(at, byte)| match at {
             8 | 13 | 18 | 23 => byte == b'-',
@@ -370,6 +407,20 @@ mod tests {
             &["123E4567-e89b-12d3-a456-426614174000", "123e4567e89b12d3a456426614174000", "x"],
         );
         check(ParameterType::Bool, &["true", "false"], &["t", "1", "TRUE", ""]);
+    }
+
+    #[test]
+    fn other_spellings_are_those_that_postgres_reads() {
+        let others =
+            |of: ParameterType, texts: &[&str]| texts.iter().filter(|it| of.is_other_spelling(it.as_bytes())).count();
+        assert_eq!(others(ParameterType::Int2, &["007", "+7", "-0", " 7", "7 "]), 5);
+        assert_eq!(others(ParameterType::Int2, &["7", "-12", "040000", "7.0", "+", ""]), 0);
+        let uuid = "123e4567-e89b-12d3-a456-426614174abc";
+        assert_eq!(
+            others(ParameterType::Uuid, &[&uuid.to_uppercase(), &uuid.replace('-', ""), &format!("{{{uuid}}}")]),
+            3
+        );
+        assert_eq!(others(ParameterType::Uuid, &[uuid, &format!("{{{uuid}"), &"é".repeat(16)]), 0);
     }
 
     #[test]

@@ -66,7 +66,15 @@ pub(super) struct Parameter {
 
 impl PostgresPlan {
     pub(crate) fn accepts(&self, matched: &MatchedKey) -> bool {
-        self.load.parameters.iter().all(|parameter| parameter.kind.accepts(matched.parameter(parameter.number)))
+        self.captures(matched).all(|(kind, text)| kind.accepts(text) || kind.is_other_spelling(text))
+    }
+
+    pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {
+        self.captures(matched).any(|(kind, text)| kind.is_other_spelling(text))
+    }
+
+    fn captures<'p>(&'p self, matched: &'p MatchedKey) -> impl Iterator<Item = (&'p ParameterType, &'p [u8])> {
+        self.load.parameters.iter().map(|parameter| (&parameter.kind, matched.parameter(parameter.number)))
     }
 
     pub(crate) fn is_batched(&self) -> bool {

@@ -68,7 +68,8 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     let key = KeyPattern::parse(&key(relation, true)).map_err(unusable)?;
     let mut group = GroupConfig::new(name, key, load(relation), Shape::Json);
     let columns = relation.key().iter().map(|column| column.name.clone()).collect();
-    group.invalidated_by = vec![Invalidation { table, columns, relevant: Vec::new() }];
+    group.invalidated_by = vec![Invalidation::of(table, columns)];
+    group.is_of_table = true;
     Ok(group)
 }
 

@@ -15,7 +15,6 @@ use crate::failures::Failures;
 use crate::latency::Latency;
 use crate::load::TargetId;
 use crate::log_text::on_one_line;
-use crate::postgres::Catalog;
 use crate::session::{Connector, Session, SessionError};
 use crate::status::{Role, TargetStatus};
 
@@ -116,11 +115,6 @@ impl Target {
     /// it.
     pub(crate) async fn connect(&self) -> Result<Session, SessionError> {
         self.connector.connect(self.purpose()).await
-    }
-
-    /// As [`Self::connect`], for questions about the catalog. `None` for SQLite.
-    pub(crate) async fn catalog(&self) -> Result<Option<Catalog>, SessionError> {
-        self.connector.catalog(self.purpose()).await
     }
 
     fn purpose(&self) -> Purpose<'static> {

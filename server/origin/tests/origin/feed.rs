@@ -146,6 +146,7 @@ pub(crate) async fn gap_behind_changes(feed: &mut ChangeFeed) -> Gap {
 pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> Change {
     loop {
         let received = match next(feed).await {
+            FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
             FeedEvent::Change(change) => change,
             FeedEvent::Remember(_) => continue,
             FeedEvent::Gap(gap) => panic!("expected a change of {key}, got {gap:?}"),
@@ -162,6 +163,7 @@ pub(crate) fn keys(change: &Change) -> Vec<String> {
     let of = |affected: &forebay_origin::Affected| match &affected.keys {
         AffectedKeys::All => vec![format!("{} *", affected.group)],
         AffectedKeys::These(keys) => keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
+        other => panic!("the groups have neither parts nor joins: {other:?}"),
     };
     change.affected.iter().flat_map(of).collect()
 }
@@ -399,6 +401,7 @@ async fn a_slot_with_another_reader_is_a_gap() {
     // runs the statement again. So several changes can precede the gap.
     let received = loop {
         match next(&mut feed).await {
+            FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
             FeedEvent::Gap(gap) => break gap,
             FeedEvent::Change(change) => assert_eq!(keys(&change), ["product:3"]),
             FeedEvent::Remember(memory) => panic!("a `wal` feed has no such event: {memory:?}"),

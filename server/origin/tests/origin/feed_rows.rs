@@ -98,6 +98,7 @@ async fn a_transaction_with_too_many_keys_invalidates_the_whole_group() {
                     products += keys.len();
                 }
                 AffectedKeys::These(keys) => lines.extend(keys.iter().cloned()),
+                other => panic!("the groups have neither parts nor joins: {other:?}"),
             }
         }
         if received.position.is_some() {

@@ -1,4 +1,4 @@
-//! The check that the columns of `invalidated_by` spell the keys that `load` reads.
+//! The check that a list of `invalidated_by` covers all rows and columns that `load` reads.
 
 use forebay_origin::{Checked, Fault, Feed, examine};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
@@ -69,13 +69,13 @@ async fn columns_that_spell_the_keys_cause_no_finding() {
         ),
         (
             "SELECT id FROM users u WHERE id = $1 AND NOT EXISTS (SELECT FROM posts WHERE user_id = u.id)",
-            "posts(user_id)",
+            "users(id) + posts(user_id)",
         ),
         ("SELECT title FROM posts WHERE user_id = (SELECT id FROM users WHERE id = $1)", "users(id) + posts(user_id)"),
         ("WITH k AS MATERIALIZED (SELECT $1::int AS id) SELECT title FROM posts JOIN k USING (id)", "posts(id)"),
         (
             "SELECT n FROM users JOIN (SELECT user_id, count(*) n FROM posts GROUP BY 1) s ON user_id = id WHERE id = $1",
-            "posts(user_id)",
+            "users(id) + posts(user_id)",
         ),
         (
             "SELECT * FROM posts WHERE user_id = $1 OR reader_id = $1 ORDER BY id DESC LIMIT 9",
@@ -98,7 +98,10 @@ async fn columns_that_spell_the_keys_cause_no_finding() {
         ("SELECT id FROM users WHERE lower(email) = lower($1)", "users"),
         (r#"SELECT * FROM "Order items" WHERE "Id" = $1 AND "order" = $2"#, r#""Order items"("Id", order)"#),
         ("SELECT * FROM events WHERE id = $1", "events(id)"),
-        ("SELECT e.id FROM users u FULL JOIN events e ON e.user_id = u.id WHERE u.id = $1", "events(user_id)"),
+        (
+            "SELECT e.id FROM users u FULL JOIN events e ON e.user_id = u.id WHERE u.id = $1",
+            "users(id) + events(user_id)",
+        ),
         ("SELECT * FROM people WHERE number = $1", "users(id)"),
         ("SELECT title_of($1)", "posts(id)"),
     ];
@@ -116,7 +119,7 @@ async fn check_warns_of_columns_that_cannot_match_the_captures() {
         (
             "SELECT id FROM users WHERE hash = decode($1, 'hex')",
             "users(hash)",
-            "`users.hash = decode($1, 'hex'::text)`",
+            "$1 is not the value of the column `hash`",
         ),
         (
             "SELECT email FROM posts p JOIN users u ON u.id = user_id WHERE p.id = $1",
@@ -127,6 +130,19 @@ async fn check_warns_of_columns_that_cannot_match_the_captures() {
         ("SELECT * FROM events WHERE user_id = $1", "events(id)", "did you mean \"events(user_id)\"?"),
         ("SELECT * FROM people WHERE email = $1", "users(id)", "did you mean \"users(email)\"?"),
         ("SELECT * FROM posts WHERE user_id = $1 AND id <> 0", "posts(id)", "did you mean \"posts(user_id)\"?"),
+        (
+            "SELECT title FROM users u JOIN posts ON user_id = u.id WHERE u.id = $1",
+            "users(id)",
+            "add \"public.posts(user_id)\"",
+        ),
+        ("SELECT title FROM posts JOIN people ON number = user_id WHERE id = $1", "posts(id)", "add \"public.users\""),
+        ("SELECT s.id FROM users u JOIN users s ON s.boss = u.id WHERE u.id = $1", "users(id)", "add \"users(boss)\""),
+        (
+            "SELECT title FROM posts WHERE id = $1 ORDER BY user_id",
+            "posts(id; title)",
+            "write \"posts(id; title, user_id)\"",
+        ),
+        ("SELECT id FROM posts WHERE user_id = $1 LIMIT $2", "posts(id, *)", "did you mean \"posts(user_id, *)\"?"),
     ];
     let postgres = postgres().await;
     let checked = checked(&postgres.url("postgres"), cases.iter().map(|(load, tables, _)| (*load, *tables))).await;
@@ -140,7 +156,7 @@ async fn check_refuses_several_spellings_of_a_key_also_through_a_pooler() {
         ("SELECT id FROM users WHERE lower(email) = lower($1)", "users(email)", "as in email = $1"),
         ("SELECT id FROM users WHERE email = trim($1)", "users(email)", "several spellings"),
         ("SELECT id FROM users WHERE email ILIKE $1", "users(email)", "several spellings"),
-        ("SELECT id FROM users WHERE id = $1::text::int", "users(id)", "`users.id = ($1)::integer`"),
+        ("SELECT id FROM users WHERE id = $1::text::int", "users(id)", "several spellings"),
         ("SELECT id FROM users WHERE id = $1::numeric", "users(id)", "several spellings"),
         ("SELECT id FROM users WHERE u = $1::text::uuid", "users(u)", "several spellings"),
         ("SELECT id FROM users WHERE day = $1::text::date", "users(day)", "several spellings"),
@@ -148,7 +164,7 @@ async fn check_refuses_several_spellings_of_a_key_also_through_a_pooler() {
         ("SELECT id FROM users WHERE email::int = $1", "users(email)", "several spellings"),
         (
             "SELECT title FROM users u FULL JOIN posts ON user_id = u.id WHERE u.id = $1::text::int",
-            "posts(user_id)",
+            "users + posts(user_id)",
             "several spellings",
         ),
     ];
@@ -161,7 +177,7 @@ async fn check_refuses_several_spellings_of_a_key_also_through_a_pooler() {
 }
 
 #[tokio::test]
-async fn other_spellings_are_absent_or_invalidated_if_the_query_has_no_cast() {
+async fn other_spellings_are_marked_or_invalidated_if_the_query_has_no_cast() {
     let postgres = postgres().await;
     let uuid = "123e4567-e89b-12d3-a456-426614174abc";
     postgres.sql("postgres", &format!("INSERT INTO users (id, nick, u) VALUES (7, 'Ann', '{uuid}')")).await;
@@ -177,7 +193,8 @@ async fn other_spellings_are_absent_or_invalidated_if_the_query_has_no_cast() {
         assert_eq!(shop::text(&origin, key).await.as_deref(), Some("7"), "{key}");
     }
     for key in ["id:07", "id:+7", &format!("u:{}", uuid.to_uppercase())] {
-        assert_eq!(shop::text(&origin, key).await, None, "{key}");
+        let loaded = origin.load(origin.group_of(key.as_bytes()).unwrap(), key.to_owned().into()).await.unwrap();
+        assert!(loaded.value.is_some() && loaded.is_other_spelling, "{key}");
     }
     let mut changes = origin.follow(Feed::Notify, feed::config(1, None)).unwrap();
     feed::gap(&mut changes).await;

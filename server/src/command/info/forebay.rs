@@ -59,12 +59,15 @@ pub(super) fn forebay(report: &mut Report<'_>) {
 /// The effects of changes in the database, and the state of the change feeds. Only the feed leader,
 /// the node that reads these feeds, reports their state.
 fn freshness(report: &mut Report<'_>) {
-    let Freshness { counts, delays, .. } = &report.node.freshness;
+    let Freshness { counts, delays, parts, .. } = &report.node.freshness;
     report.fields([
         ("changed_keys", counts.changed.load(Relaxed)),
         ("invalidated_entries", counts.dropped.load(Relaxed)),
         ("survived_changes", counts.survived.load(Relaxed)),
         ("late_fills", counts.late.load(Relaxed)),
+        ("reverse_lookups", counts.lookups.load(Relaxed)),
+        ("reverse_lookups_failed", counts.failed_lookups.load(Relaxed)),
+        ("keys_indexed_by_part", parts.size() as u64),
         ("change_delay_p50_us", delays.quantile(0.5)),
         ("change_delay_p99_us", delays.quantile(0.99)),
         ("change_delay_max_us", delays.quantile(1.0)),

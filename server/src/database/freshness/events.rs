@@ -1,29 +1,27 @@
 //! Applies the events of change feeds on all nodes that they concern. This runs on the feed leader.
 
+mod changes;
+
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Change as Agreed};
-use forebay_origin::{
-    Affected, AffectedKeys, Barrier, Change, Feed, FeedEvent, FeedMemory, Gap, Position, Seen, Visibility, Xid,
-};
+use forebay_origin::{Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, Gap, Lookups, Position, Visibility, Xid};
 use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{Guard, unfollowed};
+use super::{Guard, derived, unfollowed};
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::database::groups;
 use crate::engine::Engine;
-
-/// The most keys in one `FOREBAY.CHANGED` request.
-const KEYS_OF_REQUEST: usize = 256;
 
 /// Pause after the first failure to report a change. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -36,6 +34,12 @@ pub(super) struct EventHandler {
     /// Checks whether transactions are visible on the primary. `None` unless the origin is
     /// Postgres.
     visibility: Option<Visibility>,
+    /// Runs the reverse queries. `None` unless the origin is Postgres.
+    lookups: Option<Lookups>,
+    /// The transactions of the events under way, until they are visible.
+    transactions: Mutex<Vec<Xid>>,
+    /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on rules.
+    rules: tokio::sync::Mutex<[DerivedGroups; 3]>,
     invalidating: tokio::sync::Mutex<()>,
     to_invalidate: Mutex<ToInvalidate>,
     /// The feeds' checkpoints, for a node without a cluster. They are lost with the process, and so
@@ -59,6 +63,8 @@ struct ToInvalidate {
     memories: Vec<(Feed, FeedMemory)>,
     /// The new set of groups whose changes no feed reports.
     unfollowed: Option<BTreeSet<String>>,
+    /// New rules of feeds.
+    derived: Vec<(Feed, Arc<DerivedGroups>)>,
     /// The number of batches so far.
     batch: u64,
 }
@@ -69,6 +75,9 @@ impl EventHandler {
             client: Arc::new(Client::of_peers(engine.node().clock.unix_millis())),
             engine: Arc::clone(engine),
             visibility: engine.node().origin.as_ref().and_then(|origin| origin.visibility()),
+            lookups: engine.node().origin.as_ref().and_then(|origin| origin.lookups()),
+            transactions: Default::default(),
+            rules: Default::default(),
             invalidating: Default::default(),
             to_invalidate: Default::default(),
             memories: Default::default(),
@@ -103,11 +112,12 @@ impl EventHandler {
         if let (FeedEvent::Gap(Gap { after: None, .. }), Some(visibility)) = (&event, &self.visibility) {
             visibility.begin_anew();
         }
+        let earlier = if let FeedEvent::Change(change) = &event { self.begin_change(change) } else { Vec::new() };
         async move {
             match event {
                 FeedEvent::Change(change) => {
                     handler.engine.node().freshness.meter.offer(&change, Instant::now());
-                    handler.report_until_visible(&change).await;
+                    handler.report_until_visible(&change, earlier).await;
                     Handled::UpTo(change.position)
                 }
                 FeedEvent::Remember(memory) => {
@@ -135,7 +145,7 @@ impl EventHandler {
                             "changes may have been missed, so all entries of these groups are invalidated: {reason}"
                         ),
                     }
-                    if !handler.engine.node().freshness.guards.has(Guard::Gaps) {
+                    if !handler.has(Guard::Gaps) {
                         return Handled::UpTo(position);
                     }
                     handler
@@ -147,50 +157,24 @@ impl EventHandler {
         }
     }
 
-    /// Reports a change when new snapshots see its transaction. If it were reported earlier, the
-    /// next load would still read the old row, and would have to be repeated. The transaction can
-    /// stay invisible for long, for example while a synchronous replica of the database is stalled.
-    /// So after two seconds, the change is reported, and once more when it is visible. The first
-    /// report removes the outdated entry. Until the transaction is visible, a load can read the old
-    /// row once more. The second report removes that value if the owner has stored it.
-    ///
-    /// If the database has undone the transaction, the change is reported without its id, because
-    /// no load would ever see it.
-    async fn report_until_visible(&self, change: &Change) {
-        let (Some(visibility), Some(xid)) = (&self.visibility, change.xid) else {
-            return self.report(change, change.xid).await;
+    /// Makes all nodes use the latest rules of a feed.
+    pub(super) async fn agree_on_rules(&self, feed: Feed, latest: watch::Receiver<Arc<DerivedGroups>>) -> Handled {
+        let mut own = self.rules.lock().await;
+        let after = Arc::clone(&latest.borrow());
+        let before = match self.engine.node().member() {
+            Some(member) => derived::read(derived::agreed(&member.membership.state().borrow(), feed)),
+            None => std::mem::replace(&mut own[feed as usize], DerivedGroups::clone(&after)),
         };
-        let mut seen = visibility.wait_briefly(xid).await;
-        if seen == Seen::NotYet {
-            warn!(
-                "transaction {xid} is committed, but not visible yet; its keys are invalidated now, and once more when it is visible; until then, the database keeps its write-ahead log from this transaction on"
-            );
-            self.report(change, Some(xid)).await;
-            seen = visibility.wait_for(xid).await;
+        if before != *after {
+            let batch = {
+                let mut waiting = self.to_invalidate.lock();
+                waiting.groups.extend(derived::rekeyed(&before, &after));
+                waiting.derived.push((feed, after));
+                waiting.batch
+            };
+            self.apply_batch(batch).await;
         }
-        self.report(change, (seen == Seen::Visible).then_some(xid)).await;
-    }
-
-    async fn report(&self, change: &Change, xid: Option<Xid>) {
-        let xid = xid.map_or_else(|| "-".to_owned(), |xid| xid.to_string());
-        let at = change.committed_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        let at = at.map_or_else(|| "-".to_owned(), |at| at.as_micros().to_string());
-        let mut whole_groups = Vec::new();
-        for Affected { group, keys } in &change.affected {
-            match keys {
-                AffectedKeys::All => whole_groups.push(group.to_string()),
-                AffectedKeys::These(keys) => {
-                    for some in keys.chunks(KEYS_OF_REQUEST) {
-                        let head = [&b"FOREBAY.CHANGED"[..], xid.as_bytes(), at.as_bytes()];
-                        let args: Vec<&[u8]> = head.into_iter().chain(some.iter().map(Bytes::as_ref)).collect();
-                        self.run_until_done(&args).await;
-                    }
-                }
-            }
-        }
-        if !whole_groups.is_empty() {
-            self.invalidate(whole_groups, None).await;
-        }
+        Handled::UpTo(None)
     }
 
     /// Announces the groups whose changes no feed reports, and invalidates the groups `newly`.
@@ -230,8 +214,12 @@ impl EventHandler {
         match self.engine.node().member() {
             Some(member) => self.agree(&member.membership, next).await,
             None => {
-                if let (Some(unfollowed), Some(origin)) = (next.unfollowed, &self.engine.node().origin) {
+                let Some(origin) = &self.engine.node().origin else { return };
+                if let Some(unfollowed) = next.unfollowed {
                     origin.set_unfollowed(unfollowed).await;
+                }
+                for (feed, derived) in next.derived {
+                    origin.set_derived(feed, Arc::unwrap_or_clone(derived)).await;
                 }
                 if !next.groups.is_empty() {
                     groups::invalidate_alone(self.engine.node(), &next.groups).await;
@@ -248,7 +236,8 @@ impl EventHandler {
     async fn agree(&self, membership: &Membership, batch: ToInvalidate) {
         let groups: Vec<String> = batch.groups.into_iter().collect();
         let memories = batch.memories.iter().map(|(feed, memory)| (feed.as_str().to_owned(), memory.to_text()));
-        let memories = memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).collect();
+        let rules = batch.derived.iter().map(|(feed, groups)| derived::checkpoint(*feed, groups));
+        let memories = memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).chain(rules).collect();
         let concerns_entries = !groups.is_empty();
         let change = Agreed::CallIn { groups, memories };
         let epoch = until_done(|| async {
@@ -274,15 +263,19 @@ impl EventHandler {
         }
     }
 
+    fn has(&self, guard: Guard) -> bool {
+        self.engine.node().freshness.guards.has(guard)
+    }
+
     async fn run_until_done(&self, args: &[&[u8]]) {
-        match self.engine.node().freshness.guards.has(Guard::Redelivery) {
-            true => until_done(|| self.run(args)).await,
+        match self.has(Guard::Redelivery) {
+            true => drop(until_done(|| self.run(args)).await),
             false => drop(self.run(args).await),
         }
     }
 
-    /// Runs an internal command on the nodes that it concerns.
-    async fn run(&self, args: &[&[u8]]) -> Result<(), String> {
+    /// Runs an internal command on the nodes that it concerns, and returns its reply.
+    async fn run(&self, args: &[&[u8]]) -> Result<Bytes, String> {
         let node = self.engine.node();
         let mut session = Session::new(Arc::clone(&self.client), node.http_worker(), true, EntryPort::Open);
         session.is_internal = true;
@@ -296,7 +289,7 @@ impl EventHandler {
         }
         match (self.engine.still_owns(&mut session), reply.chunk().split_first()) {
             (true, Some((b'-', line))) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
-            (true, Some(_)) => Ok(()),
+            (true, Some(_)) => Ok(reply.copy_to_bytes(reply.remaining())),
             (true, None) => Err("there is no reply".to_owned()),
             (false, _) => Err("this node has lost its lease".to_owned()),
         }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::{ChangeFeed, Feed};
-use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
@@ -141,7 +141,7 @@ async fn follow(handler: &Arc<EventHandler>, feed: Feed, term: u64) {
 
 /// Applies the events of a feed, several at a time, and confirms them in order.
 async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
-    let mut handling = FuturesOrdered::new();
+    let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
     loop {
         tokio::select! {
             Some(handled) = handling.next(), if !handling.is_empty() => match handled {
@@ -149,8 +149,16 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
                 Handled::UpTo(None) => {}
                 Handled::Barrier(barrier) => events.pass(barrier),
             },
+            Ok(()) = rules.changed() => handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future()),
             event = events.next(), if handling.len() < MAX_EVENTS_AT_ONCE => match event {
-                Some(event) => handling.push_back(handler.handle(feed, event)),
+                Some(event) => {
+                    // New rules come before the events that follow them, so that a barrier waits for them.
+                    if rules.has_changed().unwrap_or_default() {
+                        rules.mark_unchanged();
+                        handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future());
+                    }
+                    handling.push_back(handler.handle(feed, event).right_future());
+                }
                 None => return,
             },
         }

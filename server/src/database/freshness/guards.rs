@@ -38,11 +38,19 @@ pub enum Guard {
     Record,
     /// EXEC changes nothing if a watched key has changed.
     Watch,
+    /// A change that names a part of a group removes the part's keys.
+    Parts,
+    /// A change of a joined row removes the keys that its reverse query finds.
+    Lookups,
+    /// A change that names no keys invalidates the whole group.
+    WholeGroups,
+    /// A key that changes would name in another spelling is not cached.
+    Spellings,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 11] = [
+    pub const ALL: [Guard; 15] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -54,6 +62,10 @@ impl Guard {
         Guard::Lease,
         Guard::Record,
         Guard::Watch,
+        Guard::Parts,
+        Guard::Lookups,
+        Guard::WholeGroups,
+        Guard::Spellings,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -70,6 +82,10 @@ impl Guard {
             Guard::Lease => "lease",
             Guard::Record => "record",
             Guard::Watch => "watch",
+            Guard::Parts => "parts",
+            Guard::Lookups => "reverse-queries",
+            Guard::WholeGroups => "whole-groups",
+            Guard::Spellings => "spellings",
         }
     }
 }

@@ -181,10 +181,7 @@ impl Memory {
         // Accept the result if the load needed no query, or if the database has no snapshots.
         let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
         let mut section = self.section(slot).lock();
-        let sees_changes = section.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)));
-        if !sees_changes && target == PRIMARY {
-            section.forget_undone(slot, key, snapshot, load.began, now);
-        }
+        let sees_changes = section.is_seen(slot, key, load, now);
         // Loads from the primary see more and more transactions. But a replica of the database may
         // lack a commit that a client has already seen. The feed may not have reported this commit
         // yet, and the entry may have been evicted since. So a load from a replica must have seen
@@ -199,6 +196,13 @@ impl Memory {
             section.remember_load(key.clone(), Loads { last: Arc::clone(snapshot), entry }, now);
         }
         admitted
+    }
+
+    /// True if a load has seen the changes of a part, whose name has this slot.
+    pub fn admits_part(&self, slot: u16, part: &[u8], load: Load<'_>, now: Instant) -> bool {
+        let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
+        let mut section = self.section(slot).lock();
+        section.is_seen(slot, part, load, now) && section.floors[place(slot)].admits(target, snapshot, load.began)
     }
 
     /// True if a load has seen all remembered changes of the key.
@@ -373,6 +377,16 @@ impl Section {
             xids.into_iter().for_each(|xid| floor.raise(xid, now));
         };
         changed.put(Bytes::copy_from_slice(key), xids, now, forget);
+    }
+
+    /// True if the load has seen the remembered changes of the key.
+    fn is_seen(&mut self, slot: u16, key: &[u8], load: Load<'_>, now: Instant) -> bool {
+        let Some(snapshot) = &load.loaded.snapshot else { return true };
+        let is_seen = self.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)));
+        if !is_seen && load.loaded.target == Some(PRIMARY) {
+            self.forget_undone(slot, key, snapshot, load.began, now);
+        }
+        is_seen
     }
 
     /// Forgets changes of the key that the primary does not know, although the load with this

@@ -38,22 +38,28 @@
 //!    feed leader reports such a commit again when it is visible.
 //! 6. *After `FOREBAY.INVALIDATE`, a read replica cannot bring the old value back.* The slot gets a
 //!    floor that only loads from read replicas have to pass, in all groups.
+//! 7. *A change that names a part of a group* is remembered under the part's name ([`parts`]). Keys
+//!    that a reverse query finds are reported with the transaction of their change, like other keys.
+//! 8. *A key that changes would name in another spelling is never stored.* Its requests use only a
+//!    load that has begun after them.
 //!
 //! An entry stays if its own load has already seen the change. So a change that is reported twice,
 //! or just after the load, causes no second load.
 
 mod changed;
 mod delays;
+pub mod derived;
 mod events;
 mod feed_leader;
 mod footprint;
 mod guards;
 mod memory;
 pub mod meter;
+pub mod parts;
 pub mod sync;
 pub mod unfollowed;
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use forebay_origin::{Feed, FeedStatus, FeedView};
 use parking_lot::Mutex;
@@ -69,6 +75,7 @@ pub use memory::{KeyHistory, Load, Memory};
 #[derive(Default)]
 pub struct Freshness {
     pub memory: Memory,
+    pub parts: parts::Parts,
     pub counts: Counts,
     /// The delays from the commit of a change to its arrival at this node, by the clocks of the
     /// database and of this node.
@@ -94,6 +101,12 @@ pub struct Counts {
     pub survived: AtomicU64,
     /// Loads that had not seen a change, and were repeated.
     pub late: AtomicU64,
+    /// The changes for which this node has finished a reverse query, as the feed leader.
+    pub lookups: AtomicU64,
+    /// Those of them that have invalidated a whole group.
+    pub failed_lookups: AtomicU64,
+    /// The most joins of these queries.
+    most_joins: AtomicUsize,
 }
 
 impl Freshness {

@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::{ClusterState, GroupsText};
-use forebay_origin::{Fault, GroupConfig, Origin, parse_groups};
+use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::{AgreedGroups, mark_for_revalidation, one_line};
-use crate::database::freshness::unfollowed;
+use crate::database::freshness::{derived, unfollowed};
 use crate::node::Node;
 
 /// Faults of the agreed groups have this text in place of a file name.
@@ -21,13 +21,15 @@ pub(super) const AGREED: &str = "agreed groups";
 pub struct Follower {
     node: Arc<Node>,
     taken: u64,
+    /// For each feed, the text of the derived rules that the node uses.
+    derived: [String; 3],
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
 }
 
 impl Follower {
     pub fn new(node: Arc<Node>) -> Follower {
-        Follower { node, taken: 0, check: JoinSet::new() }
+        Follower { node, taken: 0, derived: Default::default(), check: JoinSet::new() }
     }
 
     /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
@@ -52,10 +54,17 @@ impl Follower {
     }
 
     /// Invalidates the groups whose generation ([`super::invalidated`]) has changed.
-    async fn invalidate_changed(&self, state: &ClusterState) {
+    async fn invalidate_changed(&mut self, state: &ClusterState) {
         let Some(origin) = &self.node.origin else { return };
-        // This comes first, so that each entry of a new generation gets the short lifetime.
+        // These come first, so that each entry of a new generation is stored by the new rules.
         origin.set_unfollowed(unfollowed::agreed(state)).await;
+        for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
+            let (used, agreed) = (&mut self.derived[feed as usize], derived::agreed(state, feed));
+            if used != agreed {
+                agreed.clone_into(used);
+                origin.set_derived(feed, derived::read(agreed)).await;
+            }
+        }
         let generations = state.invalidations().generations().map(|(group, times)| (group.to_owned(), times as u16));
         let generations: HashMap<String, u16> = generations.collect();
         let newly_invalidated = self.node.groups.invalidated.newly_invalidated(&generations);

@@ -10,7 +10,9 @@ use forebay_cluster::membership::groups::{
 };
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, Change, ClusterState, Description, Member};
-use forebay_origin::{Checked, Fault, GroupConfig, MAX_GROUPS, Reads, WriteStrategy, length, parse_groups, to_toml};
+use forebay_origin::{
+    Checked, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, WriteStrategy, length, parse_groups, to_toml,
+};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tracing::info;
@@ -43,10 +45,14 @@ impl GroupsHandler for GroupsService {
     fn list(&self) -> ListedGroups {
         let used = self.node.groups.agreed();
         let agreed = self.node.cluster.as_ref().and_then(|cluster| version_of(&cluster.state().borrow()));
+        let served = self.node.origin.as_ref().map(|origin| origin.groups());
+        let rules = served.iter().flat_map(|groups| groups.rules());
+        let derived: HashMap<&str, &Derived> =
+            rules.filter_map(|it| Some((&*it.group.name, it.derived.as_deref()?))).collect();
         ListedGroups {
             agreed: agreed.unwrap_or_default(),
             used: self.node.origin.as_ref().map_or(0, |origin| origin.groups().version()),
-            groups: self.present().iter().map(listed).collect(),
+            groups: self.present().iter().map(|group| listed(group, derived.get(&*group.name).copied())).collect(),
             faults: used.faults.iter().map(one_line).collect(),
         }
     }
@@ -186,6 +192,10 @@ fn new_setting(group: &GroupConfig) -> Option<NewSetting<'_>> {
     let shape = group.as_.as_str();
     let (since, setting) = match group.as_.has_many_rows() {
         _ if group.reads == Reads::Current => (SYNC_SINCE, "reads = \"current\"".to_owned()),
+        _ if group.is_auto => (SYNC_SINCE, "invalidated_by = \"auto\"".to_owned()),
+        _ if group.invalidated_by.iter().any(|named| !named.open.is_empty()) => {
+            (SYNC_SINCE, "a `*` in invalidated_by".to_owned())
+        }
         true if group.write != WriteStrategy::None => {
             (COLLECTION_WRITES_SINCE, format!("`write` with as = \"{shape}\""))
         }
@@ -257,13 +267,15 @@ fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGroups {
     found
 }
 
-fn listed(group: &GroupConfig) -> ListedGroup {
+fn listed(group: &GroupConfig, derived: Option<&Derived>) -> ListedGroup {
+    let lines = derived.iter().flat_map(|derived| derived.sentences.iter().chain(&derived.remarks));
+    let comments: String = lines.map(|line| format!("# {}\n", line.replace(char::is_control, " "))).collect();
     ListedGroup {
         name: group.name.clone(),
         key: group.key.to_string(),
         shape: group.as_.as_str().to_owned(),
         ttl: group.ttl.map_or_else(|| "none".to_owned(), length),
-        toml: group.to_toml(),
+        toml: group.to_toml() + &comments,
     }
 }
 

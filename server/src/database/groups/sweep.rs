@@ -106,7 +106,7 @@ fn invalidated_rules<'g>(node: &Node, groups: &'g Groups, slot: u16, (db, key): 
     // Groups apply to database 0 only. Entries of pending writes are kept in another one.
     let rules = groups.rules_of(key).filter(|_| db == 0)?;
     let Rules { group, .. } = rules;
-    (!group.invalidated_by.is_empty() && node.groups.invalidated.concerns(slot, &group.name)).then_some(rules)
+    (group.change_feed().is_some() && node.groups.invalidated.concerns(slot, &group.name)).then_some(rules)
 }
 
 fn drop_entry(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
@@ -203,16 +203,21 @@ impl Search {
     }
 }
 
-/// Checks the next entries of a slot, and drops the former ones. Returns the cursor for the next
-/// call, or `None` at the end of the slot.
+/// Checks the next entries of a slot. It drops the former ones, and enters the others in the index of
+/// parts. Returns the cursor for the next call, or `None` at the end of the slot.
 fn check_some(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16, cursor: SlotCursor) -> Option<SlotCursor> {
     let groups = node.origin.as_ref()?.groups();
     let mut former: Vec<(u16, Box<[u8]>)> = Vec::new();
-    let mut seen = 0;
+    let (mut seen, has_parts) = (0, node.has_parts());
     let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
         seen += 1;
         if is_former(node, &groups, slot, (stored.db(), stored.key()), stored.filled_by()) {
             former.push((stored.db(), stored.key().into()));
+        } else if has_parts
+            && stored.db() == 0
+            && let Some(rules) = groups.rules_of(stored.key())
+        {
+            node.freshness.parts.enter(rules, stored.key());
         }
         seen < STEP
     });

@@ -75,7 +75,7 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
     let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
     let counts = &node.writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
-    let needs_entry = matches!(change.after, After::Changed { .. }) && !change.rules.group.invalidated_by.is_empty();
+    let needs_entry = matches!(change.after, After::Changed { .. }) && change.rules.group.change_feed().is_some();
     let receiver = needs_entry.then(|| turn.receiver());
     let written = origin.write_all(change.group, vec![write], &|| true).await.pop();
     match written.unwrap_or(Err(WriteError::NoStatement)) {
@@ -230,8 +230,10 @@ fn rules_to_keep(
     now: UnixMillis,
 ) -> Option<fill::Rules> {
     let rules_now = node.origin.as_ref().and_then(|origin| origin.rules(change.group, key.bytes()));
-    let rules_now = rules_now.filter(|rules| rules.group.write == WriteStrategy::Through)?;
-    let has_seen_all = rules_now.group.invalidated_by.is_empty()
+    // Only loads pass the fences of parts and spellings.
+    let rules_now =
+        rules_now.filter(|rules| rules.group.write == WriteStrategy::Through && rules.keying().is_none())?;
+    let has_seen_all = rules_now.group.change_feed().is_none()
         || snapshot_with_change(change, written).is_some_and(|snapshot| {
             node.freshness.memory.admits_written(key.slot(), key.bytes(), &snapshot, change.began, Instant::now())
         });

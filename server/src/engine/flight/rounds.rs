@@ -10,7 +10,7 @@ use forebay_store::{Fence, FillOutcome, Key, Keyspace, UnixMillis};
 
 use super::admission::Candidate;
 use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
-use crate::database::freshness::{Freshness, Guard, Load};
+use crate::database::freshness::{Freshness, Guard, Load, parts};
 use crate::engine::fill::{self, LoadOutcome};
 use crate::engine::gates;
 use crate::node::memory;
@@ -140,7 +140,12 @@ impl Inner {
             }
         };
         let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room);
+        let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let stored = match has_seen_all {
+            _ if is_other_spelling => {
+                let _kept_out = keyspace.end_load(key, fence);
+                FillOutcome::Fenced
+            }
             true => fill::store(&mut keyspace, key, loaded.value.as_ref(), rules, fence),
             false => {
                 self.node.freshness.counts.late.fetch_add(1, Relaxed);
@@ -155,7 +160,15 @@ impl Inner {
         drop(keyspace);
         let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
         let is_stored = stored == FillOutcome::Stored && rules.keeps();
-        LoadOutcome::Loaded { loaded: Arc::new(answered.loaded), group, fill: rules.fill, voided, is_stored }
+        let loaded = Arc::new(Loaded { is_other_spelling, ..answered.loaded });
+        LoadOutcome::Loaded { loaded, group, fill: rules.fill, voided, is_stored }
+    }
+
+    /// True if changes name the key in another spelling. No fence protects its loads, so each of them
+    /// counts as voided.
+    fn is_other_spelling(&self, rules: &Rules, flight: &Flight, loaded: &Loaded) -> bool {
+        let by_form = || rules.keying().is_some_and(|keying| keying.is_other_spelling(&rules.group, &flight.key));
+        (loaded.is_other_spelling || by_form()) && self.node.freshness.guards.has(Guard::Spellings)
     }
 
     /// True if the value may take memory of the cache. Evicts for it if necessary.
@@ -187,7 +200,7 @@ impl Inner {
     /// replicas, and if changes of the database invalidate the group.
     fn remove_old(&self, key: &Key<'_>, group: GroupId, mut replicated: Recorded) -> Recorded {
         let rules = || self.origin().rules(group, key.bytes());
-        let is_followed = || rules().is_some_and(|rules| !rules.group.invalidated_by.is_empty());
+        let is_followed = || rules().is_some_and(|rules| rules.group.change_feed().is_some());
         if let Some(member) = self.node.member().filter(|_| !replicated.is_empty() && is_followed()) {
             let mut keyspace = self.node.store.lock(key.slot(), self.node.clock.unix_millis());
             if keyspace.peek(key).is_some_and(|entry| entry.fill().is_some()) {
@@ -238,9 +251,10 @@ impl Inner {
     fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
         let Freshness { memory, guards, .. } = &self.node.freshness;
         let (load, now) = (Load { loaded, began }, Instant::now());
-        let is_invalidated = !group.group.invalidated_by.is_empty() || group.group.write != WriteStrategy::None;
+        let is_invalidated = group.group.change_feed().is_some() || group.group.write != WriteStrategy::None;
         memory.is_after_invalidations(slot, load, now)
             && (!is_invalidated || memory.admits(slot, &flight.key, load, guards, now))
+            && (group.derived.is_none() || parts::admits(&self.node, group, &flight.key, load, now))
     }
 }
 
@@ -283,5 +297,9 @@ impl Drop for UnderWay {
 
 /// False if the key must be loaded again.
 fn is_final(outcome: &LoadOutcome) -> bool {
-    !matches!(outcome, LoadOutcome::Loaded { voided: Some(_), .. } | LoadOutcome::Replaced)
+    match outcome {
+        // The second load has begun after the requests of the first round.
+        LoadOutcome::Loaded { voided: Some(round), loaded, .. } => loaded.is_other_spelling && *round > 0,
+        outcome => !matches!(outcome, LoadOutcome::Replaced),
+    }
 }

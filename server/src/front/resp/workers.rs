@@ -24,6 +24,7 @@ use super::scheduler::{Scheduler, Spawner};
 use super::send::unless_killed;
 use super::socket::{ClientSocket, Socket};
 use crate::client::session::Session;
+use crate::database::freshness::parts;
 use crate::database::groups;
 use crate::engine::Engine;
 use crate::start::tls::{HANDSHAKE, TlsAcceptor};
@@ -160,6 +161,7 @@ async fn run_background_work(worker: &Worker) -> Infallible {
         never = compaction::compact(node) => never,
         never = eviction::evict(node) => never,
         never = groups::revalidate_slots(node) => never,
+        never = parts::purge(node) => never,
     }
 }
 

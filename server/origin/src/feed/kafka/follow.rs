@@ -194,7 +194,7 @@ impl Follower {
             self.memory.covered.clear();
             return Err(End::Lost("no group needs the feed".to_owned()));
         }
-        let mut survey = Survey::make(control, &groups, Feed::Kafka).await?;
+        let mut survey = self.outlet.survey(control, &groups, Feed::Kafka).await?;
         describe_old_rows(&mut survey);
         self.outlet.note_coverage(&groups, Feed::Kafka, &survey);
         self.outlet.report_faults(survey.all_faults());
@@ -208,7 +208,7 @@ impl Follower {
         let named = survey.tables.keys().map(|table| (table.schema.clone().unwrap_or_default(), table.name.clone()));
         self.counted_tables = named.chain(partitions.values().flatten().cloned()).collect();
         let next_xid = self.ask(control).await?.snapshot.xmax();
-        let tables = Tables::of(&groups, &survey, &partitions, next_xid);
+        let tables = Tables::of(&survey, &partitions, next_xid);
         Ok((survey, tables))
     }
 

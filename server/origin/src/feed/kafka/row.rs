@@ -23,7 +23,6 @@ use crate::feed::mapping::{
     BoundRelation, Cell, Column, Facts, Mapped, Mapping, OldRow, Relation, RowChange, Spelling,
 };
 use crate::feed::tables::{Survey, Table};
-use crate::group::{Feed, GroupConfig};
 use crate::invalidation::TableName;
 use crate::snapshot::Xid;
 
@@ -64,8 +63,8 @@ pub(super) struct MappedMessage {
 
 impl Tables {
     /// No transaction from `next_xid` on had ended when `survey` was made.
-    pub(super) fn of(groups: &[GroupConfig], survey: &Survey, partitions: &Partitions, next_xid: Xid) -> Tables {
-        let mapping = Mapping::of(groups, Feed::Kafka);
+    pub(super) fn of(survey: &Survey, partitions: &Partitions, next_xid: Xid) -> Tables {
+        let mapping = survey.mapping.clone();
         let bound = |(name, table): (&TableName, &Table)| {
             let mut bound = Bound::of(name, table, &mapping, &survey.facts, next_xid);
             for (schema, partition) in partitions.get(name).into_iter().flatten() {

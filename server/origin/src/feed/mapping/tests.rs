@@ -51,6 +51,7 @@ fn keys(affected: Vec<Affected>) -> Vec<String> {
     let in_words = |affected: Affected| match affected.keys {
         AffectedKeys::All => vec![format!("{} *", affected.group)],
         AffectedKeys::These(keys) => keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
+        other => panic!("the groups have neither parts nor joins: {other:?}"),
     };
     affected.into_iter().flat_map(in_words).collect()
 }

@@ -113,7 +113,7 @@ impl Source for Listener {
         let settling = self.report_missed(&mut control, &survey, "the feed starts to listen", None).await?;
         let watch_every = self.outlet.config.watch_every;
         let (catalog, pace) = (CatalogWatch::new(&survey, watch_every), Pace::default());
-        let reader = Reader::new(&groups, survey.facts);
+        let reader = Reader::new(&survey);
         self.outlet.follows();
         let (collected, last_received) = (Collected::default(), Instant::now());
         let listening = Listening {
@@ -149,13 +149,13 @@ impl Listener {
     /// Looks up the tables and creates missing triggers. The feed does not cover a group if one of
     /// the group's tables still lacks its triggers.
     async fn prepare(&mut self, control: &mut PgConnection, groups: &[GroupConfig]) -> Result<Survey, End> {
-        let mut survey = Survey::make(control, groups, Feed::Notify).await?;
+        let mut survey = self.outlet.survey(control, groups, Feed::Notify).await?;
         let completed = triggers::complete(control, &self.outlet.config.name, &survey.tables).await?;
         let Completed { made, lacking, faults, is_unfinished } = completed;
         let (missed, silent) = (survey.groups_of(&made), survey.groups_of(&lacking));
         self.memory.uncover(|group| missed.contains(group) || silent.contains(group));
         survey.covered.retain(|group, _| !silent.contains(group));
-        survey.is_unfinished = is_unfinished;
+        survey.is_unfinished |= is_unfinished;
         let stamps = triggers::stamps(control, &self.outlet.config.name).await?;
         survey.add_stamps(|table, _| stamps.get(table).cloned().unwrap_or_default());
         self.outlet.note_coverage(groups, Feed::Notify, &survey);
@@ -399,7 +399,7 @@ impl Listener {
         }
         let survey = self.prepare(&mut listening.control, &groups).await?;
         listening.catalog.surveyed(&survey);
-        listening.reader.map(&groups, survey.facts.clone());
+        listening.reader.map(&survey);
         self.memory.uncover(|group| !survey.covered.contains_key(group));
         if !self.memory.lacks(&survey.covered).is_empty() {
             let settling = listening.settling.take();
@@ -417,14 +417,15 @@ struct Collected {
 }
 
 impl Reader {
-    fn new(groups: &[GroupConfig], facts: Facts) -> Self {
-        Reader { mapping: Mapping::of(groups, Feed::Notify), facts, tables: HashMap::new(), logged: LogOnce::default() }
+    fn new(survey: &Survey) -> Self {
+        let (mapping, facts) = (survey.mapping.clone(), survey.facts.clone());
+        Reader { mapping, facts, tables: HashMap::new(), logged: LogOnce::default() }
     }
 
-    /// Applies new groups and facts.
-    fn map(&mut self, groups: &[GroupConfig], facts: Facts) {
+    /// Applies new rules and facts.
+    fn map(&mut self, survey: &Survey) {
         let logged = std::mem::take(&mut self.logged);
-        *self = Reader { logged, ..Reader::new(groups, facts) };
+        *self = Reader { logged, ..Reader::new(survey) };
     }
 
     fn take(&mut self, read: &Payload, collected: &mut Collected, outlet: &Outlet) -> Result<(), String> {

@@ -12,7 +12,6 @@ use super::server::Watched;
 use super::slot::Slot;
 use crate::feed::catalog_watch::CatalogWatch;
 use crate::feed::change::Position;
-use crate::feed::mapping::Mapping;
 use crate::feed::outlet::{End, FURTHER_TABLES, connection_prefix, is_wanted};
 use crate::feed::server_state::{self, ServerState};
 use crate::feed::settling::Settling;
@@ -144,7 +143,7 @@ impl Follower {
             return Err(End::Lost(missed.reason));
         }
         stream.checks.catalog.surveyed(&survey);
-        stream.transactions.map(Mapping::of(groups.iter(), Feed::Wal), survey.facts.clone());
+        stream.transactions.map(survey.mapping.clone(), survey.facts.clone());
         self.memory.uncover(|group| !survey.covered.contains_key(group));
         if !self.memory.lacks(&survey.covered).is_empty() {
             // The publication now has all tables of these groups, so the feed receives their

@@ -23,7 +23,6 @@ use crate::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::change::{FeedMemory, Gap, Position};
-use crate::feed::mapping::Mapping;
 use crate::feed::outlet::{End, Outlet, connection_prefix, is_wanted};
 use crate::feed::settling::Settling;
 use crate::feed::tables::Survey;
@@ -111,7 +110,7 @@ impl Source for Follower {
         let session = self.start_stream(&mut control, Position::default()).await?;
         let confirmed = self.start_position(&mut control).await?;
         let checks = Checks::new(&survey, watched, self.outlet.config.watch_every);
-        transactions.map(Mapping::of(groups.iter(), Feed::Wal), survey.facts);
+        transactions.map(survey.mapping, survey.facts);
         (self.has_streamed, self.known.shut_down_at) = (true, None);
         self.outlet.follows();
         self.pump(Stream::new(control, session, transactions, Progress::from(confirmed), checks)).await
@@ -196,10 +195,10 @@ impl Follower {
         if let Some(fault) = server_fault(control).await? {
             return Err(self.outlet.refuse(fault));
         }
-        let mut survey = Survey::make(control, groups, Feed::Wal).await?;
+        let mut survey = self.outlet.survey(control, groups, Feed::Wal).await?;
         let name = self.outlet.config.name.clone();
         let mut publication = Publication::look_up(control, &name, &survey).await?;
-        survey.is_unfinished = !publication.drop_surplus(control, &name).await?;
+        survey.is_unfinished |= !publication.drop_surplus(control, &name).await?;
         if survey.tables.is_empty() {
             self.outlet.note_coverage(groups, Feed::Wal, &survey);
             self.outlet.report_faults(survey.all_faults());

@@ -13,7 +13,7 @@ use crate::fault::Fault;
 use crate::feed::address::{Address, USE_FEED_ORIGIN};
 use crate::feed::lasting::lasting_fault;
 use crate::feed::tables::Survey;
-use crate::group::{Feed, GroupConfig};
+use crate::group::Feed;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 
@@ -29,14 +29,13 @@ pub(in crate::feed) async fn start_briefly(
     control: &mut PgConnection,
     address: &Address,
     name: &str,
-    groups: &[GroupConfig],
+    survey: &Survey,
 ) -> Result<Option<Fault>, SessionError> {
     let fault = |step: &str, error: SessionError, otherwise: &str| {
         let hint = lasting_fault(&error, Feed::Wal, &address.user).map(|fault| fault.hint);
         Some(Fault::unplaced("feed", format!("{step}: {error}"), hint.unwrap_or_else(|| otherwise.to_owned())))
     };
-    let survey = Survey::make(control, groups, Feed::Wal).await?;
-    let missing = Publication::look_up(control, name, &survey).await?.missing;
+    let missing = Publication::look_up(control, name, survey).await?.missing;
     if let Err(error) = undone(control, &missing.join("; ")).await {
         let problem = format!("the publication cannot be completed: {error}");
         return Ok(Some(Fault::unplaced("feed", problem, by_admin(&missing))));

@@ -38,8 +38,13 @@ fn the_last_own_write_covers_the_earlier_ones() {
 fn only_the_load_of_an_entry_shows_which_changes_it_includes() {
     let (memory, guards, began) = (Memory::default(), Guards::default(), Instant::now());
     let key = Bytes::from_static(KEY);
-    let load =
-        |text| Loaded { value: None, took: Duration::ZERO, target: Some(PRIMARY), snapshot: Some(snapshot(text)) };
+    let load = |text| Loaded {
+        value: None,
+        took: Duration::ZERO,
+        target: Some(PRIMARY),
+        snapshot: Some(snapshot(text)),
+        is_other_spelling: false,
+    };
     let admits = |loaded: &Loaded| memory.admits(SLOT, &key, Load { loaded, began }, &guards, Instant::now());
     let changed = |xid| memory.changed(SLOT, KEY, Xid(xid), Instant::now());
     let (first, second, third) = (load("10:10:"), load("20:20:"), load("30:30:"));
@@ -72,8 +77,13 @@ fn a_change_that_the_database_has_undone_costs_one_more_load() {
     let (memory, guards, key) = (Memory::default(), Guards::default(), Bytes::from_static(KEY));
     let start = Instant::now();
     let at = |millis| start + Duration::from_millis(millis);
-    let loaded =
-        Loaded { value: None, took: Duration::ZERO, target: Some(PRIMARY), snapshot: Some(snapshot("50:50:")) };
+    let loaded = Loaded {
+        value: None,
+        took: Duration::ZERO,
+        target: Some(PRIMARY),
+        snapshot: Some(snapshot("50:50:")),
+        is_other_spelling: false,
+    };
     let admits = |began, now| memory.admits(SLOT, &key, Load { loaded: &loaded, began: at(began) }, &guards, at(now));
     memory.changed(SLOT, KEY, Xid(900), at(10));
     assert!(!admits(5, 20) && !admits(6, 21), "these loads began before the report, so they prove nothing");

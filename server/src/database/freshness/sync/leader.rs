@@ -1,5 +1,7 @@
 //! The feed leader's part of a wait for commits.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use forebay_origin::{BarrierError, Feed};
 use futures_util::future::try_join;
 
@@ -21,7 +23,7 @@ pub(super) async fn wait_as_leader(node: &Node, scope: Scope) -> Result<(), Sync
     if user_of(Feed::Wal).or(user_of(Feed::Notify)).is_none() {
         return Err(SyncError::NoFeed);
     }
-    let barrier = async |feed| if user_of(feed).is_some() { await_barrier(node, feed).await } else { Ok(()) };
+    let barrier = async |feed| if user_of(feed).is_some() { await_barriers(node, feed).await } else { Ok(()) };
     try_join(barrier(Feed::Wal), barrier(Feed::Notify)).await.map(drop)
 }
 
@@ -34,6 +36,21 @@ async fn await_agreed_groups(node: &Node) -> Result<(), SyncError> {
     }
     let mut epochs = node.changes.subscribe();
     epochs.wait_for(|epoch| *epoch >= state.epoch()).await.map(drop).map_err(|_| SyncError::NoLeader)
+}
+
+/// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The
+/// next barrier covers that commit. Its own reverse query has fewer joins, so the repetitions end.
+async fn await_barriers(node: &Node, feed: Feed) -> Result<(), SyncError> {
+    let (counts, mut repetitions) = (&node.freshness.counts, 0);
+    loop {
+        let before = counts.lookups.load(Relaxed);
+        let outcome = await_barrier(node, feed).await;
+        let is_passed = matches!(outcome, Ok(()) | Err(SyncError::Unfollowed { .. }));
+        if !is_passed || counts.lookups.load(Relaxed) == before || repetitions >= counts.most_joins.load(Relaxed) {
+            return outcome;
+        }
+        repetitions += 1;
+    }
 }
 
 async fn await_barrier(node: &Node, feed: Feed) -> Result<(), SyncError> {

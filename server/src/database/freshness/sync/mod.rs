@@ -10,6 +10,7 @@
 //!    The fences keep older loads out ([`super`]).
 //! 3. A former feed leader may have died before all members had applied its last invalidation of a
 //!    group. So a barrier also waits until all members have reached the cluster's present epoch.
+//! 4. If reverse queries have run meanwhile, further barriers follow ([`leader`]).
 //!
 //! A feed leader that was replaced meanwhile is no danger. It passes a barrier only after it has
 //! read and applied the changes itself.

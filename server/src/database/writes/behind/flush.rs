@@ -346,12 +346,13 @@ fn keep(
     let rules_now = node.origin.as_ref().zip(item.group).and_then(|(origin, group)| origin.rules(group, key.bytes()));
     let Some(rules_now) = rules_now.filter(|rules| rules.group.write == WriteStrategy::Behind) else { return false };
     let deadline = keyspace.deadline(key);
-    let has_seen_all = rules_now.group.invalidated_by.is_empty()
+    let has_seen_all = rules_now.group.change_feed().is_none()
         || written.snapshot.as_ref().is_some_and(|snapshot| {
             node.freshness.memory.admits_written(key.slot(), key.bytes(), snapshot, began, Instant::now())
         });
     let has_row = written.rows > 0;
-    if !has_row || !has_seen_all || rules_now.group.as_ == Shape::List {
+    // Only loads pass the fences of parts and spellings.
+    if !has_row || !has_seen_all || rules_now.keying().is_some() || rules_now.group.as_ == Shape::List {
         return false;
     }
     let rules = fill::rules(&rules_now, true, Duration::ZERO, keyspace.now()).until(deadline.flatten());

@@ -2,7 +2,7 @@ use super::*;
 use crate::feed::change::AffectedKeys;
 use crate::feed::kafka::message::NamedXid;
 use crate::feed::mapping::ColumnFact;
-use crate::group::Shape;
+use crate::group::{Feed, GroupConfig, Shape};
 use crate::pattern::KeyPattern;
 
 /// The next transaction id at the time when the feed looks up the tables.
@@ -28,7 +28,7 @@ fn invalidated_by<const N: usize>(
         (group.feed, group.invalidated_by) = (Some(Feed::Kafka), vec![table.parse().unwrap()]);
         group
     });
-    let mut survey = Survey::default();
+    let mut survey = Survey { mapping: Mapping::of(&groups, Feed::Kafka), ..Survey::default() };
     for column in ["id", "product_id"] {
         survey.facts.insert("public", "prices", column, ColumnFact { type_oid: 20, spelling: Spelling::Integer });
     }
@@ -40,11 +40,14 @@ fn invalidated_by<const N: usize>(
         NamedXid::Full(number) => Xid(number),
         NamedXid::Low(number) => Xid(number.into()),
     });
-    let tables = |next_xid| Tables::of(&groups, &survey, &Partitions::new(), next_xid);
+    let tables = |next_xid| Tables::of(&survey, &Partitions::new(), next_xid);
     let mut refreshed = tables(LOOKED_UP_AT);
     refreshed.refresh(tables(Xid(u64::MAX)));
     let taken = refreshed.take(&message, xid, &mut gathered);
     let in_words = gathered.take().into_iter().flat_map(|affected| match affected.keys {
+        other @ (AffectedKeys::Parts(_) | AffectedKeys::Rows(..)) => {
+            panic!("the groups have neither parts nor joins: {other:?}")
+        }
         AffectedKeys::All => vec![format!("{} *", affected.group)],
         AffectedKeys::These(keys) => keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
     });

@@ -85,7 +85,7 @@ fn a_large_transaction_comes_in_parts_and_only_the_last_part_has_a_position() {
             Output::Change(Change { xid: Some(Xid(xid)), affected, position, .. }) if *xid == EPOCH + 5 => {
                 let keys = affected.iter().map(|affected| match &affected.keys {
                     AffectedKeys::These(keys) => keys.len(),
-                    AffectedKeys::All => panic!("every row has its key"),
+                    _ => panic!("every row has its key"),
                 });
                 (keys.sum(), *position)
             }

@@ -1,0 +1,166 @@
+//! `invalidated_by = "auto"` in a cluster. Random queries are compared with their results in psql.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::generated::{Group, ROLE, World};
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::sizes;
+
+use crate::derived::{FILMS, films, page};
+use crate::sync::SYNC;
+
+/// The rounds of writes in one world. One of them also has a migration.
+const STEPS: usize = 8;
+
+/// The words of each kind of rule in `FOREBAY.EXPLAIN`.
+const KINDS: [&str; 5] = ["removes the key ", "*", "found through", "cached only with", "every key"];
+
+struct Bench {
+    cluster: Cluster,
+    clients: Vec<Connection>,
+    admin: Psql,
+    app: Psql,
+    /// The number of queries with each kind of rule.
+    kinds: BTreeMap<&'static str, usize>,
+    compared: usize,
+    _database: Database,
+}
+
+impl Bench {
+    fn start() -> Bench {
+        let database = Database::start_with(ROLE, &[("jit", "off")]);
+        let url = database.url().replace("postgres@", "app@");
+        let options = ClusterOptions::with(&format!("--origin {url} --origin-load-timeout 30s"));
+        let cluster = Cluster::start(options);
+        let clients = cluster.nodes.iter().map(|node| node.connect()).collect();
+        let (admin, app) = (Psql::open(&database.url()), Psql::open(&url));
+        Bench { cluster, clients, admin, app, kinds: BTreeMap::new(), compared: 0, _database: database }
+    }
+
+    /// Returns the first difference between the cache and psql.
+    fn run(&mut self, mut world: World, feed: &str) -> Result<(), String> {
+        let mut history = vec![world.creation()];
+        self.admin.run(&history[0]).expect("the database answers");
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, world.toml(feed)).expect("the file is written");
+        let path = file.path().to_str().expect("a path");
+        self.cluster.forebay(0, &["groups", "apply", "--unchecked", path]).expect("the groups are valid");
+        let prepare = |group: &Group| format!("PREPARE {} AS {};", group.name, group.truth());
+        self.app.run(&format!("DEALLOCATE ALL; {}", world.groups.iter().map(prepare).collect::<String>()));
+        let (mut compared, keys) = (Ok(()), world.groups.iter().flat_map(Group::keys).collect::<Vec<_>>());
+        for step in 0..=STEPS {
+            let migration = if step == STEPS / 2 { world.migration() } else { String::new() };
+            history.push(if step == 0 { String::new() } else { world.writes() + &migration });
+            self.write_beside_reads(&history[step + 1], &keys);
+            compared = self.compare(&world.groups, step);
+            if compared.is_err() {
+                break;
+            }
+        }
+        self.count_kinds(&world.groups);
+        self.admin.run(&world.removal()).expect("the database answers");
+        compared.map_err(|difference| format!("{difference}\nfeed {feed}, after:\n{}", history.join("\n")))
+    }
+
+    /// Loads are under way while the changes arrive.
+    fn write_beside_reads(&mut self, sql: &str, keys: &[String]) {
+        let (is_done, mut reader) = (AtomicBool::new(false), self.cluster.nodes[0].connect());
+        let synced = thread::scope(|scope| {
+            scope.spawn(|| {
+                for key in keys.iter().cycle().step_by(11).take_while(|_| !is_done.load(Relaxed)) {
+                    reader.pipeline(&["FOREBAY.INVALIDATE", "GET"].map(|name| vec![name.to_owned(), key.clone()])).ok();
+                }
+            });
+            self.admin.run(sql);
+            // The feed may still wait to try again, after the last world has lost its tables.
+            let is_synced = eventually(Duration::from_secs(60), || self.clients[1].command(SYNC) == Reply::ok());
+            is_done.store(true, Relaxed);
+            is_synced
+        });
+        assert!(synced, "{}", self.clients[1].command(SYNC));
+    }
+
+    fn compare(&mut self, groups: &[Group], step: usize) -> Result<(), String> {
+        for (place, group) in groups.iter().enumerate() {
+            let (keys, client) = (group.keys(), &mut self.clients[(place + step) % 3]);
+            let cached =
+                client.pipeline(&keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect::<Vec<_>>());
+            let truth = self.app.run(&format!("EXECUTE {}", group.name)).expect("the database answers");
+            assert_eq!(truth.len(), keys.len(), "psql refuses {}", group.truth());
+            for ((key, cached), truth) in keys.iter().zip(cached.expect("the node replies")).zip(truth) {
+                self.compared += 1;
+                if cached != if truth == "nil" { Reply::NilBulk } else { Reply::bulk(&truth) } {
+                    let explained = client.command(&format!("FOREBAY.EXPLAIN {key}"));
+                    return Err(format!("{key} is {cached}, but psql has {truth}\n{explained}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_kinds(&mut self, groups: &[Group]) {
+        for group in groups {
+            let explained = self.clients[0].command(&format!("FOREBAY.EXPLAIN {}", group.keys()[0]));
+            let facts = explained.items().expect("facts");
+            let rules = facts.iter().skip_while(|fact| fact.words() != "rules").nth(1).expect("rules").words();
+            for kind in KINDS {
+                *self.kinds.entry(kind).or_default() += usize::from(rules.contains(kind));
+            }
+        }
+    }
+
+    fn set_guard(&mut self, guard: &str, is_on: u8) {
+        for client in &mut self.clients {
+            assert_eq!(client.command(&format!("DEBUG GUARD {guard} {is_on}")), Reply::ok());
+        }
+    }
+}
+
+#[test]
+fn every_key_of_random_queries_equals_its_result_in_psql() {
+    let (mut bench, seed, queries) = (Bench::start(), sizes::seed(), sizes::queries());
+    let per_world = (queries / 4).min(50);
+    for number in 0..queries / per_world {
+        let outcome = bench.run(World::new(seed, number, per_world), ["wal", "notify"][number % 2]);
+        outcome.unwrap_or_else(|difference| panic!("{difference}"));
+    }
+    println!("{queries} queries, {} values compared, no difference; rules: {:?}", bench.compared, bench.kinds);
+    assert!(bench.kinds.values().all(|queries| *queries > 0), "a kind of rule was not tested");
+}
+
+#[test]
+fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
+    let (mut bench, mut numbers, seed) = (Bench::start(), 0..60, sizes::seed());
+    for guard in ["drop", "parts", "reverse-queries", "spellings", "whole-groups"] {
+        bench.set_guard(guard, 0);
+        let difference = numbers.find_map(|number| bench.run(World::new(seed, number, 20), "wal").err());
+        let difference = difference.unwrap_or_else(|| panic!("no old value without the guard {guard}"));
+        assert!(!difference.contains(" is (error)") && !difference.contains(" is -"), "{difference}");
+        println!("without {guard}: {}", difference.lines().next().unwrap_or_default());
+        bench.set_guard(guard, 1);
+    }
+}
+
+#[test]
+fn a_new_owner_finds_the_keys_of_a_part_that_it_has_not_loaded() {
+    let database = Database::start(FILMS);
+    let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &films("wal")));
+    let mut client = cluster.nodes[2].connect();
+    assert_eq!(client.command(SYNC), Reply::ok());
+    let mut pages = |customer| (0..40).map(|number| page(&mut client, customer, number)).collect::<Vec<_>>();
+    let (first, other) = (pages(1), pages(2));
+    cluster.nodes[0].kill();
+    database.sql("INSERT INTO payment SELECT 100000 + i, 1, i FROM generate_series(1, 400) i");
+    let mut control = cluster.nodes[1].connect();
+    assert!(eventually(Duration::from_secs(60), || control.command(SYNC) == Reply::ok()));
+    assert!(pages(1).iter().zip(&first).all(|(new, old)| new != old && !new.is_nil()), "an old page has stayed");
+    assert_eq!(pages(2), other);
+}

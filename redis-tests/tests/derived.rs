@@ -1,0 +1,263 @@
+//! `invalidated_by = "auto"`, and `*` in a list: a change removes the keys that it affects, and few
+//! others. The tables have the shapes and sizes of those in the sample database pagila.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::Forebay;
+
+use crate::check::check;
+use crate::sync::SYNC;
+
+pub(crate) const FILMS: &str = "
+CREATE TABLE film (film_id int PRIMARY KEY, title text, views int);
+CREATE TABLE actor (actor_id int PRIMARY KEY, name text);
+CREATE TABLE film_actor (actor_id int, film_id int, PRIMARY KEY (actor_id, film_id));
+CREATE TABLE customer (store_id int, customer_id int PRIMARY KEY, email text);
+CREATE TABLE payment (payment_id int PRIMARY KEY, customer_id int, amount int);
+CREATE INDEX ON film_actor (film_id); CREATE INDEX ON payment (customer_id); CREATE INDEX ON customer (lower(email));
+ALTER TABLE film REPLICA IDENTITY FULL; ALTER TABLE customer REPLICA IDENTITY FULL; ALTER TABLE payment REPLICA IDENTITY FULL;
+INSERT INTO film SELECT i, 'film ' || i, 0 FROM generate_series(1, 1000) i;
+INSERT INTO actor SELECT i, 'actor ' || i FROM generate_series(0, 199) i;
+INSERT INTO film_actor SELECT (i + 37 * n) % 200, i FROM generate_series(1, 1000) i, generate_series(1, 4) n;
+INSERT INTO customer SELECT i % 2, i, 'User' || i || '@x' FROM generate_series(1, 599) i;
+INSERT INTO payment SELECT i, i % 599 + 1, i FROM generate_series(1, 16000) i;
+ANALYZE;
+";
+
+fn group(name: &str, key: &str, load: &str, more: &str) -> String {
+    format!(
+        "[[group]]\nname = '{name}'\nkey = '{key}'\nload = '''{load} '''\nas = 'string'\nabsent_ttl = '1h'\n{more}\n"
+    )
+}
+
+const PAGE: &str = "SELECT string_agg(amount::text, ' ') FROM (SELECT amount FROM payment WHERE customer_id = $1 \
+                    ORDER BY payment_id DESC LIMIT 10 OFFSET 10 * $2) p HAVING count(*) > 0";
+
+pub(crate) fn films(feed: &str) -> String {
+    let auto = format!("invalidated_by = 'auto'\nfeed = '{feed}'");
+    let film = "SELECT title || ': ' || string_agg(name, ', ' ORDER BY name) FROM film LEFT JOIN film_actor USING (film_id) \
+                LEFT JOIN actor USING (actor_id) WHERE film_id = $1 GROUP BY title";
+    let of_tenant = "SELECT email FROM customer WHERE store_id = $1 AND customer_id = $2";
+    [
+        group("film", "film:{id}", film, &auto),
+        group("feed", "feed:{customer}:{page}", PAGE, &auto),
+        group("customer", "t:{tenant}:customer:{id}", of_tenant, &auto),
+        group("email", "email:{address}", "SELECT customer_id FROM customer WHERE lower(email) = lower($1)", &auto),
+    ]
+    .concat()
+}
+
+pub(crate) fn page(client: &mut Connection, customer: usize, number: usize) -> Reply {
+    client.command(&format!("GET feed:{customer}:{number}"))
+}
+
+struct Store {
+    server: Forebay,
+    client: Connection,
+    database: Database,
+}
+
+impl Store {
+    fn start(groups: &str) -> Store {
+        let database = Database::start(FILMS);
+        let server = Forebay::with_database(&database, groups, &["--origin-load-timeout", "30s"]);
+        let mut client = server.connect();
+        assert_eq!(client.command(SYNC), Reply::ok());
+        Store { server, client, database }
+    }
+
+    fn commit(&mut self, sql: &str) {
+        self.database.sql(sql);
+        assert_eq!(self.client.command(SYNC), Reply::ok());
+    }
+
+    fn get(&mut self, key: &str) -> Reply {
+        self.client.command(&format!("GET {key}"))
+    }
+
+    fn figure(&mut self, name: &str) -> u64 {
+        self.client.figure("forebay", name)
+    }
+
+    /// The number of values that `sql` changes, and the number of keys that are loaded again.
+    fn effect(&mut self, keys: &[String], sql: &str) -> (usize, u64) {
+        let reads: Vec<Vec<String>> = keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect();
+        let before = self.client.pipeline(&reads).expect("the node replies");
+        self.commit(sql);
+        let loads = self.figure("loads");
+        let after = self.client.pipeline(&reads).expect("the node replies");
+        (before.iter().zip(&after).filter(|(old, new)| old != new).count(), self.figure("loads") - loads)
+    }
+}
+
+#[test]
+fn a_change_removes_the_keys_whose_values_it_changes() {
+    let all_films: Vec<String> = (1..=1000).map(|id| format!("film:{id}")).collect();
+    let pages: Vec<String> = (0..1198).map(|place| format!("feed:{}:{}", place / 2 + 1, place % 2)).collect();
+    let of_tenant: Vec<String> = (1..300).map(|id| format!("t:0:customer:{}", 2 * id)).collect();
+    let emails: Vec<String> = (1..=599).map(|id| format!("email:user{id}@x")).chain(["email:new@x".into()]).collect();
+    for feed in ["wal", "notify"] {
+        let mut store = Store::start(&films(feed));
+        for (keys, sql, changed) in [
+            (&all_films, "UPDATE actor SET name = 'new' WHERE actor_id = 7", 20),
+            (&all_films, "DELETE FROM actor WHERE actor_id = 8; DELETE FROM film_actor WHERE actor_id = 8", 20),
+            (&all_films, "UPDATE film SET views = views + 1", 0),
+            (&pages, "INSERT INTO payment VALUES (20000, 5, 1)", 2),
+            (&of_tenant, "UPDATE customer SET email = 'other' WHERE customer_id = 1", 0),
+            (&emails, "UPDATE customer SET email = 'New@X' WHERE customer_id = 2", 2),
+        ] {
+            let effect = store.effect(keys, sql);
+            println!("{feed}: {sql}: {} values changed, {} of {} keys loaded again", effect.0, effect.1, keys.len());
+            assert_eq!(effect, (changed, changed as u64), "{feed}: {sql}");
+        }
+    }
+}
+
+#[test]
+fn other_spellings_are_answered_and_not_cached() {
+    let by_hand =
+        group("title", "title:{id}", "SELECT title FROM film WHERE film_id = $1", "invalidated_by = ['film(film_id)']");
+    let mut store = Store::start(&(films("wal") + &by_hand));
+    for _ in 0..2 {
+        assert_eq!([store.get("email:USER3@x"), store.get("title:007")], [Reply::bulk("3"), Reply::bulk("film 7")]);
+    }
+    assert_eq!(store.client.command("DBSIZE"), Reply::Integer(0));
+    store.commit("UPDATE customer SET email = 'x' WHERE customer_id = 3; UPDATE film SET title = 'new'");
+    assert_eq!([store.get("email:USER3@x"), store.get("title:007")], [Reply::NilBulk, Reply::bulk("new")]);
+    assert!(
+        store.client.command("APPEND title:007 x").words().contains("can only be read"),
+        "a write would keep the value"
+    );
+}
+
+#[test]
+fn a_part_covers_loads_under_way_absent_entries_and_written_values() {
+    let slow = format!("{PAGE} AND (SELECT count(*) FROM pg_advisory_xact_lock_shared(1)) > 0");
+    let mut store =
+        Store::start(&group("feed", "feed:{customer}:{page}", &slow, "invalidated_by = ['payment(customer_id, *)']"));
+    assert_eq!(store.get("feed:1:3"), Reply::NilBulk);
+    assert_eq!(store.client.command("SET feed:1:4 written"), Reply::ok());
+    let mut locker = Psql::open(&store.database.url());
+    locker.run("SELECT pg_advisory_lock(1)").expect("the database answers");
+    let mut reader = store.server.connect();
+    let under_way = thread::spawn(move || page(&mut reader, 1, 0));
+    store.database.await_sql("SELECT count(*) FROM pg_locks WHERE NOT granted", "1");
+    store.commit("INSERT INTO payment SELECT 20000 + i, 1, 0 FROM generate_series(1, 50) i");
+    drop(locker);
+    under_way.join().expect("the load ends");
+    for number in [0, 3, 4] {
+        assert_eq!(page(&mut store.client, 1, number), Reply::bulk("0 0 0 0 0 0 0 0 0 0"), "page {number}");
+    }
+    assert_eq!(store.figure("keys_indexed_by_part"), 3);
+}
+
+#[test]
+fn the_index_of_parts_forgets_keys_that_have_left_the_cache() {
+    let mut store = Store::start(&films("notify"));
+    for number in 0..5 {
+        page(&mut store.client, 1, number);
+    }
+    assert_eq!(store.client.command("DEL feed:1:0 feed:1:1"), Reply::Integer(2));
+    assert!(eventually(Duration::from_secs(90), || store.figure("keys_indexed_by_part") == 3));
+}
+
+#[test]
+fn a_reverse_query_that_waits_for_a_lock_invalidates_the_whole_group() {
+    let mut store = Store::start(&films("wal"));
+    let before = store.get("film:1");
+    let mut locker = Psql::open(&store.database.url());
+    locker.run("BEGIN; LOCK film_actor").expect("the database answers");
+    store.commit("UPDATE actor SET name = 'new' WHERE actor_id = 38");
+    drop(locker);
+    assert_ne!(store.get("film:1"), before);
+    assert_eq!(store.figure("reverse_lookups_failed"), 1);
+}
+
+#[test]
+fn check_explain_and_show_print_the_rules() {
+    let mut store = Store::start(&films("wal"));
+    store.commit("ALTER TABLE film_actor DROP CONSTRAINT film_actor_pkey, ADD PRIMARY KEY (film_id, actor_id)");
+    store.commit("ALTER TABLE payment REPLICA IDENTITY DEFAULT");
+    let checked = check(&store.database.url(), &films("wal"));
+    assert!(checked.is_right, "{}", checked.complaints);
+    let through = "a change of public.actor removes the keys film:{film_id} found through public.film_actor";
+    let index = "CREATE INDEX ON public.film_actor (actor_id);";
+    for words in [
+        through,
+        "a change of public.film removes the key film:{film_id}",
+        "a change of public.payment removes the keys feed:{customer_id}:*",
+        "a change of public.customer removes the key email:{lower(email)}",
+        "a key is cached only with {address} in lower case",
+    ] {
+        assert!(checked.sql.contains(words), "{words} is missing in {}", checked.sql);
+    }
+    for words in [index, "ALTER TABLE public.payment REPLICA IDENTITY FULL"] {
+        assert!(checked.complaints.contains(words), "{words} is missing in {}", checked.complaints);
+    }
+    let explained = store.client.command("FOREBAY.EXPLAIN film:1").to_string();
+    for text in [explained, store.server.administer(&["groups", "show", "film"]).expect("the group")] {
+        assert!(text.contains(through) && text.contains(index), "{text}");
+    }
+}
+
+#[test]
+fn a_query_with_a_blind_spot_needs_a_ttl() {
+    let database = Database::start(&format!(
+        "{FILMS} CREATE MATERIALIZED VIEW top AS SELECT film_id FROM film LIMIT 9;
+         CREATE FUNCTION cast_of(int) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT count(*) FROM film_actor WHERE film_id = $1'"
+    ));
+    let load =
+        "SELECT concat(cast_of(film_id), now(), current_date) FROM film JOIN top USING (film_id) WHERE film_id = $1";
+    let spots =
+        ["the function cast_of()", "the function now()", "the current time", "the materialized view public.top"];
+    let refused = check(&database.url(), &group("film", "film:{id}", load, "invalidated_by = 'auto'"));
+    let accepted = check(&database.url(), &group("film", "film:{id}", load, "invalidated_by = 'auto'\nttl = '1m'"));
+    assert!(!refused.is_right && refused.complaints.contains("give the group a `ttl`") && accepted.is_right);
+    for spot in spots {
+        assert!(refused.complaints.contains(spot) && accepted.sql.contains(spot), "{spot}: {}", refused.complaints);
+    }
+}
+
+#[test]
+#[ignore = "measures time: run it by make show-freshness"]
+fn the_cost_of_derived_rules() {
+    let mut store = Store::start(&films("wal"));
+    let mut psql = Psql::open(&store.database.url());
+    for (kind, key, sql) in [
+        ("a key", "film:1", "UPDATE film SET title = 'N' WHERE film_id = 1"),
+        ("a part", "feed:1:0", "INSERT INTO payment VALUES (20000 + N, 1, N)"),
+        ("a reverse query", "film:1", "UPDATE actor SET name = 'N' WHERE actor_id = 38"),
+    ] {
+        let mut delay = |round: usize| {
+            let old = store.get(key);
+            psql.run(&sql.replace(" N", &format!(" {round}")).replace("'N'", &format!("'{round}'")));
+            let committed = Instant::now();
+            while store.get(key) == old {}
+            committed.elapsed()
+        };
+        let mut delays: Vec<Duration> = (0..500).map(&mut delay).collect();
+        delays.sort();
+        println!("{kind}: the new value is read after {:.1?} (median), {:.1?} (99 %)", delays[250], delays[495]);
+    }
+    let time = "SELECT round((1000 * sum(total_exec_time) / sum(calls))::numeric) FROM pg_stat_statements WHERE query LIKE 'SELECT DISTINCT changed%'";
+    println!("a reverse query for 20 films runs for {} µs in Postgres", store.database.sql(time));
+
+    let (mut reads, mut loads, began) = (0, 0, Instant::now());
+    for insert in 0..100 {
+        psql.run(&format!("INSERT INTO payment VALUES (30000 + {insert}, {insert} + 1, 1)"));
+        while began.elapsed() < Duration::from_millis(200) * (insert + 1) {
+            page(&mut store.client, reads % 1198 / 2 + 1, reads % 2);
+            reads += 1;
+            loads = if reads == 1198 { store.figure("loads") } else { loads };
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+    let hits = 1.0 - (store.figure("loads") - loads) as f64 / (reads - 1198) as f64;
+    println!("the paged feed at five inserts a second: {:.1} % hits in {} reads", 100.0 * hits, reads - 1198);
+}

@@ -1,0 +1,87 @@
+//! Gets the tree of a group's query from Postgres, and walks through it.
+//!
+//! Postgres shows a tree only for a stored query. So the query becomes a temporary view, in a
+//! transaction that is rolled back. The query is not run, and no plan is made. Each message leaves
+//! the session as it was, because a pooler may share it.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::schema::Schema;
+use super::tree::Tree;
+use super::walk::{CAPTURES, Walked, walk};
+use crate::connect::{Database, Purpose, classified};
+use crate::feed::Spelling;
+use crate::group::GroupConfig;
+use crate::placeholder::Query;
+use crate::postgres::{Catalog, place_among};
+use crate::session::SessionError;
+
+/// The time limit for the login, and for one group.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// A feed reads no changes while it derives rules, so it does not wait long for a migration.
+const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
+
+/// A session at the primary, with the role and the search path of the loads.
+pub(super) struct Analyst {
+    session: Catalog,
+    schema: Schema,
+}
+
+/// The type of a parameter: its name in SQL, its name in `pg_type`, and true for an enum.
+type ParameterType = (String, String, bool);
+
+impl Analyst {
+    pub(super) async fn connect(url: &str) -> Result<Analyst, SessionError> {
+        let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
+        let login = database.log_in(Purpose::primary(TIME_LIMIT)).await.map_err(classified)?;
+        Ok(Analyst { session: Catalog::of(login, TIME_LIMIT).await?.with(SETTINGS), schema: Schema::default() })
+    }
+
+    pub(super) async fn close(self) {
+        self.session.close().await;
+    }
+
+    /// # Errors
+    /// When Postgres does not answer or refuses the query, and when the query is too complex.
+    pub(super) async fn walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
+        let late = |_| SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}"));
+        tokio::time::timeout(TIME_LIMIT, self.ask_and_walk(group)).await.map_err(late)?
+    }
+
+    async fn ask_and_walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
+        let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
+        let types = self.parameter_types(&query).await?;
+        let captures = || (1..=group.key.names().len()).map(|number| (number, types.get(&number)));
+        let nulls = captures().map(|(number, of)| format!("NULL::{} AS c{number}", of.map_or("text", |of| &of.0)));
+        let sql = format!(
+            "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
+             SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user)) \
+             FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
+            nulls.collect::<Vec<_>>().join(", "),
+            query.replace(|number| format!("{CAPTURES}.c{number}")),
+        );
+        let (tree, role): (Tree, u32) = self.session.json_and_roll_back(&sql).await?;
+        self.schema.complete(&mut self.session, &tree).await?;
+        let spelling = |of: &ParameterType| Spelling::of(&of.1, of.2);
+        let spellings: Vec<Spelling> = captures().map(|(_, of)| of.map_or(Spelling::Ambiguous, spelling)).collect();
+        let query = tree.items().first().unwrap_or(&tree);
+        walk(query, &spellings, role, &self.schema).map_err(|reason| SessionError::unfit(reason, ""))
+    }
+
+    /// The type of each capture that the query uses, by its number from 1.
+    async fn parameter_types(&mut self, query: &Query) -> Result<HashMap<usize, ParameterType>, SessionError> {
+        let used = query.used();
+        let numbered = query.replace(|number| format!("${}", place_among(&used, number)));
+        // A cancelled transaction can leave its statement in the session, so no name is used twice.
+        let name = format!("forebay_{:016x}", rand::random::<u64>());
+        let sql = format!(
+            "PREPARE {name} AS {numbered}\n; \
+             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), t.typname, t.typtype = 'e') \
+             FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid ORDER BY n)) \
+             FROM pg_catalog.pg_prepared_statements WHERE name = '{name}'; DEALLOCATE {name}"
+        );
+        Ok(used.iter().copied().zip(self.session.json::<Vec<ParameterType>>(&sql).await?).collect())
+    }
+}
