@@ -200,7 +200,8 @@ fn check_explain_and_show_print_the_rules() {
     for words in [index, "ALTER TABLE public.payment REPLICA IDENTITY FULL"] {
         assert!(checked.complaints.contains(words), "{words} is missing in {}", checked.complaints);
     }
-    let explained = store.client.command("FOREBAY.EXPLAIN film:1").to_string();
+    let explained =
+        String::from_utf8(store.client.call(&["FOREBAY.EXPLAIN", "film:1"]).expect("a reply")).expect("text");
     for text in [explained, store.server.administer(&["groups", "show", "film"]).expect("the group")] {
         assert!(text.contains(through) && text.contains(index), "{text}");
     }

@@ -52,7 +52,7 @@ impl Shop {
     }
 
     fn commit(&mut self, sql: &str) {
-        assert_eq!(self.psql.run(&format!("{sql};\n\\echo :ERROR")), Some(vec!["false".to_owned()]), "{sql}");
+        assert_eq!(self.psql.run(&format!("{sql};\n\\echo :ERROR\n")), Some(vec!["false".to_owned()]), "{sql}");
     }
 
     fn get_after_sync(&mut self, key: &str) -> Reply {
@@ -170,7 +170,7 @@ fn sync_says_why_it_cannot_wait() {
 #[test]
 fn concurrent_calls_and_pipelines_share_their_waits() {
     for feed in FEEDS {
-        let mut shop = Shop::start(&groups(feed), &["--origin-timeout", "60s"]);
+        let mut shop = Shop::start(&groups(feed), &["--origin-load-timeout", "60s"]);
         let (mut herd, before) = (Herd::gather(shop.server.address(), sizes::herd()), shop.syncs(feed));
         let stopped = Stopped::sender(&shop.database);
         shop.commit("UPDATE items SET name = 'second'");

@@ -154,7 +154,9 @@ impl Engine {
         };
         let writes = flags.contains(Flags::WRITE);
         let is_owned_alone = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()));
-        if (!is_owned_alone || (writes && self.node.writes_to_origin()) || self.node.has_current_reads())
+        if (!is_owned_alone
+            || (writes && (self.node.writes_to_origin() || self.node.has_parts()))
+            || self.node.has_current_reads())
             && let Some(step) = self.check_place(session, request, keys, &mut keyspace, reply)?
         {
             return Ok(step);
