@@ -16,6 +16,7 @@ use forebay_redis_tests::sizes;
 
 use crate::derived::{FILMS, films, page};
 use crate::sync::SYNC;
+use crate::warm;
 
 /// The rounds of writes in one world. One of them also has a migration.
 const STEPS: usize = 8;
@@ -110,7 +111,7 @@ impl Bench {
         for group in groups {
             let explained = self.clients[0].command(&format!("FOREBAY.EXPLAIN {}", group.keys()[0]));
             let facts = explained.items().expect("facts");
-            let rules = facts.iter().skip_while(|fact| fact.words() != "rules").nth(1).expect("rules").words();
+            let rules = facts.iter().skip_while(|fact| fact.text() != Some(b"rules")).nth(1).expect("rules").words();
             for kind in KINDS {
                 *self.kinds.entry(kind).or_default() += usize::from(rules.contains(kind));
             }
@@ -163,4 +164,19 @@ fn a_new_owner_finds_the_keys_of_a_part_that_it_has_not_loaded() {
     assert!(eventually(Duration::from_secs(60), || control.command(SYNC) == Reply::ok()));
     assert!(pages(1).iter().zip(&first).all(|(new, old)| new != old && !new.is_nil()), "an old page has stayed");
     assert_eq!(pages(2), other);
+}
+
+#[test]
+fn all_nodes_serve_a_new_table_and_preload_their_own_keys() {
+    let database = Database::start(warm::PRODUCTS);
+    let options = ClusterOptions::with("--tables all").in_front_of(&database.url(), &warm::group(warm::PRELOAD));
+    let cluster = Cluster::start(options);
+    let mut client = cluster.nodes[1].connect();
+    assert_eq!(client.command(SYNC), Reply::ok());
+    client.await_reply("DBSIZE", &Reply::Integer(300));
+    database.sql("CREATE TABLE notes (id int PRIMARY KEY); INSERT INTO notes SELECT generate_series(1, 30)");
+    let exists = (1..=30).fold("EXISTS".to_owned(), |line, id| format!("{line} notes:{id}"));
+    client.await_reply(&exists, &Reply::Integer(30));
+    database.sql("DELETE FROM notes");
+    client.await_reply(&exists, &Reply::Integer(0));
 }

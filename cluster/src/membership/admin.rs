@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt};
 use tonic::transport::Channel;
 
 use super::channels::dial;
-use super::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroups};
+use super::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroups, WarmGroup, Warming};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
@@ -223,6 +223,23 @@ impl Admin {
             let applied: Result<AppliedGroups, GroupsError> =
                 wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))?;
             Ok(applied?)
+        }
+        .boxed()
+    }
+
+    /// Begins to load a group's keys in advance, or asks for the progress.
+    ///
+    /// # Errors
+    /// As [`Admin::status`]. Also when the node has no such group.
+    pub fn warm_group(&self, wanted: WarmGroup) -> BoxFuture<'_, Result<Warming, AdminError>> {
+        async move {
+            let reply = service::client(self.channel.clone())
+                .warm_group(service::request(None, &wanted))
+                .await
+                .map_err(|status| self.unreachable(&status))?;
+            let warming: Result<Warming, GroupsError> =
+                wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))?;
+            Ok(warming?)
         }
         .boxed()
     }

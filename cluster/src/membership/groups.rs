@@ -65,12 +65,42 @@ pub struct ListedGroup {
     pub ttl: String,
     /// The group as a groups file writes it.
     pub toml: String,
+    /// True if `--tables` has made it.
+    #[serde(default)]
+    pub is_of_table: bool,
+}
+
+/// A question about loading a group's keys in advance.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WarmGroup {
+    pub name: String,
+    /// True to begin, unless the node is already at it.
+    pub begins: bool,
+}
+
+/// The progress of loading a group's keys in advance.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Warming {
+    /// The number of keys. 0 until the database has listed them.
+    pub keys: usize,
+    pub loaded: usize,
+    pub is_over: bool,
+    /// True if the node has stopped because its memory is nearly full.
+    pub is_full: bool,
+    /// The last error.
+    pub error: Option<String>,
 }
 
 /// The part of a node that handles calls about groups.
 pub trait GroupsHandler: Send + Sync + 'static {
     /// Checks the groups and has the cluster agree on them.
     fn apply(&self, wanted: ApplyGroups) -> BoxFuture<'_, Result<AppliedGroups, GroupsError>>;
+
+    /// Begins to load a group's keys, or reports the progress.
+    ///
+    /// # Errors
+    /// When the node has no such group.
+    fn warm(&self, wanted: WarmGroup) -> Result<Warming, GroupsError>;
 
     /// The groups that the node uses.
     fn list(&self) -> ListedGroups;

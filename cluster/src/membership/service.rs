@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use super::forming::Greeting;
-use super::groups::{ApplyGroups, GroupsHandler};
+use super::groups::{ApplyGroups, GroupsHandler, WarmGroup};
 use super::node::{Node, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
@@ -226,6 +226,12 @@ impl MembershipService for MembershipHandler {
         self.check_password(&Credentials::of(&request)?)?;
         let wanted: ApplyGroups = wire::decode(&self.open(request)?.content)?;
         Ok(Response::new(reply(&self.groups()?.apply(wanted).await)))
+    }
+
+    async fn warm_group(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.check_password(&Credentials::of(&request)?)?;
+        let wanted: WarmGroup = wire::decode(&self.open(request)?.content)?;
+        Ok(Response::new(reply(&self.groups()?.warm(wanted))))
     }
 
     async fn list_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {

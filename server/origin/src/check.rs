@@ -12,6 +12,7 @@ use crate::group_load::GroupLoad;
 use crate::group_writes::GroupWrites;
 use crate::load::TargetId;
 use crate::origin::ParsedConfig;
+use crate::preload;
 use crate::session::{LoadedColumn, Session, SessionError};
 use crate::status::Role;
 use crate::targets::Target;
@@ -106,6 +107,11 @@ pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFutu
                     }
                     checked.advice.extend(advice);
                     checked.has_primary = true;
+                    for group in &groups {
+                        if group.preload.is_some() {
+                            faults.extend(preload::keys(&config.url, group, 0).await.err());
+                        }
+                    }
                     faults
                 }
                 (Err(unreachable), Role::Primary) => {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use sqlx::Row;
 
 use crate::config::{FEED_ORIGIN, OriginConfig};
-use crate::connect::{Database, Purpose};
 use crate::fault::Fault;
 use crate::postgres::Catalog;
 
@@ -53,8 +52,7 @@ pub(crate) async fn warn(config: OriginConfig) {
 
 impl Identity {
     async fn of(url: &str) -> Option<Self> {
-        let login = Database::parse(url).ok()?.log_in(Purpose::primary(TIME_LIMIT)).await.ok()?;
-        let mut session = Catalog::of(login, TIME_LIMIT).await.ok()?;
+        let mut session = Catalog::connect(url, TIME_LIMIT).await.ok()?;
         let rows = session.rows(IDENTITY).await;
         session.close().await;
         let row = rows.ok()?.pop()?;

@@ -21,6 +21,8 @@ pub enum Shape {
     /// The row as a JSON object. If its only column is `json` or `jsonb`, the value is that
     /// document.
     Json,
+    /// A JSON array with an element for each row, as for `Json`. It is `[]` if there is no row.
+    JsonArray,
     /// A hash whose fields are the row's columns. Columns that are NULL are left out.
     Hash,
     /// A list of the only column of each row, in the order of the rows.
@@ -37,6 +39,7 @@ impl Shape {
         match self {
             Shape::String => "string",
             Shape::Json => "json",
+            Shape::JsonArray => "json_array",
             Shape::Hash => "hash",
             Shape::List => "list",
             Shape::Set => "set",
@@ -46,14 +49,20 @@ impl Shape {
 
     /// The shape with this name in a groups file.
     pub(crate) fn of(name: &str) -> Option<Shape> {
-        let all = [Shape::String, Shape::Json, Shape::Hash, Shape::List, Shape::Set, Shape::SortedSet];
+        let all =
+            [Shape::String, Shape::Json, Shape::JsonArray, Shape::Hash, Shape::List, Shape::Set, Shape::SortedSet];
         all.into_iter().find(|shape| shape.as_str() == name)
     }
 
     /// True if each row of the key becomes an element of its value. The values of the other shapes
     /// have one row.
     pub fn has_many_rows(self) -> bool {
-        matches!(self, Shape::List | Shape::Set | Shape::SortedSet)
+        matches!(self, Shape::JsonArray | Shape::List | Shape::Set | Shape::SortedSet)
+    }
+
+    /// True if the value is a JSON document.
+    pub fn is_json(self) -> bool {
+        matches!(self, Shape::Json | Shape::JsonArray)
     }
 
     /// The number of columns that a row must have. `None` for any number.
@@ -61,12 +70,12 @@ impl Shape {
         match self {
             Shape::String | Shape::List | Shape::Set => Some(1),
             Shape::SortedSet => Some(2),
-            Shape::Json | Shape::Hash => None,
+            Shape::Json | Shape::JsonArray | Shape::Hash => None,
         }
     }
 }
 
-/// The setting `refresh`: loading an entry again before it expires.
+/// The setting `refresh`: loading an entry again before a client asks for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Refresh {
     /// The entry expires, and the next read loads it.
@@ -75,6 +84,8 @@ pub enum Refresh {
     /// A read shortly before the entry expires may start a load. The probability rises towards that
     /// moment, and with the duration of a load.
     Early,
+    /// An entry that was read lately is loaded again when a change of the database has removed it.
+    OnChange,
 }
 
 /// The setting `reads`: which commits a read may miss.
@@ -157,8 +168,10 @@ pub struct GroupConfig {
     pub ttl_jitter: f64,
     /// How long the cache remembers that a key has no row; `None`: not at all.
     pub absent_ttl: Option<Duration>,
-    /// Loading an entry again before it expires.
+    /// Loading an entry again before a client asks for it.
     pub refresh: Refresh,
+    /// The query for the captures of the keys that are loaded in advance.
+    pub preload: Option<String>,
     /// How long an expired value is served while the origin does not answer; `None`: not at all.
     pub stale_if_error: Option<Duration>,
     /// The effect of a client's write on the origin.
@@ -173,6 +186,8 @@ pub struct GroupConfig {
     pub is_auto: bool,
     /// True if `--tables` has made the group.
     pub is_of_table: bool,
+    /// True if `--tables` has found that row-level security applies to the group's table.
+    pub(crate) is_secured: bool,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
     /// Which commits a read may miss.
@@ -202,6 +217,7 @@ impl GroupConfig {
             ttl_jitter: Self::DEFAULT_TTL_JITTER,
             absent_ttl: Some(Self::DEFAULT_ABSENT_TTL),
             refresh: Refresh::Off,
+            preload: None,
             stale_if_error: None,
             write: WriteStrategy::None,
             save: None,
@@ -209,6 +225,7 @@ impl GroupConfig {
             invalidated_by: Vec::new(),
             is_auto: false,
             is_of_table: false,
+            is_secured: false,
             feed: None,
             reads: Reads::Cached,
             places: Places::default(),
@@ -242,6 +259,11 @@ impl GroupConfig {
             .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));
         let folded = hash ^ hash >> 32;
         (folded ^ folded >> 16) as u16
+    }
+
+    /// True if the fault is about one of this group's settings.
+    pub(crate) fn has_fault(&self, fault: &Fault) -> bool {
+        fault.place.starts_with(&format!("group \"{}\".", self.name))
     }
 
     /// A fault of this group's `setting`, with its place if the group comes from a file.

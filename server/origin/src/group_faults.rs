@@ -2,7 +2,8 @@
 
 use crate::config::OriginConfig;
 use crate::fault::Fault;
-use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, WriteStrategy};
+use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, Shape, WriteStrategy};
+use crate::group_text::quoted;
 use crate::placeholder::Query;
 
 /// The faults of groups that can be found without the databases.
@@ -118,11 +119,11 @@ pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) 
         if !table.columns.is_empty() && table.width() != captures {
             let names: Vec<&str> = group.key.names().collect();
             let hint = match captures {
-                0 => format!("write \"{}\"", table.table),
+                0 => format!("write {}", quoted(&table.table)),
                 _ => format!(
-                    "write a column or a * for each of {}; or write \"{}\" alone, so that any change invalidates all keys of the group",
+                    "write a column or a * for each of {}; or write {} alone, so that any change invalidates all keys of the group",
                     names.join(", "),
-                    table.table
+                    quoted(&table.table)
                 ),
             };
             refuse(
@@ -175,6 +176,10 @@ pub(crate) fn fault_reads(group: &GroupConfig) -> Option<Fault> {
 
 /// Checks a group's `write`, `save` and `remove` without the database.
 pub(crate) fn fault_writes(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    if group.write != WriteStrategy::None && group.as_ == Shape::JsonArray {
+        let hint = "write the rows by a group with as = \"json\", whose key names one row";
+        return faults.push(group.fault("write", "a `json_array` cannot be written", hint));
+    }
     if group.write == WriteStrategy::None {
         return;
     }

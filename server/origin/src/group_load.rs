@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::group::GroupConfig;
+use crate::group::{GroupConfig, Shape};
 use crate::group_errors::GroupErrors;
 use crate::group_text::Quoted;
-use crate::load::LoadError;
+use crate::load::{LoadError, Value};
 use crate::load_memory::LoadMemory;
 use crate::log_text::shortened;
 use crate::placeholder::{Query, QueryError};
@@ -125,6 +125,11 @@ impl GroupLoad {
         let plan = session.plan(&self.load).await?;
         session.try_plan(&plan).await?;
         session.columns(&plan).await.map_err(|error| ("load", error))
+    }
+
+    /// The value of a key, when all its rows are read.
+    pub(crate) fn finish(&self, value: Option<Value>) -> Option<Value> {
+        if self.load.shape == Shape::JsonArray { Some(Value::json_array(value)) } else { value }
     }
 
     /// False if each key needs a query of its own. `None` before the first plan.

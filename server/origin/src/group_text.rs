@@ -31,8 +31,13 @@ impl GroupConfig {
         if self.absent_ttl != Some(Self::DEFAULT_ABSENT_TTL) {
             set("absent_ttl", &Quoted(&length(self.absent_ttl.unwrap_or_default())));
         }
-        if self.refresh == Refresh::Early {
-            set("refresh", &Quoted("early"));
+        match self.refresh {
+            Refresh::Off => {}
+            Refresh::Early => set("refresh", &Quoted("early")),
+            Refresh::OnChange => set("refresh", &Quoted("on_change")),
+        }
+        if let Some(preload) = &self.preload {
+            set("preload", &Quoted(preload));
         }
         if let Some(stale) = self.stale_if_error {
             set("stale_if_error", &Quoted(&length(stale)));
@@ -101,6 +106,11 @@ impl fmt::Display for Quoted<'_> {
         }
         f.write_char('"')
     }
+}
+
+/// A value as a string of TOML, for a hint.
+pub(crate) fn quoted(value: &impl fmt::Display) -> String {
+    Quoted(&value.to_string()).to_string()
 }
 
 #[cfg(test)]

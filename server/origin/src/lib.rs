@@ -13,6 +13,7 @@
 //! | `group`, `invalidation`, `pattern` | the settings of a group |
 //! | `groups`, `dispatch` | the served groups, and finding the group of a key |
 //! | `origin`, `group_load`, `batch`, `window`, `waiting`, `request`, `load`, `placeholder` | loads, and their batches |
+//! | `preload` | the keys to load in advance |
 //! | `results`, `load_memory` | the limits on the bytes of loads |
 //! | `write`, `group_writes`, `write_plan` | writes to the primary |
 //! | `vanishing`, `saved_fields` | refusing writes whose value no load would return |
@@ -61,6 +62,7 @@ mod origin;
 mod pattern;
 mod placeholder;
 mod postgres;
+mod preload;
 mod request;
 mod results;
 mod saved_fields;
@@ -104,9 +106,12 @@ pub use load_memory::UnsentReply;
 pub use log_text::shown_key;
 pub use origin::Origin;
 pub use pattern::{Captures, KeyPattern, MAX_CAPTURES, Misfit, PatternError};
+pub use preload::MAX_PRELOADED;
 pub use request::Recipient;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, Role, TargetStatus};
-pub use tables::{Following, SelectionError, ServedTables, TableSelection, TablesError, UNFOLLOWED_TTL, serve_tables};
+pub use tables::{
+    Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
+};
 pub use text_file::{TextFileError, read_text_file};
 pub use write::{NewValue, Obstacle, Write, WriteChange, WriteError, Written};

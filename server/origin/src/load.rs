@@ -84,6 +84,12 @@ impl Value {
         })
     }
 
+    /// The JSON array of a key's rows, which were read as a list of documents.
+    pub(crate) fn json_array(rows: Option<Value>) -> Value {
+        let rows = if let Some(Value::List(rows)) = rows { rows } else { Vec::new() };
+        Value::String([b"[", &rows.join(&b',')[..], b"]"].concat().into())
+    }
+
     /// The bytes of its texts and scores.
     pub fn bytes(&self) -> usize {
         match self {

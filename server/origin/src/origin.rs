@@ -28,9 +28,11 @@ use crate::group_writes::{GroupWrites, Sending, with_captures};
 use crate::groups::{Groups, Queue, Rules, Served};
 use crate::load::{LoadError, Loaded, TargetId};
 use crate::load_memory::{LoadMemory, UnsentReply};
+use crate::preload::{self, MAX_PRELOADED};
 use crate::request::{LoadRequest, Recipient, Waiter};
 use crate::session::{MatchedKey, SessionError};
 use crate::status::OriginStatus;
+use crate::tables::{ServedTables, TableSelection, TablesError, TablesWatch, serve_tables};
 use crate::targets::{AllowedTargets, Targets};
 use crate::waiting::WaitingLoads;
 use crate::window::WindowClock;
@@ -55,6 +57,8 @@ pub struct Origin {
     has_current_reads: AtomicBool,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
+    /// The findings of the latest review of the groups.
+    warnings: watch::Sender<Vec<Fault>>,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
     /// `None` without a batch window.
@@ -93,6 +97,7 @@ impl Origin {
                 writes: AtomicBool::new(false),
                 has_current_reads: AtomicBool::new(false),
                 has_parts: AtomicBool::new(false),
+                warnings: watch::Sender::default(),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -102,7 +107,8 @@ impl Origin {
                 targets,
             };
             origin.replace(groups, 0).await?;
-            let warn = derived::warn(origin.config.url.clone(), origin.current_groups.subscribe());
+            let warn =
+                derived::warn(origin.config.url.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
             origin.maintenance.lock().await.spawn(warn);
             Ok(origin)
         }
@@ -192,6 +198,32 @@ impl Origin {
             }
         }
         .boxed()
+    }
+
+    /// The keys that the group's `preload` names.
+    ///
+    /// # Errors
+    /// When the group has no `preload`, or its query fails.
+    pub fn preloaded_keys<'a>(&'a self, group: &'a GroupConfig) -> BoxFuture<'a, Result<Vec<Bytes>, Fault>> {
+        preload::keys(&self.config.url, group, MAX_PRELOADED).boxed()
+    }
+
+    /// Makes the groups of `--tables` again. See [`crate::serve_tables`].
+    pub fn serve_tables<'a>(
+        &'a self,
+        selection: &'a TableSelection,
+        own: &'a [GroupConfig],
+    ) -> BoxFuture<'a, Result<ServedTables, TablesError>> {
+        serve_tables(&self.config, selection, own)
+    }
+
+    pub fn watch_tables(&self) -> TablesWatch {
+        TablesWatch::new(&self.config.url)
+    }
+
+    /// The problems that the latest review has found in a group's `load` and `invalidated_by`.
+    pub fn warnings(&self, group: &GroupConfig) -> Vec<Fault> {
+        self.warnings.borrow().iter().filter(|fault| group.has_fault(fault)).cloned().collect()
     }
 
     /// Checks groups with the databases, without serving them.

@@ -215,6 +215,10 @@ impl SqlitePlan {
         match self.shape {
             Shape::String => Ok(Cell::of(row, 0)?.into_bytes().map(Value::String)),
             Shape::Json => json(row),
+            Shape::JsonArray => Ok(Some(Value::List(vec![match json(row)? {
+                Some(Value::String(element)) => element,
+                _ => "null".into(),
+            }]))),
             Shape::Hash => hash(row),
             Shape::List | Shape::Set | Shape::SortedSet => {
                 let score = if row.len() > 1 { Cell::of(row, 1)?.into_bytes() } else { None };

@@ -5,6 +5,7 @@ mod drain;
 mod groups;
 mod placement;
 mod recover;
+mod warm;
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};

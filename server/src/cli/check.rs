@@ -59,6 +59,7 @@ pub async fn check(config: &Config) -> Findings {
             .into_iter()
             .chain(tables::forgotten_groups(config))
             .chain(served.passed_over)
+            .chain(served.warnings)
             .chain(advice)
             .collect(),
         feed_sql,

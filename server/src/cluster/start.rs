@@ -136,7 +136,7 @@ impl JoiningMember {
         let service = PeerService::new(Arc::new(PeerRequests::new(Arc::clone(engine), background.clone())));
         let introduction = service.introduction();
         let routes = Routes::new(service.into_server())
-            .add_service(membership.service(Some(Arc::new(GroupsService::new(Arc::clone(node))))));
+            .add_service(membership.service(Some(Arc::new(GroupsService::new(Arc::clone(engine))))));
         tasks.spawn_on(accept(peer, PeerPort::new(routes, &access)), background);
         tasks.spawn_on(introduce(Arc::clone(engine), Arc::clone(&membership), introduction), background);
         if let Some(directory) = data_dir {

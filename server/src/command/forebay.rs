@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use forebay_cluster::{Node, SLOT_COUNT};
-use forebay_origin::{Groups, Rules, Xid};
+use forebay_origin::{Derived, Fault, Groups, Rules, Xid};
 use forebay_resp::Reply;
 use forebay_store::{Access, Key, Keyspace, Presence};
 
@@ -173,19 +173,21 @@ impl Facts {
         };
         let groups = origin.groups();
         match groups.rules_of(key.bytes()) {
-            Some(rules) => self.group(rules),
+            Some(rules) => self.group(rules, &origin.warnings(&rules.group)),
             None => self.nearest_group(&groups, key),
         }
     }
 
-    fn group(&mut self, Rules { group, derived, .. }: &Rules) {
+    fn group(&mut self, Rules { group, derived, .. }: &Rules, warnings: &[Fault]) {
         self.text("group", group.name.as_str());
         self.text("as", group.as_.as_str());
         self.text("query", group.load.as_str());
         if let Some(many) = &group.load_many {
             self.text("query_for_many", many.as_str());
         }
-        for (name, lines) in derived.iter().flat_map(|it| [("rules", &it.sentences), ("warnings", &it.remarks)]) {
+        let Derived { sentences, mut remarks, .. } = derived.as_deref().cloned().unwrap_or_default();
+        remarks.extend(warnings.iter().map(|fault| format!("{}; {}", fault.problem, fault.hint)));
+        for (name, lines) in [("rules", sentences), ("warnings", remarks)] {
             if !lines.is_empty() {
                 self.text(name, lines.join("; "));
             }

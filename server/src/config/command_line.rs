@@ -22,6 +22,7 @@ const YES: &str = "yes";
 const FILE: &str = "groups-file";
 const UNCHECKED: &str = "unchecked";
 const ALLOW_EMPTY: &str = "allow-empty";
+const DRY_RUN: &str = "dry-run";
 const GROUP: &str = "group";
 
 /// A parsed command line: the task, and the settings that are given as flags.
@@ -97,7 +98,9 @@ fn groups_task(action: &str, matches: &ArgMatches) -> Task {
             file: named(FILE),
             unchecked: matches.get_flag(UNCHECKED),
             allow_empty: matches.get_flag(ALLOW_EMPTY),
+            dry_run: matches.get_flag(DRY_RUN),
         },
+        "warm" => GroupsAction::Warm { name: named(GROUP) },
         "show" => GroupsAction::Show { name: named(GROUP) },
         "suggest" => GroupsAction::Suggest,
         _ => GroupsAction::List,
@@ -191,7 +194,8 @@ fn groups() -> Command {
     let apply = action("apply", "Check the groups of a file, and make them the groups of the whole cluster")
         .arg(file)
         .arg(switch(UNCHECKED, "Do not prepare the groups' SQL at the node's origin first"))
-        .arg(switch(ALLOW_EMPTY, "Accept a file without groups, which removes all groups"));
+        .arg(switch(ALLOW_EMPTY, "Accept a file without groups, which removes all groups"))
+        .arg(switch(DRY_RUN, "Show which groups would be added, changed and removed, and change nothing"));
     let group = Arg::new(GROUP).value_name("NAME").required(true).help("The group's name");
     let suggest = Command::new("suggest")
         .about("Print a groups file for the tables of a database, as a draft for your own; needs no running node")
@@ -202,7 +206,8 @@ fn groups() -> Command {
         .arg_required_else_help(true)
         .subcommand(apply)
         .subcommand(action("list", "Show the groups and their version"))
-        .subcommand(action("show", "Print one group as TOML").arg(group))
+        .subcommand(action("show", "Print one group as TOML, with its derived rules").arg(group.clone()))
+        .subcommand(action("warm", "Load the keys that a group's `preload` names").arg(group))
         .subcommand(suggest)
 }
 

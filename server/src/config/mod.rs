@@ -90,6 +90,8 @@ pub struct Config {
     pub groups: Vec<GroupConfig>,
     /// The tables that are served without a group in the configuration.
     pub tables: Option<TableSelection>,
+    /// The lines that the start has logged about these tables.
+    pub tables_log: Vec<String>,
     /// Probable mistakes that do not prevent a start.
     pub warnings: Vec<Fault>,
     /// The most changes per second for which the cluster checks whether a node still serves the old
@@ -238,6 +240,7 @@ impl Config {
             origin,
             groups,
             tables,
+            tables_log: Vec::new(),
             warnings,
             freshness_samples: reader.value("freshness-samples", parse::samples),
             write_behind_max: reader.value("write-behind-max", parse::size),

@@ -91,7 +91,7 @@ pub(super) fn read_tables(reader: &mut Reader<'_>, has_origin: bool) -> Option<T
     // contain blanks.
     let names = reader.all("tables", parse::text);
     let tables = match names.is_empty() {
-        true => is_suggestion.then_some(TableSelection::All),
+        true => is_suggestion.then(TableSelection::all),
         false => parse::tables(&names.join(" ")).map_err(|complaint| reader.refuse("tables", complaint)).ok(),
     };
     if !has_origin && tables.is_some() && reader.faults.is_empty() {

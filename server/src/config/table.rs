@@ -289,7 +289,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "NAMES",
         "",
         "Load keys such as users:42 from these tables, without a groups file: `all`, or names such as \
-         users,shop.orders",
+         users,shop.*; a `-` leaves out tables or columns, as in all,-auth.*,-users.password",
     )
     .repeating()
     .of_nodes(NO_LOADS),

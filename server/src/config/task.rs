@@ -66,6 +66,11 @@ pub enum GroupsAction {
         file: String,
         unchecked: bool,
         allow_empty: bool,
+        dry_run: bool,
+    },
+    /// Loads the keys that a group's `preload` names.
+    Warm {
+        name: String,
     },
     List,
     Show {

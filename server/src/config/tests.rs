@@ -307,8 +307,8 @@ fn tables_are_named_by_flag_environment_or_file() {
     let origin = ["--origin", "postgres://localhost/shop"];
     let tables = |arguments: &[&str], environment: &[(&str, &str)]| {
         config(&[&origin, arguments].concat(), environment).tables.map(|tables| match tables {
-            TableSelection::All => vec!["all".to_owned()],
-            TableSelection::Named(names) => names.iter().map(ToString::to_string).collect(),
+            TableSelection { is_all: true, .. } => vec!["all".to_owned()],
+            TableSelection { named, .. } => named.iter().map(ToString::to_string).collect(),
         })
     };
     assert_eq!(tables(&[], &[]), None);
@@ -329,10 +329,10 @@ fn groups_are_suggested_for_all_tables_unless_some_are_named() {
         [("FOREBAY_ORIGIN", "postgres://localhost/shop"), ("FOREBAY_BIND", "0.0.0.0"), ("FOREBAY_GROUPS", "/nowhere")];
     let invocation = read(&["groups", "suggest"], &environment).expect("a valid configuration");
     assert_eq!(invocation.task, Task::Groups(GroupsAction::Suggest));
-    assert_eq!(invocation.config.tables, Some(TableSelection::All));
+    assert_eq!(invocation.config.tables, Some(TableSelection::all()));
     assert!(invocation.config.origin.is_some() && invocation.config.groups.is_empty());
     let named = config(&["groups", "suggest", "--tables", "users"], &environment).tables;
-    assert!(matches!(named, Some(TableSelection::Named(names)) if names.len() == 1));
+    assert!(matches!(named, Some(TableSelection { named, .. }) if named.len() == 1));
     assert!(faults(&["groups", "suggest"], &[])[0].contains("give --origin"));
 }
 

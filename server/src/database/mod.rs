@@ -2,4 +2,5 @@
 
 pub mod freshness;
 pub mod groups;
+pub mod warm;
 pub mod writes;

@@ -29,6 +29,7 @@ use crate::client::waiting::Waiting;
 use crate::cluster::{Cluster, Member, Participant};
 use crate::database::freshness::{Freshness, Guard};
 use crate::database::groups::Agreement;
+use crate::database::warm::Refreshes;
 use crate::database::writes::Writes;
 use crate::node::clock::Clock;
 use crate::node::identity::Identity;
@@ -51,6 +52,7 @@ pub struct Node {
     /// None for a plain cache without a database.
     pub origin: Option<Arc<Origin>>,
     pub groups: Agreement,
+    pub refreshes: Refreshes,
     pub freshness: Freshness,
     pub writes: Writes,
     pub topology: ArcSwap<Topology>,

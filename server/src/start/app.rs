@@ -27,8 +27,8 @@ use crate::cluster::survivor::Survivor;
 use crate::cluster::{Cluster, JoiningMember, as_frontend, follow_as_frontend, join};
 use crate::command::table::Table;
 use crate::config::{ClusterRole, Config};
-use crate::database::freshness;
 use crate::database::writes::{Behind, Writes, behind};
+use crate::database::{freshness, groups, warm};
 use crate::engine::Engine;
 use crate::front::{http, peer, resp};
 use crate::node::Node;
@@ -168,6 +168,10 @@ impl App {
                     drop(housekeeping.spawn_on(async move { match behind::claim(claiming).await {} }, background))
                 }
             }
+            let (preloading, refreshing, listing) = (Arc::clone(&engine), Arc::clone(&engine), Arc::clone(&node));
+            housekeeping.spawn_on(async move { match warm::preload(preloading).await {} }, background);
+            housekeeping.spawn_on(async move { match warm::refresh(refreshing).await {} }, background);
+            housekeeping.spawn_on(async move { match groups::tables::follow(&listing).await {} }, background);
             housekeeping.spawn_on(async move { match behind::flush(node).await {} }, background);
             housekeeping.spawn_on(async move { match freshness::run_feed_leader(engine).await {} }, background);
         }
@@ -286,7 +290,8 @@ fn build(
         clock,
         store,
         origin,
-        groups: Default::default(),
+        groups: groups::Agreement::new(&config.groups, config.tables.clone(), config.tables_log.clone()),
+        refreshes: Default::default(),
         freshness: Default::default(),
         writes: Writes::new(behind),
         topology: ArcSwap::from_pointee(topology),

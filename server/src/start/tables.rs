@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_origin::{
-    Fault, Following, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables,
-};
-use tracing::{info, warn};
+use forebay_origin::{Fault, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables};
+use tracing::warn;
 
 use crate::config::Config;
+use crate::database::groups::tables::report;
 use crate::start::app::StartError;
 
 /// How long a node waits at its start for a database that does not answer. Containers start
@@ -29,9 +28,10 @@ pub async fn with_table_groups(config: &Config) -> Result<Config, StartError> {
     }
     let Some((origin, selection)) = wanted(config) else { return Ok(config.clone()) };
     let served = wait_for_tables(origin, selection, &config.groups).await?;
-    report(&served);
+    let mut tables_log = Vec::new();
+    report(&served, &mut tables_log);
     let groups: Vec<GroupConfig> = config.groups.iter().cloned().chain(served.groups).collect();
-    Ok(Config { groups, ..config.clone() })
+    Ok(Config { groups, tables_log, ..config.clone() })
 }
 
 /// The database and its tables that the configuration selects.
@@ -69,36 +69,4 @@ async fn wait_for_tables(
             Err(error) => return Err(StartError::Faults(error.into_faults())),
         }
     }
-}
-
-/// Logs the served tables, each with the feed that reports its changes, and the tables that are not
-/// served.
-fn report(served: &ServedTables) {
-    for Fault { problem, hint, .. } in &served.passed_over {
-        let hint = if hint.is_empty() { String::new() } else { format!("; {hint}") };
-        info!("not served by --tables: {}", one_line(&format!("{problem}{hint}")));
-    }
-    for following in &served.following {
-        let line = one_line(&with_reasons(following));
-        match following.feed {
-            Some(_) => info!("{line}"),
-            None => warn!("{line}"),
-        }
-    }
-    if served.groups.is_empty() {
-        warn!("--tables serves no table");
-    }
-}
-
-fn with_reasons(following: &Following) -> String {
-    let reasons: Vec<String> = following.reasons().collect();
-    match reasons.is_empty() {
-        true => following.to_string(),
-        false => format!("{following}: {}", reasons.join("; ")),
-    }
-}
-
-/// Names in the database can contain line ends.
-fn one_line(text: &str) -> String {
-    text.replace(['\r', '\n'], " ")
 }

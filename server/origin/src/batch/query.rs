@@ -184,6 +184,7 @@ impl Loader {
         for (&index, result) in query.part.iter().zip(results.keys.drain(..)) {
             match result {
                 Ok(Found { value, snapshot }) => {
+                    let value = self.group.finish(value);
                     let is_other_spelling = plan.is_other_spelling(query.batch.key(index));
                     self.answer(
                         query.batch,

@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::schema::Schema;
 use super::tree::Tree;
 use super::walk::{CAPTURES, Walked, walk};
-use crate::connect::{Database, Purpose, classified};
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
 use crate::placeholder::Query;
@@ -34,9 +33,7 @@ type ParameterType = (String, String, bool);
 
 impl Analyst {
     pub(super) async fn connect(url: &str) -> Result<Analyst, SessionError> {
-        let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
-        let login = database.log_in(Purpose::primary(TIME_LIMIT)).await.map_err(classified)?;
-        Ok(Analyst { session: Catalog::of(login, TIME_LIMIT).await?.with(SETTINGS), schema: Schema::default() })
+        Ok(Analyst { session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS), schema: Schema::default() })
     }
 
     pub(super) async fn close(self) {

@@ -11,13 +11,14 @@ use super::keying::{Derived, Keying};
 use super::rules::{Analysis, hides_all_rows};
 use crate::fault::Fault;
 use crate::group::GroupConfig;
-use crate::invalidation::Name;
+use crate::invalidation::{Name, TableName};
 use crate::session::SessionError;
 
 /// The SQLSTATEs "insufficient privilege" and "lock not available".
 const NO_PRIVILEGE: &str = "42501";
 const LOCKED: &str = "55P03";
 
+const BLIND: &str = "no feed reports changes of";
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
 /// The latest rules of each group.
@@ -130,9 +131,11 @@ impl Deriver {
     }
 
     /// The reasons why the group's rules are costly or incomplete.
-    pub(crate) fn advice(&self, group: &GroupConfig) -> Vec<Fault> {
+    pub(crate) fn advice(&self, group: &GroupConfig, is_indexed: impl Fn(&TableName, &str) -> bool) -> Vec<Fault> {
         let Some(analysis) = self.analysis(group) else { return Vec::new() };
-        let indexes = analysis.missing_indexes.iter().map(|(table, columns)| {
+        let unindexed =
+            analysis.searched.iter().filter(|(table, columns)| !columns.iter().any(|it| is_indexed(table, it)));
+        let indexes = unindexed.map(|(table, columns)| {
             let columns = columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ");
             let problem = format!("`{table}` has no index on {columns}, so each reverse query reads the whole table");
             group.fault("invalidated_by", problem, format!("run: CREATE INDEX ON {table} ({columns});"))
@@ -156,7 +159,12 @@ pub(crate) fn is_passing(failure: &SessionError) -> bool {
     }
 }
 
+/// True for the advice that a query depends on something whose changes no feed reports.
+pub(crate) fn is_blind_spot(advice: &Fault) -> bool {
+    advice.problem.starts_with(BLIND)
+}
+
 fn blind_spots(analysis: &Analysis) -> String {
     let spots: Vec<&str> = analysis.blind_spots.iter().map(String::as_str).collect();
-    format!("no feed reports changes of {}, on which the query depends", spots.join(" and "))
+    format!("{BLIND} {}, on which the query depends", spots.join(" and "))
 }

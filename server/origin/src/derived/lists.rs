@@ -10,6 +10,7 @@ use super::walk::{Use, Walked};
 use crate::fault::Fault;
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
+use crate::group_text::quoted;
 use crate::invalidation::{Invalidation, Name, Open, TableName};
 
 const OR_AUTO: &str = "or write invalidated_by = \"auto\"";
@@ -102,7 +103,7 @@ impl Scan<'_> {
         };
         let useless = self.entries().find(|entry| !is_useful(entry));
         let table = self.entries().next().map_or_else(|| self.table.full_name(), |entry| entry.table.clone());
-        let fitting = self.fitting(&table);
+        let (is_whole, fitting) = (self.fitting(&table).columns.is_empty(), quoted(&self.fitting(&table)));
         let (problem, hint) = match (useless.and_then(|entry| self.misfit(entry)), self.entries().next()) {
             (Some((capture, name)), _) => (
                 format!(
@@ -110,20 +111,20 @@ impl Scan<'_> {
                      key, and old values stay",
                     capture + 1
                 ),
-                match fitting.columns.is_empty() {
-                    true => format!(
-                        "write \"{table}\" without columns, so that each change invalidates every key; {OR_AUTO}"
-                    ),
-                    false => format!("did you mean \"{fitting}\"?"),
+                match is_whole {
+                    true => {
+                        format!("write {fitting} without columns, so that each change invalidates every key; {OR_AUTO}")
+                    }
+                    false => format!("did you mean {fitting}?"),
                 },
             ),
             (None, Some(_)) => (
                 format!("the query also reads other rows of `{table}`, so old values stay when these change"),
-                format!("add \"{fitting}\" to the list, {OR_AUTO}"),
+                format!("add {fitting} to the list, {OR_AUTO}"),
             ),
             (None, None) => (
                 format!("the query reads `{table}`, which the list lacks, so old values stay when it changes"),
-                format!("add \"{fitting}\" to the list, {OR_AUTO}"),
+                format!("add {fitting} to the list, {OR_AUTO}"),
             ),
         };
         self.group.fault("invalidated_by", problem, hint)
@@ -154,7 +155,7 @@ impl Scan<'_> {
         (!unnamed.is_empty()).then(|| {
             let problem =
                 format!("the query reads {}, which \"{entry}\" lacks, so old values stay", unnamed.join(", "));
-            let hint = format!("write \"{}\", {OR_AUTO}", Invalidation { relevant, ..entry.clone() });
+            let hint = format!("write {}, {OR_AUTO}", quoted(&Invalidation { relevant, ..entry.clone() }));
             self.group.fault("invalidated_by", problem, hint)
         })
     }

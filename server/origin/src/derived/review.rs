@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::analyst::Analyst;
 use super::deriver::is_passing;
 use super::lists::{self, Findings};
 use super::rules::hides_all_rows;
+use crate::fault::Fault;
 use crate::feed::GroupsWatch;
 use crate::group::{GroupConfig, WriteStrategy};
 use crate::session::SessionError;
@@ -30,8 +33,9 @@ pub(crate) async fn review(url: &str, groups: &[GroupConfig]) -> Result<Findings
         let problem = "the group has neither `invalidated_by` nor `ttl`, so a value stays cached when its rows change";
         group.fault("invalidated_by", problem, "write invalidated_by = \"auto\", or set a `ttl`")
     }));
-    // The feeds analyse the other groups.
-    let groups: Vec<&GroupConfig> = groups.iter().filter(|group| !group.is_of_table && !group.is_auto).collect();
+    // The feeds analyse their own groups, and the list of a plain table is complete.
+    let groups: Vec<&GroupConfig> =
+        groups.iter().filter(|group| (!group.is_of_table || group.is_secured) && !group.is_auto).collect();
     if groups.is_empty() {
         return Ok(findings);
     }
@@ -51,17 +55,19 @@ pub(crate) async fn review(url: &str, groups: &[GroupConfig]) -> Result<Findings
     Ok(findings)
 }
 
-/// Logs the findings for the first groups, and for each later version of them.
-pub(crate) async fn warn(url: String, mut watch: GroupsWatch) {
+/// Logs the new findings for the first groups, and for each later version of them. `found` gets all.
+pub(crate) async fn warn(url: String, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
     loop {
         let groups = Arc::clone(&watch.borrow_and_update());
         let Ok(Findings { other_spellings, warnings }) = review(&url, &groups).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };
-        for fault in other_spellings.iter().chain(&warnings) {
+        let faults = [other_spellings, warnings].concat();
+        for fault in faults.iter().filter(|fault| !found.borrow().contains(fault)) {
             tracing::warn!("{}", fault.as_log_line());
         }
+        found.send_replace(faults);
         if watch.changed().await.is_err() {
             return;
         }

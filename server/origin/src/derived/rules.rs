@@ -27,8 +27,8 @@ pub(crate) struct Analysis {
     pub(crate) blind_spots: BTreeSet<String>,
     /// The tables of which row-level security hides every row.
     pub(crate) hidden: BTreeSet<String>,
-    /// The tables and columns by which reverse queries search without an index.
-    pub(crate) missing_indexes: BTreeSet<(TableName, Vec<String>)>,
+    /// The tables and columns by which reverse queries search.
+    pub(crate) searched: BTreeSet<(TableName, Vec<String>)>,
 }
 
 impl Analysis {
@@ -61,7 +61,7 @@ impl Analysis {
         };
         let forms = captures.iter().flat_map(|(index, (_, (_, forms)))| forms.iter().map(|form| (*index, *form)));
         self.forms.extend(forms);
-        self.note_indexes(path, uses);
+        self.note_searches(path, uses);
         for table in &usage.tables {
             let (columns, lookup) = (Vec::clone(&columns), lookup.clone());
             let rule = Invalidation { table: table.full_name(), columns, relevant: relevant(usage), open, lookup };
@@ -75,12 +75,10 @@ impl Analysis {
         }
     }
 
-    fn note_indexes(&mut self, path: &Path, uses: &[Use]) {
+    fn note_searches(&mut self, path: &Path, uses: &[Use]) {
         for join in path.stages().filter_map(|path| path.join.as_ref()) {
-            let (table, columns) = (uses[join.to.usage].table(), join.on.iter().map(|(_, column)| column));
-            if !columns.clone().any(|name| table.column(name).is_some_and(|column| column.is_indexed)) {
-                self.missing_indexes.insert((table.full_name(), columns.cloned().collect()));
-            }
+            let columns = join.on.iter().map(|(_, column)| column.clone()).collect();
+            self.searched.insert((uses[join.to.usage].table().full_name(), columns));
         }
     }
 }

@@ -52,8 +52,7 @@ const RELATIONS: &str = "
         'columns', ARRAY(SELECT json_build_object('number', a.attnum, 'name', a.attname, 'type_oid', t.oid::int8, 'type_name', t.typname,
                 'is_enum', t.typtype = 'e', 'is_exact', l.collisdeterministic IS NOT FALSE,
                 'cast', concat(t.typnamespace::regnamespace, '.', quote_ident(t.typname), CASE WHEN l.collname <> 'default'
-                    THEN concat(' COLLATE ', l.collnamespace::regnamespace, '.', quote_ident(l.collname)) END),
-                'is_indexed', EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indkey[0] = a.attnum))
+                    THEN concat(' COLLATE ', l.collnamespace::regnamespace, '.', quote_ident(l.collname)) END))
             FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_collation l ON l.oid = a.attcollation
             CROSS JOIN LATERAL (
                 WITH RECURSIVE base AS (
@@ -123,8 +122,6 @@ pub(super) struct Column {
     is_exact: bool,
     /// The type and its collation, in SQL.
     pub(super) cast: String,
-    /// True if an index begins with the column.
-    pub(super) is_indexed: bool,
 }
 
 #[derive(Debug, Deserialize)]

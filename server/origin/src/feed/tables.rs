@@ -15,6 +15,7 @@ use super::mapping::{ColumnFact, Facts, Mapping};
 use crate::derived::{Derived, DerivedGroups, Deriver, is_passing};
 use crate::fault::{Fault, nearest};
 use crate::group::{Feed, GroupConfig};
+use crate::group_text::quoted;
 use crate::invalidation::{Invalidation, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
@@ -192,10 +193,13 @@ impl Survey {
                 survey.facts.insert_partition(ancestor, table.full_name());
             }
         }
+        let is_indexed = |table: &TableName, column: &str| {
+            found.get(&table.to_string()).and_then(|table| table.column(column)).is_none_or(|column| column.is_indexed)
+        };
         for group in groups {
             let (faults_before, advice_before) = (survey.faults.len(), survey.advice.len());
             survey.faults.extend(deriver.obstacle(group));
-            survey.advice.extend(deriver.advice(group));
+            survey.advice.extend(deriver.advice(group, is_indexed));
             survey.is_unfinished |= deriver.failure(group).is_some_and(is_passing);
             for named in &group.invalidated_by {
                 survey.check_table(group, named, found.get(&named.table.to_string()), feed);
@@ -240,9 +244,8 @@ impl Survey {
         let is_named = |child: &&TableName| group.invalidated_by.iter().any(|named| named.table.may_be(child));
         for child in table.children.iter().filter(|child| !group.is_auto && !is_named(child)) {
             let problem = format!("queries of `{}` also return rows of `{child}`, which inherits from it", named.table);
-            let columns =
-                named.to_string().split_once('(').map(|(_, columns)| format!("({columns}")).unwrap_or_default();
-            self.faults.push(fault(problem, format!("add \"{child}{columns}\" to invalidated_by")));
+            let entry = quoted(&Invalidation { table: child.clone(), ..named.clone() });
+            self.faults.push(fault(problem, format!("add {entry} to invalidated_by")));
         }
         for name in named.columns.iter().chain(&named.relevant) {
             let Some(column) = table.column(name) else {

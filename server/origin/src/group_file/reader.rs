@@ -16,7 +16,7 @@ use crate::lines::{Lines, Span};
 use crate::pattern::KeyPattern;
 
 /// The settings of a group.
-pub(super) const SETTINGS: [&str; 17] = [
+pub(super) const SETTINGS: [&str; 18] = [
     "name",
     "key",
     "load",
@@ -26,6 +26,7 @@ pub(super) const SETTINGS: [&str; 17] = [
     "ttl_jitter",
     "absent_ttl",
     "refresh",
+    "preload",
     "stale_if_error",
     "write",
     "save",
@@ -70,6 +71,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         let refresh = self.refresh();
         let stale_if_error = self.duration("stale_if_error").filter(|length| !length.is_zero());
         let write = self.write(abilities);
+        let preload = self.text("preload").map(Cow::into_owned);
         let save = self.text("save").map(Cow::into_owned);
         let remove = self.text("remove").map(Cow::into_owned);
         let is_auto = self.is_auto();
@@ -86,6 +88,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         group.stale_if_error = stale_if_error;
         group.write = write;
         group.save = save;
+        group.preload = preload;
         group.remove = remove;
         (group.invalidated_by, group.is_auto) = (invalidated_by, is_auto);
         group.feed = feed;
@@ -154,8 +157,8 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     /// the group's other faults are reported as well.
     fn shape(&mut self) -> Shape {
         let Some(name) = self.required("as") else { return Shape::String };
-        Shape::of(&name).unwrap_or_else(|| {
-            let hint = "string, json, hash, list, set and zset are available";
+        Shape::of(&name.to_ascii_lowercase()).unwrap_or_else(|| {
+            let hint = "string, json, json_array, hash, list, set and zset are available";
             self.refuse("as", format!("`{name}` is not a type of value"), hint);
             Shape::String
         })
@@ -197,7 +200,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     }
 
     fn refresh(&mut self) -> Refresh {
-        match self.text("refresh").as_deref() {
+        match self.word("refresh").as_deref() {
             None | Some("off") => Refresh::Off,
             Some("early") => {
                 if self.value("ttl").is_none() {
@@ -209,16 +212,26 @@ impl<'r, 'i> GroupReader<'r, 'i> {
                 }
                 Refresh::Early
             }
+            Some("on_change") => {
+                if self.value("invalidated_by").is_none() {
+                    self.refuse(
+                        "refresh",
+                        "it has no effect without `invalidated_by`",
+                        "write invalidated_by = \"auto\"",
+                    );
+                }
+                Refresh::OnChange
+            }
             Some(other) => {
                 let problem = format!("`{other}` is not a way to refresh");
-                self.refuse("refresh", problem, "write \"off\" or \"early\"");
+                self.refuse("refresh", problem, "write \"off\", \"early\" or \"on_change\"");
                 Refresh::Off
             }
         }
     }
 
     fn reads(&mut self) -> Reads {
-        match self.text("reads").as_deref() {
+        match self.word("reads").as_deref() {
             None | Some("cached") => Reads::Cached,
             Some("current") => Reads::Current,
             Some(other) => {
@@ -229,7 +242,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     }
 
     fn write(&mut self, abilities: Abilities) -> WriteStrategy {
-        let strategy = match self.text("write").as_deref() {
+        let strategy = match self.word("write").as_deref() {
             None | Some("none") => return WriteStrategy::None,
             Some("through") => WriteStrategy::Through,
             Some("behind") => WriteStrategy::Behind,
@@ -245,6 +258,11 @@ impl<'r, 'i> GroupReader<'r, 'i> {
             self.refuse("write", problem, "leave it out; clients' writes then change only the cache");
         }
         strategy
+    }
+
+    /// A setting whose value is one of some words, in any case.
+    fn word(&mut self, setting: &'static str) -> Option<String> {
+        self.text(setting).map(|text| text.to_ascii_lowercase())
     }
 
     fn is_auto(&mut self) -> bool {
@@ -278,7 +296,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     }
 
     fn feed(&mut self) -> Option<Feed> {
-        match self.text("feed")?.as_ref() {
+        match self.word("feed")?.as_str() {
             "wal" => Some(Feed::Wal),
             "notify" => Some(Feed::Notify),
             "kafka" => Some(Feed::Kafka),

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgConnection, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Connection, Executor, Row};
 
-use crate::connect::{Login, Reported};
+use crate::connect::{Database, Purpose, Reported, classified};
 use crate::invalidation::literal;
 use crate::log_text::shortened;
 use crate::session::SessionError;
@@ -22,8 +22,10 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// `timeout` limits each statement.
-    pub(crate) async fn of(login: Login, timeout: Duration) -> Result<Self, SessionError> {
+    /// Connects to the primary. `timeout` limits the login and each statement.
+    pub(crate) async fn connect(url: &str, timeout: Duration) -> Result<Self, SessionError> {
+        let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
+        let login = database.log_in(Purpose::primary(timeout)).await.map_err(classified)?;
         let set = |(name, value): &(&str, String)| {
             format!("SELECT WHERE pg_catalog.set_config('{name}', {}, true) IS NULL; ", literal(value))
         };

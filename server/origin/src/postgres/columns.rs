@@ -70,11 +70,5 @@ pub(super) fn refuse_unfit_columns(shape: Shape, columns: &[Column]) -> Result<(
             format!("rename one of them: … AS other_{name}"),
         ));
     }
-    match columns.iter().find(|column| shape == Shape::Json && column.type_name == "bytea") {
-        Some(Column { name, .. }) => Err(SessionError::unfit(
-            format!("the column \"{name}\" is binary (bytea), which JSON cannot represent"),
-            format!("select encode({name}, 'base64'), or leave the column out"),
-        )),
-        None => Ok(()),
-    }
+    Ok(())
 }

@@ -90,7 +90,7 @@ impl PostgresPlan {
 impl Load {
     /// True if Postgres turns each row into one JSON object.
     pub(super) fn is_object(&self) -> bool {
-        self.shape == Shape::Json && !is_document(&self.columns)
+        self.shape.is_json() && !is_document(&self.columns)
     }
 
     /// The statement that loads one key. It costs less time than a batch of one key.
@@ -121,10 +121,29 @@ impl Load {
         self.with_head_row("__forebay_k.n", &from)
     }
 
+    /// The row as a JSON object. JSON has no binary strings, so they are in base64, without the line
+    /// breaks that `encode` adds.
+    fn object(&self) -> String {
+        let is_binary = |column: &Column| column.type_name == "bytea";
+        if !self.columns.iter().any(is_binary) {
+            return "pg_catalog.row_to_json(__forebay_q)".to_owned();
+        }
+        let fields = self.columns.iter().map(|column| match quoted(&column.name) {
+            name if is_binary(column) => {
+                format!("pg_catalog.translate(pg_catalog.encode(__forebay_q.{name}, 'base64'), E'\\n', '') AS {name}")
+            }
+            name => format!("__forebay_q.{name}"),
+        });
+        format!(
+            "(SELECT pg_catalog.row_to_json(__forebay_r) FROM (SELECT {}) AS __forebay_r)",
+            fields.collect::<Vec<_>>().join(", ")
+        )
+    }
+
     /// Postgres turns the literal `now` into a constant when it analyses the statement.
     fn with_head_row(&self, place: &str, from: &str) -> String {
         let values: Vec<String> = if self.is_object() {
-            vec!["pg_catalog.row_to_json(__forebay_q)".to_owned()]
+            vec![self.object()]
         } else {
             self.columns.iter().map(|column| format!("__forebay_q.{}", quoted(&column.name))).collect()
         };

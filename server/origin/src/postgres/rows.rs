@@ -145,6 +145,9 @@ impl<'p> RowReader<'p> {
     /// One row of a collection.
     fn element(&self, cells: &mut Cells<'_>) -> Result<Result<Option<Value>, KeyProblem>, SessionError> {
         let Load { shape, columns, .. } = self.load;
+        if shape.is_json() {
+            return Ok(Ok(Some(Value::List(vec![Bytes::copy_from_slice(cells.next()?.unwrap_or(b"null"))]))));
+        }
         Ok(Value::of_row(*shape, cells.value(columns.first())?, cells.value(columns.get(1))?))
     }
 }

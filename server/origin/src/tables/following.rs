@@ -6,8 +6,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::PLACE;
 use super::table_group::TableGroup;
 use crate::config::OriginConfig;
+use crate::derived::is_blind_spot;
 use crate::fault::Fault;
 use crate::feed;
 use crate::group::{Feed, GroupConfig};
@@ -53,6 +55,32 @@ pub(super) async fn choose_feeds(
     Ok(following.into_iter().filter(|following| !following.groups.is_empty()).collect())
 }
 
+/// Derives the rules of the tables with row-level security, whose policies may read other tables. For
+/// any other table, the derived rule would be its list. Returns the reasons why some keep their lists.
+pub(super) async fn follow_policies(
+    config: &OriginConfig,
+    tables: &mut [TableGroup],
+) -> Result<Vec<Fault>, SessionError> {
+    let mut warnings = Vec::new();
+    for table in tables {
+        if !table.group.is_secured || table.group.change_feed().is_none() {
+            continue;
+        }
+        let auto = [GroupConfig { is_auto: true, invalidated_by: Vec::new(), ..table.group.clone() }];
+        let examined = feed::examine(config, &auto).await?;
+        if examined.faults.is_empty() {
+            table.has_blind_spots = examined.advice.iter().any(is_blind_spot);
+            [table.group] = auto;
+        }
+        warnings.extend(examined.faults.into_iter().map(|fault| {
+            let problem =
+                format!("the policies of `{}` are not followed: {}", table.relation.table_name(), fault.problem);
+            Fault::unplaced(PLACE, problem, fault.hint)
+        }));
+    }
+    Ok(warnings)
+}
+
 /// Sets the short lifetime for all tables, because SQLite has no change feed.
 pub(super) fn without_feed(tables: &mut [TableGroup]) -> Vec<Following> {
     tables.iter_mut().for_each(|table| follow(&mut table.group, None));
@@ -82,10 +110,7 @@ impl Chooser<'_> {
     async fn choose_log(&mut self) -> Result<Vec<Fault>, SessionError> {
         let obstacles = self.choose(Feed::Wal, |_| true).await?;
         if !obstacles.is_empty() {
-            let is_named = |table: &TableGroup| {
-                let place = format!("group \"{}\".", table.group.name);
-                obstacles.iter().any(|obstacle| obstacle.place.starts_with(&place))
-            };
+            let is_named = |table: &TableGroup| obstacles.iter().any(|obstacle| table.group.has_fault(obstacle));
             self.choose(Feed::Wal, |table| table.relation.access.can_be_published && !is_named(table)).await?;
         }
         Ok(obstacles)

@@ -3,12 +3,14 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `selection` | the value of `--tables` |
+//! | `selection`, `exclusion` | the value of `--tables` |
 //! | `relation`, `postgres`, `sqlite` | the tables of a database, and why one cannot be served |
 //! | `table_group` | the group of a table: its keys and its query |
 //! | `following` | the change feed that the database allows for each table |
 //! | `suggestion` | the groups as a file with comments |
+//! | `watch` | notices that the tables have changed |
 
+mod exclusion;
 mod following;
 mod postgres;
 mod relation;
@@ -16,6 +18,7 @@ mod selection;
 mod sqlite;
 mod suggestion;
 mod table_group;
+mod watch;
 
 use std::time::Duration;
 
@@ -29,6 +32,7 @@ use futures_util::future::BoxFuture;
 
 pub use following::{Following, UNFOLLOWED_TTL};
 pub use selection::{SelectionError, TableSelection};
+pub use watch::TablesWatch;
 
 use relation::Relation;
 use selection::Selected;
@@ -47,6 +51,10 @@ pub struct ServedTables {
     pub groups: Vec<GroupConfig>,
     /// The tables that are not served, each with the reason.
     pub passed_over: Vec<Fault>,
+    /// Columns that look like secrets, and policies that cannot be followed.
+    pub warnings: Vec<Fault>,
+    /// The groups for a groups file: those of the tables, and more for their other keys.
+    suggested: Vec<GroupConfig>,
     /// The change feeds of the tables.
     pub following: Vec<Following>,
     /// The database's URL without its password.
@@ -84,15 +92,19 @@ pub fn serve_tables<'a>(
         });
         let late = |_| SessionError::TooSlow;
         let relations = relations.await.map_err(late).and_then(|read| read).map_err(|error| failed(config, error))?;
-        let Selected { tables, mut passed_over } = selection.select(relations).map_err(TablesError::Faults)?;
+        let Selected { tables, mut passed_over, mut warnings } =
+            selection.select(relations).map_err(TablesError::Faults)?;
         let mut served = table_group::groups_of(tables, own, &mut passed_over);
         refuse_too_many(served.len() + own.len())?;
         let following = match is_sqlite {
             true => following::without_feed(&mut served),
             false => following::choose_feeds(config, &mut served).await.map_err(|error| failed(config, error))?,
         };
+        warnings.extend(served.iter().filter_map(|table| exclusion::secrets(&table.relation)));
+        warnings.extend(following::follow_policies(config, &mut served).await.map_err(|error| failed(config, error))?);
+        let suggested = served.iter().flat_map(table_group::suggested).take(MAX_GROUPS).collect();
         let groups = served.into_iter().map(|table| table.group).collect();
-        Ok(ServedTables { groups, passed_over, following, origin: without_password(&config.url) })
+        Ok(ServedTables { groups, passed_over, warnings, suggested, following, origin: without_password(&config.url) })
     }
     .boxed()
 }

@@ -7,7 +7,6 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::relation::{Column, FeedAccess, Kind, Relation};
-use crate::connect::{Database, Purpose, classified};
 use crate::invalidation::literal;
 use crate::postgres::{Catalog, session_error};
 use crate::session::SessionError;
@@ -25,9 +24,17 @@ const RELATIONS: &str = "
         c.relkind = 'r' AND EXISTS (SELECT FROM pg_catalog.pg_inherits i WHERE i.inhparent = c.oid) AS has_children,
         array_remove(ARRAY[
             CASE WHEN NOT has_schema_privilege(s.oid, 'USAGE') THEN concat('USAGE ON SCHEMA ', quote_ident(s.nspname)) END,
-            CASE WHEN NOT has_table_privilege(c.oid, 'SELECT')
+            CASE WHEN NOT has_any_column_privilege(c.oid, 'SELECT') OR EXISTS (SELECT FROM pg_catalog.pg_index i, unnest(i.indkey) k
+                    WHERE i.indrelid = c.oid AND i.indisprimary AND NOT has_column_privilege(c.oid, k, 'SELECT'))
                 THEN concat('SELECT ON ', quote_ident(s.nspname), '.', quote_ident(c.relname)) END
         ], NULL) AS missing_rights,
+        c.relrowsecurity AND row_security_active(c.oid) AS is_secured,
+        to_json(ARRAY(SELECT DISTINCT jsonb_build_array(other.is_unique, ARRAY(SELECT a.attname FROM unnest(other.numbers) WITH ORDINALITY k(number, place)
+                JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.number ORDER BY place))
+            FROM (SELECT true, (i.indkey::int2[])[0:i.indnkeyatts - 1] FROM pg_catalog.pg_index i
+                    WHERE i.indrelid = c.oid AND i.indisunique AND NOT i.indisprimary AND i.indexprs IS NULL AND i.indpred IS NULL
+                UNION SELECT false, conkey FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'f'
+            ) AS other(is_unique, numbers) ORDER BY 1 DESC))::text AS other_keys,
         s.nspname::text IN (SELECT word FROM pg_get_keywords() WHERE catcode IN ('R', 'T')) AS has_keyword_schema,
         c.relpersistence = 'p' AND (pg_has_role(c.relowner, 'USAGE') OR (s.nspname, c.relname) IN (
             SELECT p.schemaname, p.tablename FROM pg_catalog.pg_publication_tables p WHERE p.pubname = $1
@@ -50,7 +57,8 @@ const COLUMNS: &str = "
     )
     SELECT a.attrelid::int8 AS table_oid, a.attname::text AS name, quote_ident(a.attname) AS sql_name,
         array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum) AS key_place,
-        t.typname::text AS type_name, format_type(t.oid, NULL) AS sql_type, t.typtype = 'e' AS is_enum
+        t.typname::text AS type_name, format_type(t.oid, NULL) AS sql_type, t.typtype = 'e' AS is_enum,
+        NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT') AS is_left_out
     FROM pg_catalog.pg_attribute a
     JOIN base ON base.domain = a.atttypid
     JOIN pg_catalog.pg_type t ON t.oid = base.type AND t.typtype <> 'd'
@@ -60,9 +68,7 @@ const COLUMNS: &str = "
 
 /// All tables, views and foreign tables. `feed` is the name of the change feed.
 pub(super) async fn relations(url: &str, timeout: Duration, feed: &str) -> Result<Vec<Relation>, SessionError> {
-    let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
-    let login = database.log_in(Purpose::primary(timeout)).await.map_err(classified)?;
-    let mut session = Catalog::of(login, timeout).await?;
+    let mut session = Catalog::connect(url, timeout).await?;
     let read = read(&mut session, feed).await;
     session.close().await;
     read
@@ -101,6 +107,9 @@ fn relation(row: &PgRow, columns: Vec<Column>) -> Result<Relation, sqlx::Error> 
         is_of_extension: row.try_get("is_of_extension")?,
         has_children: row.try_get("has_children")?,
         missing_rights: row.try_get("missing_rights")?,
+        is_secured: row.try_get("is_secured")?,
+        other_keys: serde_json::from_str(row.try_get("other_keys")?)
+            .map_err(|error| sqlx::Error::Decode(error.into()))?,
         has_keyword_schema: row.try_get("has_keyword_schema")?,
         access: FeedAccess {
             can_be_published: row.try_get("can_be_published")?,
@@ -118,5 +127,6 @@ fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
         type_name: row.try_get("type_name")?,
         sql_type: row.try_get("sql_type")?,
         is_enum: row.try_get("is_enum")?,
+        is_left_out: row.try_get("is_left_out")?,
     })
 }

@@ -9,8 +9,7 @@ use crate::pattern::MAX_CAPTURES;
 /// served table cannot contain them.
 const SEPARATORS: [char; 2] = ['.', ':'];
 
-/// Types whose values always contain a `:`. Only the last column of a primary key can have such a
-/// type.
+/// Types whose values always contain a `:`. Only one column of a primary key can have such a type.
 const TYPES_WITH_COLONS: [&str; 7] = ["timestamp", "timestamptz", "time", "timetz", "macaddr", "macaddr8", "datetime"];
 
 /// The hint for a table that `--tables` cannot serve.
@@ -39,6 +38,10 @@ pub(super) struct Relation {
     /// True if the name of its schema is a reserved SQL keyword, such as `user`. The SQL of the
     /// change feed has this name without quotes, which Postgres refuses.
     pub(super) has_keyword_schema: bool,
+    /// True if row-level security applies to the user.
+    pub(super) is_secured: bool,
+    /// The columns of unique indexes (true) and of foreign keys (false).
+    pub(super) other_keys: Vec<(bool, Vec<String>)>,
     pub(super) access: FeedAccess,
 }
 
@@ -75,6 +78,8 @@ pub(super) struct Column {
     /// The type as a cast writes it.
     pub(super) sql_type: String,
     pub(super) is_enum: bool,
+    /// True if `--tables` excludes the column, or the user may not read it.
+    pub(super) is_left_out: bool,
 }
 
 impl Relation {
@@ -98,10 +103,11 @@ impl Relation {
         self.path_place == Some(1)
     }
 
-    /// The columns of the primary key in the key's order.
+    /// The columns of the primary key in the key's order. A column whose values contain `:` comes last,
+    /// because only the end of a Redis key can take it.
     pub(super) fn key(&self) -> Vec<&Column> {
         let mut key: Vec<&Column> = self.columns.iter().filter(|column| column.key_place.is_some()).collect();
-        key.sort_by_key(|column| column.key_place);
+        key.sort_by_key(|column| (column.always_has_colons(), column.key_place));
         key
     }
 
@@ -141,7 +147,7 @@ impl Relation {
         let column = all_but_last.iter().find(|column| column.always_has_colons())?;
         let Column { name, type_name, .. } = column;
         let what = format!(
-            "has `{name}` ({type_name}) in its primary key, but only the last column may contain `:`, which separates the columns in Redis keys"
+            "has `{name}` ({type_name}) and another column with `:` in its primary key, but `:` separates the columns in Redis keys"
         );
         obstacle(what, OWN_GROUP)
     }
@@ -174,7 +180,7 @@ fn obstacle(what: impl Into<String>, hint: impl Into<String>) -> Option<Obstacle
 }
 
 impl Column {
-    fn always_has_colons(&self) -> bool {
+    pub(super) fn always_has_colons(&self) -> bool {
         TYPES_WITH_COLONS.contains(&self.type_name.to_lowercase().as_str())
     }
 }
@@ -219,7 +225,10 @@ pub(super) mod tests {
             (change(|table| table.kind = Kind::View), "is a view"),
             (change(|table| table.is_of_extension = true), "belongs to an extension"),
             (change(|table| table.columns.clear()), "has no primary key"),
-            (change(|table| table.columns[0].type_name = "timestamptz".into()), "`shop` (timestamptz)"),
+            (
+                change(|table| table.columns.iter_mut().for_each(|it| it.type_name = "timestamptz".into())),
+                "`shop` (timestamptz)",
+            ),
             (change(|table| table.name = "a:b".into()), "has a `.` or a `:`"),
             (change(|table| table.has_keyword_schema = true), "keyword"),
             (change(|table| table.has_children = true), "inherit"),
@@ -229,7 +238,7 @@ pub(super) mod tests {
             assert!(problem.contains(words) && !hint.is_empty(), "{problem}: {hint}");
         }
         assert_eq!(
-            change(|table| table.columns[1].type_name = "timestamptz".into()),
+            change(|table| table.columns[0].type_name = "timestamptz".into()),
             None,
             "the last part of a key may contain colons"
         );

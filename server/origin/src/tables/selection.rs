@@ -1,7 +1,9 @@
-//! The value of `--tables`: `all`, or names as in SQL, such as `users, shop.orders, "Order items"`.
+//! The value of `--tables`: `all`, or names as in SQL, such as `users, shop.*, "Order items"`. Names
+//! with a `-` are left out.
 
 use std::str::FromStr;
 
+use super::exclusion::Exclusion;
 use super::{PLACE, Relation};
 use crate::fault::{Fault, nearest};
 use crate::invalidation::{Invalidation, InvalidationError, TableName};
@@ -10,12 +12,16 @@ use crate::invalidation::{Invalidation, InvalidationError, TableName};
 const ALL: &str = "all";
 
 /// The tables that a user wants to be served.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TableSelection {
-    /// Every table that can be served. Tables without a primary key are left out, for example.
-    All,
-    /// These tables.
-    Named(Vec<TableName>),
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TableSelection {
+    /// True for every table that can be served. Tables without a primary key are left out, for example.
+    pub is_all: bool,
+    /// The schemas of which every such table is served.
+    schemas: Vec<String>,
+    pub named: Vec<TableName>,
+    excluded: Vec<Exclusion>,
+    /// True if a name that cannot be served is no error. A running node must outlast migrations.
+    is_lenient: bool,
 }
 
 /// The error of a text that is not a selection of tables.
@@ -27,6 +33,8 @@ pub enum SelectionError {
     Columns(String),
     #[error("`all` is given together with other names")]
     AllAmongOthers,
+    #[error("`{0}` has a `*` in the wrong place, or too many dots")]
+    Pattern(String),
     #[error("`{0}` is not the name of a table: {1}")]
     Name(String, InvalidationError),
 }
@@ -39,6 +47,9 @@ impl SelectionError {
             SelectionError::Name(_, error @ (InvalidationError::UnclosedQuote | InvalidationError::Unexpected(..))) => {
                 error.hint()
             }
+            SelectionError::Pattern(_) => {
+                "write shop.* for a schema, or -auth.*, -logs or -users.password to leave something out"
+            }
             _ => "write `all`, or names with commas between them, such as users,shop.orders",
         }
     }
@@ -48,28 +59,43 @@ impl FromStr for TableSelection {
     type Err = SelectionError;
 
     fn from_str(text: &str) -> Result<Self, SelectionError> {
-        let names = split(text);
-        match names.as_slice() {
-            [] => return Err(SelectionError::Empty),
-            [only] if only.eq_ignore_ascii_case(ALL) => return Ok(TableSelection::All),
-            names if names.iter().any(|name| name.eq_ignore_ascii_case(ALL)) => {
-                return Err(SelectionError::AllAmongOthers);
+        let mut selection = TableSelection::default();
+        for item in split(text, |sign| sign == ',' || sign.is_whitespace()) {
+            match (item.strip_prefix('-'), item.strip_suffix(".*")) {
+                (Some(excluded), _) => selection.excluded.push(Exclusion(pattern(excluded, 3)?)),
+                (None, Some(schema)) => match pattern(schema, 1)?.pop().flatten() {
+                    Some(schema) => selection.schemas.push(schema),
+                    None => return Err(SelectionError::Pattern(item.to_owned())),
+                },
+                (None, None) if item.eq_ignore_ascii_case(ALL) => selection.is_all = true,
+                (None, None) => selection.named.push(table(item)?),
             }
-            _ => {}
         }
-        let mut tables = names.into_iter().map(table).collect::<Result<Vec<_>, _>>()?;
-        tables.sort();
-        tables.dedup();
-        Ok(TableSelection::Named(tables))
+        selection.named.sort();
+        selection.named.dedup();
+        match (selection.is_all, selection.named.is_empty() && selection.schemas.is_empty()) {
+            (false, true) => Err(SelectionError::Empty),
+            (true, false) => Err(SelectionError::AllAmongOthers),
+            _ => Ok(selection),
+        }
     }
 }
 
-/// The names between commas and blanks. A name in double quotes can contain both.
-fn split(text: &str) -> Vec<&str> {
+/// At most `most` names with dots between them. `None` is `*`.
+fn pattern(text: &str, most: usize) -> Result<Vec<Option<String>>, SelectionError> {
+    let names = split(text, |sign| sign == '.');
+    if !(1..=most).contains(&names.len()) || names.get(2) == Some(&"*") {
+        return Err(SelectionError::Pattern(text.to_owned()));
+    }
+    names.into_iter().map(|name| (name != "*").then(|| Ok(table(name)?.name)).transpose()).collect()
+}
+
+/// The names between separators. A name in double quotes can contain them.
+fn split(text: &str, is_separator: fn(char) -> bool) -> Vec<&str> {
     let mut is_quoted = false;
     let is_end = |sign: char| {
         is_quoted ^= sign == '"';
-        !is_quoted && (sign == ',' || sign.is_whitespace())
+        !is_quoted && is_separator(sign)
     };
     text.split(is_end).filter(|name| !name.is_empty()).collect()
 }
@@ -88,48 +114,64 @@ pub(super) struct Selected {
     pub(super) tables: Vec<Relation>,
     /// The reasons why `--tables all` leaves out tables that cannot be served.
     pub(super) passed_over: Vec<Fault>,
+    /// The exclusions that have no effect.
+    pub(super) warnings: Vec<Fault>,
 }
 
 impl TableSelection {
+    /// The value `all`.
+    pub fn all() -> TableSelection {
+        TableSelection { is_all: true, ..TableSelection::default() }
+    }
+
+    /// The same tables for a running node: the faults of names become warnings.
+    pub fn lenient(&self) -> TableSelection {
+        TableSelection { is_lenient: true, ..self.clone() }
+    }
+
     /// Selects tables among all relations of a database.
     ///
     /// # Errors
     /// Returns a fault for each name that no table has, and for each named table that cannot be
     /// served.
     pub(super) fn select(&self, relations: Vec<Relation>) -> Result<Selected, Vec<Fault>> {
-        let named = match self {
-            TableSelection::All => return Ok(select_all(relations)),
-            TableSelection::Named(named) => named,
-        };
-        let mut faults = Vec::new();
-        let mut selected = Vec::new();
-        for name in named {
-            match find(&relations, name) {
-                Some(place) if selected.contains(&place) => {}
-                Some(place) => match relations[place].obstacle() {
-                    None => selected.push(place),
-                    Some(obstacle) => faults.push(obstacle),
-                },
-                None => faults.push(unknown(&relations, name)),
+        let (mut selected, mut faults) = (Selected::default(), Vec::new());
+        for exclusion in self.excluded.iter().filter(|exclusion| !exclusion.has_effect(&relations)) {
+            match exclusion.without_effect(&relations) {
+                Ok(warning) => selected.warnings.push(warning),
+                Err(fault) => faults.push(fault),
             }
         }
-        if !faults.is_empty() {
+        let places: Vec<Option<usize>> = self.named.iter().map(|name| find(&relations, name)).collect();
+        let missing = self.named.iter().zip(&places).filter(|(_, place)| place.is_none());
+        faults.extend(missing.map(|(name, _)| unknown(&relations, name)));
+        for (place, mut relation) in relations.into_iter().enumerate() {
+            let is_named = places.contains(&Some(place));
+            let is_included = relation.is_whole_table() && (self.is_all || self.schemas.contains(&relation.schema));
+            if !(is_named || is_included) || self.excluded.iter().any(|exclusion| exclusion.has_table(&relation)) {
+                continue;
+            }
+            self.leave_out_columns(&mut relation);
+            match relation.obstacle() {
+                None => selected.tables.push(relation),
+                Some(obstacle) if is_named => faults.push(obstacle),
+                Some(obstacle) => selected.passed_over.push(obstacle),
+            }
+        }
+        if !faults.is_empty() && !self.is_lenient {
             return Err(faults);
         }
-        let chosen = relations.into_iter().enumerate().filter(|(place, _)| selected.contains(place));
-        Ok(Selected { tables: chosen.map(|(_, relation)| relation).collect(), passed_over: Vec::new() })
+        selected.warnings.extend(faults);
+        Ok(selected)
     }
-}
 
-fn select_all(relations: Vec<Relation>) -> Selected {
-    let mut selected = Selected::default();
-    for relation in relations.into_iter().filter(Relation::is_whole_table) {
-        match relation.obstacle() {
-            None => selected.tables.push(relation),
-            Some(obstacle) => selected.passed_over.push(obstacle),
+    fn leave_out_columns(&self, relation: &mut Relation) {
+        for place in 0..relation.columns.len() {
+            let name = &relation.columns[place].name;
+            let is_excluded = self.excluded.iter().any(|exclusion| exclusion.has_column(relation, name));
+            relation.columns[place].is_left_out |= is_excluded;
         }
     }
-    selected
 }
 
 /// The place of the relation with this name. A name without a schema means the first such relation
@@ -166,14 +208,14 @@ mod tests {
 
     fn named(text: &str) -> Vec<String> {
         match text.parse() {
-            Ok(TableSelection::Named(tables)) => tables.iter().map(ToString::to_string).collect(),
+            Ok(TableSelection { named, .. }) => named.iter().map(ToString::to_string).collect(),
             other => panic!("{text}: {other:?}"),
         }
     }
 
     #[test]
     fn names_are_written_as_in_sql() {
-        assert_eq!("all".parse(), Ok(TableSelection::All));
+        assert_eq!("all".parse(), Ok(TableSelection::all()));
         assert_eq!(named("users,products"), ["products", "users"]);
         assert_eq!(named(" Users, shop.Orders users "), ["users", "shop.orders"]);
         assert_eq!(named("\"Order items, old\""), ["\"Order items, old\""]);
@@ -185,6 +227,10 @@ mod tests {
         assert_eq!(" , ".parse::<TableSelection>(), Err(SelectionError::Empty));
         assert_eq!("all,users".parse::<TableSelection>(), Err(SelectionError::AllAmongOthers));
         assert_eq!("users(id)".parse::<TableSelection>(), Err(SelectionError::Columns("users(id)".into())));
+        assert_eq!("-users".parse::<TableSelection>(), Err(SelectionError::Empty));
+        for text in ["*.*", "a.b.*", "all,-a.b.*", "all,-a.b.c.d", "all,-"] {
+            assert!(matches!(text.parse::<TableSelection>(), Err(SelectionError::Pattern(_))), "{text}");
+        }
         for text in ["order-items", "\"users", "a.b.c"] {
             let error = text.parse::<TableSelection>().expect_err(text);
             assert!(matches!(error, SelectionError::Name(..)) && !error.hint().is_empty(), "{error}");
@@ -217,7 +263,7 @@ mod tests {
         let mut keyless = relation("log", &[]);
         keyless.columns = vec![column("line", "text")];
         let relations = vec![relation("users", &["id"]), keyless];
-        let all = TableSelection::All.select(relations.clone()).expect("all");
+        let all = TableSelection::all().select(relations.clone()).expect("all");
         assert_eq!((all.tables.len(), all.passed_over.len()), (1, 1));
         let faults = "log".parse::<TableSelection>().expect("a name").select(relations).expect_err("no key");
         assert_eq!(faults, all.passed_over);

@@ -12,7 +12,7 @@ Serve its groups:  forebay --origin URL --groups FILE
 
 key             the keys of the group; the names in braces are $1, $2 … in the query
 load            the query: it returns one row for a key, and may contain joins
-invalidated_by  the tables whose changes remove an entry: name each table that the query reads";
+invalidated_by  with \"auto\", a change of any row that the query reads removes the entry";
 
 impl ServedTables {
     /// The groups as a groups file with comments.
@@ -26,8 +26,11 @@ impl ServedTables {
             text.push_str(if place == 0 { "#\n# Tables without a group:\n" } else { "" });
             comment(&mut text, format_args!("- {}", fault.problem));
         }
+        for warning in &self.warnings {
+            comment(&mut text, format_args!("\nwarning: {}", warning.problem));
+        }
         text.push('\n');
-        text.push_str(&to_toml(&self.groups));
+        text.push_str(&to_toml(&self.suggested));
         text
     }
 }

@@ -1,8 +1,9 @@
 //! The group of a table, such as `users:{id}` with `SELECT * FROM public.users WHERE id = $1`.
 
-use super::PLACE;
 use super::relation::{Column, OWN_GROUP, Relation};
+use super::{PLACE, UNFOLLOWED_TTL};
 use crate::fault::Fault;
+use crate::feed::Spelling;
 use crate::group::{GroupConfig, Shape};
 use crate::invalidation::Invalidation;
 use crate::pattern::{KeyPattern, PatternError};
@@ -38,6 +39,8 @@ const COMPARABLE_TYPES: [&str; 16] = [
 pub(super) struct TableGroup {
     pub(super) relation: Relation,
     pub(super) group: GroupConfig,
+    /// True if its policies depend on something whose changes no feed reports.
+    pub(super) has_blind_spots: bool,
 }
 
 /// The groups of tables. `own` has the groups that the user has configured. A table gets no group
@@ -47,7 +50,7 @@ pub(super) fn groups_of(tables: Vec<Relation>, own: &[GroupConfig], passed_over:
     let mut groups = Vec::with_capacity(tables.len());
     for relation in tables {
         match group(&relation, own) {
-            Ok(group) => groups.push(TableGroup { relation, group }),
+            Ok(group) => groups.push(TableGroup { relation, group, has_blind_spots: false }),
             Err(obstacle) => passed_over.push(obstacle),
         }
     }
@@ -61,16 +64,62 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     let unusable = |error: PatternError| refuse(format!("has a name that no key can begin with: {error}"), OWN_GROUP);
     // This pattern has no `*`. So a user's group with the keys `pages:{url}` replaces the table's
     // group `pages:{url*}`, although only the latter matches URLs that contain a `:`.
-    let plain = KeyPattern::parse(&key(relation, false)).map_err(unusable)?;
+    let plain = KeyPattern::parse(&key(&name, &relation.key(), false)).map_err(unusable)?;
     if let Some(winner) = own.iter().find(|group| group.name == name || group.key.covers(&plain)) {
         return Err(refuse(format!("is left to your group \"{}\" with the keys `{}`", winner.name, winner.key), ""));
     }
-    let key = KeyPattern::parse(&key(relation, true)).map_err(unusable)?;
-    let mut group = GroupConfig::new(name, key, load(relation), Shape::Json);
-    let columns = relation.key().iter().map(|column| column.name.clone()).collect();
-    group.invalidated_by = vec![Invalidation::of(table, columns)];
-    group.is_of_table = true;
+    let key = KeyPattern::parse(&key(&name, &relation.key(), true)).map_err(unusable)?;
+    let mut group = GroupConfig::new(name, key, load(relation, &relation.key()), Shape::Json);
+    group.invalidated_by = vec![rule(relation)];
+    (group.is_of_table, group.is_secured) = (true, relation.is_secured);
     Ok(group)
+}
+
+/// A column such as a time has several spellings. So the other columns name the keys, if there are any.
+fn rule(relation: &Relation) -> Invalidation {
+    let key = relation.key();
+    let is_exact = |column: &&Column| Spelling::of(&column.type_name, column.is_enum) != Spelling::Ambiguous;
+    let has_exact = key.iter().any(is_exact);
+    let is_open = |index: &usize| has_exact && !is_exact(&key[*index]);
+    let columns = (0..key.len()).filter(|index| !is_open(index)).map(|index| key[index].name.clone());
+    Invalidation {
+        open: (0..key.len()).filter(is_open).collect(),
+        ..Invalidation::of(relation.table_name(), columns.collect())
+    }
+}
+
+/// The table's group for a groups file, and a group for each of its unique and foreign keys.
+pub(super) fn suggested(TableGroup { relation, group, has_blind_spots }: &TableGroup) -> Vec<GroupConfig> {
+    let mut own = group.clone();
+    if group.change_feed().is_some() && (group.is_auto || !group.is_secured) {
+        (own.is_auto, own.invalidated_by) = (true, Vec::new());
+        own.ttl = has_blind_spots.then_some(UNFOLLOWED_TTL);
+    }
+    let mut groups = vec![own];
+    for (is_unique, names) in &relation.other_keys {
+        let other = by_other_key(relation, &groups[0], *is_unique, names);
+        groups.extend(other.filter(|other| groups.iter().all(|known| known.name != other.name)));
+    }
+    groups
+}
+
+/// `None` if the columns cannot be a key, or are the primary key.
+fn by_other_key(relation: &Relation, own: &GroupConfig, is_unique: bool, names: &[String]) -> Option<GroupConfig> {
+    let is_fit = |column: &&Column| !column.is_left_out && !column.always_has_colons();
+    let column = |name: &String| relation.columns.iter().find(|column| column.name == *name).filter(is_fit);
+    let (columns, primary) = (names.iter().map(column).collect::<Option<Vec<&Column>>>()?, relation.key());
+    if primary.iter().all(|column| names.contains(&column.name)) {
+        return None;
+    }
+    let name = format!("{}_by_{}", own.name, names.join("_"));
+    let (key, mut load) = (KeyPattern::parse(&key(&name, &columns, true)).ok()?, load(relation, &columns));
+    if !is_unique {
+        load += &format!(" ORDER BY {}", primary.iter().map(|column| &*column.sql_name).collect::<Vec<_>>().join(", "));
+    }
+    let as_ = if is_unique { Shape::Json } else { Shape::JsonArray };
+    let invalidated_by =
+        own.invalidated_by.iter().map(|_| Invalidation::of(relation.table_name(), names.to_vec())).collect();
+    Some(GroupConfig { name, key, load, as_, invalidated_by, ..own.clone() })
 }
 
 /// The name of the group. Its keys begin with this name.
@@ -83,15 +132,14 @@ fn name(relation: &Relation) -> String {
 
 /// The pattern of the table's keys. If `takes_colons` is true and values of the last column can
 /// contain a `:`, the pattern ends in `{column*}`, which matches the rest of the key.
-fn key(relation: &Relation, takes_colons: bool) -> String {
-    let columns = relation.key();
+fn key(name: &str, columns: &[&Column], takes_colons: bool) -> String {
     // Captures have names of letters, digits and `_`.
     let is_plain = |column: &&Column| {
         let capture = KeyPattern::parse(&format!("{{{}}}", column.name));
         capture.is_ok_and(|capture| capture.names().eq([column.name.as_str()]))
     };
     let are_plain = columns.iter().all(is_plain);
-    let mut key = name(relation).replace('{', "{{").replace('}', "}}");
+    let mut key = name.replace('{', "{{").replace('}', "}}");
     for (column, place) in columns.iter().zip(1..) {
         let name = if are_plain { column.name.clone() } else { format!("key{place}") };
         let is_last = place == columns.len();
@@ -101,9 +149,9 @@ fn key(relation: &Relation, takes_colons: bool) -> String {
     key
 }
 
-/// The query for a row.
-fn load(relation: &Relation) -> String {
-    let conditions = relation.key().into_iter().zip(1..).map(|(column, number)| {
+/// The query for the rows with the captures in these columns.
+fn load(relation: &Relation, key: &[&Column]) -> String {
+    let conditions = key.iter().zip(1..).map(|(column, number)| {
         let cast = if column.is_comparable() { String::new() } else { format!("::text::{}", column.sql_type) };
         format!("{} = ${number}{cast}", column.sql_name)
     });
@@ -111,18 +159,17 @@ fn load(relation: &Relation) -> String {
     format!("SELECT {} FROM {} WHERE {}", columns(relation), relation.sql_name, conditions.join(" AND "))
 }
 
-/// The selected columns: `*`, unless the table has binary columns. JSON cannot represent these, so
-/// they are encoded.
+/// The selected columns: `*`, unless some are left out, or SQLite has to encode binary ones for JSON.
 fn columns(relation: &Relation) -> String {
-    if !relation.columns.iter().any(Column::is_binary) {
+    if !relation.columns.iter().any(|column| column.is_left_out || column.is_blob()) {
         return "*".to_owned();
     }
-    let columns = relation.columns.iter().map(|column| {
+    let columns = relation.columns.iter().filter(|column| !column.is_left_out).map(|column| {
         let name = &column.sql_name;
-        match column.type_name.as_str() {
-            "bytea" => format!("encode({name}, 'base64') AS {name}"),
-            _ if column.is_binary() => format!("CASE WHEN {name} IS NOT NULL THEN hex({name}) END AS {name}"),
-            _ => name.clone(),
+        if column.is_blob() {
+            format!("CASE WHEN {name} IS NOT NULL THEN hex({name}) END AS {name}")
+        } else {
+            name.clone()
         }
     });
     columns.collect::<Vec<_>>().join(", ")
@@ -138,9 +185,8 @@ impl Column {
         self.sql_type.is_empty() || self.is_enum || COMPARABLE_TYPES.contains(&self.type_name.as_str())
     }
 
-    /// `bytea` in Postgres, `BLOB` in SQLite.
-    fn is_binary(&self) -> bool {
-        self.type_name == "bytea" || self.type_name.eq_ignore_ascii_case("blob")
+    fn is_blob(&self) -> bool {
+        self.type_name.eq_ignore_ascii_case("blob")
     }
 }
 
@@ -191,11 +237,11 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_cast_or_encoded_if_their_type_needs_it() {
+    fn columns_are_cast_if_their_type_needs_it() {
         let mut hosts = relation("hosts", &["address"]);
         (hosts.columns[0].type_name, hosts.columns[0].sql_type) = ("inet".into(), "inet".into());
-        hosts.columns.push(column("picture", "bytea"));
-        let load = "SELECT address, name, encode(picture, 'base64') AS picture FROM public.hosts WHERE address = $1::text::inet";
+        hosts.columns.push(Column { is_left_out: true, ..column("password", "text") });
+        let load = "SELECT address, name FROM public.hosts WHERE address = $1::text::inet";
         assert_eq!(made(&hosts).load, load);
     }
 

@@ -12,7 +12,7 @@ use forebay_origin::{
 
 use super::AdministerError;
 use crate::config::{Config, GroupsAction, is_setting};
-use crate::database::groups::MAX_TEXT;
+use crate::database::groups::{MAX_TEXT, differences};
 use crate::start::tables;
 
 /// Runs an action of `forebay groups` and prints the result.
@@ -23,7 +23,9 @@ use crate::start::tables;
 pub async fn administer_groups(action: &GroupsAction, config: &Config) -> Result<(), AdministerError> {
     let connect = || super::connect(config);
     match action {
-        GroupsAction::Apply { file, unchecked, allow_empty } => {
+        GroupsAction::Apply { file, dry_run: true, .. } => compare(&connect()?, file).await,
+        GroupsAction::Warm { name } => super::warm::warm(&connect()?, name).await,
+        GroupsAction::Apply { file, unchecked, allow_empty, .. } => {
             apply(&connect()?, file, *unchecked, *allow_empty).await
         }
         GroupsAction::List => list(&connect()?, &config.node).await,
@@ -44,16 +46,36 @@ async fn apply(admin: &Admin, file: &str, unchecked: bool, may_be_empty: bool) -
     let text = read(file)?;
     // Check the file first, so that its faults are reported even if no node answers.
     check_file(&text, file).map_err(AdministerError::Faults)?;
-    let AppliedGroups { version, added, changed, removed, unchanged, notes } =
-        admin.apply_groups(ApplyGroups { text, file: file.to_owned(), unchecked, may_be_empty }).await?;
+    let applied = admin.apply_groups(ApplyGroups { text, file: file.to_owned(), unchecked, may_be_empty }).await?;
+    let (mut out, AppliedGroups { version, unchanged, .. }) = (io::stdout().lock(), &applied);
+    let is_same = print_differences(&mut out, &applied)?;
+    let result = if is_same { "nothing differs" } else { "done" };
+    Ok(writeln!(out, "{result}: the cluster uses version {version} of its groups, {unchanged} of them unchanged")?)
+}
+
+/// `--dry-run`. The comparison is made here, because a node of an earlier release would apply the file.
+async fn compare(admin: &Admin, file: &str) -> Result<(), AdministerError> {
+    let text = read(file)?;
+    check_file(&text, file).map_err(AdministerError::Faults)?;
+    let listed = admin.list_groups().await?.groups;
+    let present: String = listed.into_iter().filter(|group| !group.is_of_table).map(|group| group.toml).collect();
+    let [before, after] = [&present, &text].map(|text| read_groups(text, file).map(|read| read.groups));
+    let found = differences(&before.map_err(AdministerError::Faults)?, &after.map_err(AdministerError::Faults)?);
     let mut out = io::stdout().lock();
-    for (change, names) in [("new", &added), ("changed", &changed), ("removed", &removed)] {
+    let result = if print_differences(&mut out, &found)? { "nothing differs" } else { "nothing was changed" };
+    Ok(writeln!(out, "dry run: {result}; `forebay check` tries the groups' SQL")?)
+}
+
+/// Returns true if there are none.
+fn print_differences(
+    out: &mut impl Write,
+    AppliedGroups { added, changed, removed, notes, .. }: &AppliedGroups,
+) -> io::Result<bool> {
+    for (change, names) in [("new", added), ("changed", changed), ("removed", removed)] {
         names.iter().try_for_each(|name| writeln!(out, "{change:<8} {name}"))?;
     }
     notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))?;
-    let is_same = added.is_empty() && changed.is_empty() && removed.is_empty();
-    let result = if is_same { "nothing differs" } else { "done" };
-    Ok(writeln!(out, "{result}: the cluster uses version {version} of its groups, {unchanged} of them unchanged")?)
+    Ok(added.is_empty() && changed.is_empty() && removed.is_empty())
 }
 
 /// Refuses invalid groups, probable mistakes and unknown top-level keys. Accepts the settings of a
@@ -86,7 +108,7 @@ async fn list(admin: &Admin, node: &str) -> Result<(), AdministerError> {
         )?,
         _ => writeln!(
             out,
-            "version {agreed}, agreed on by the cluster; the groups in the nodes' configurations are not used"
+            "version {agreed}, agreed on by the cluster; the groups in the nodes' configurations are not used, except those of --tables"
         )?,
     }
     if used != agreed {

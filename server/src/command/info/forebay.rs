@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BreakerState, OriginStatus, Role};
+use forebay_origin::{BreakerState, FeedState, OriginStatus, Role};
 
 use super::Report;
 use crate::database::freshness::Freshness;
@@ -91,7 +91,9 @@ fn freshness(report: &mut Report<'_>) {
         write("_untold_keys", &status.counts.untold_keys);
         write("_interruptions", &status.counts.interruptions);
         write("_syncs", &status.counts.barriers);
-        write("_fault", &status.faults.first().map(ToString::to_string).unwrap_or_default());
+        let is_working = status.state == FeedState::Following && status.excluded.is_empty();
+        let fault = status.faults.first().map(|fault| if is_working { fault.as_warning() } else { fault.to_string() });
+        write("_fault", &fault.unwrap_or_default());
         write("_last_error", &status.last_error);
     }
 }

@@ -51,6 +51,8 @@ pub async fn run_feed_leader(engine: Arc<Engine>) -> Infallible {
         feed_leader
             .tasks
             .spawn(footprint::remove_unwanted(Arc::clone(engine.node()), feed_leader.handler.memory(Feed::Wal)));
+        let node = Arc::clone(engine.node());
+        feed_leader.tasks.spawn(async move { match groups::tables::watch(&node).await {} });
         // A node serves its keys only while it has a lease of its cluster. If this node is without
         // a lease for a moment, the feeds stay open, and changes wait. If a feed were opened again,
         // it could miss changes.

@@ -10,7 +10,8 @@ use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::{AgreedGroups, mark_for_revalidation, one_line};
+use super::{AgreedGroups, Sources, mark_for_revalidation, one_line, tables};
+use crate::database::freshness::sync::SYNC_SINCE;
 use crate::database::freshness::{derived, unfollowed};
 use crate::node::Node;
 
@@ -23,19 +24,22 @@ pub struct Follower {
     taken: u64,
     /// For each feed, the text of the derived rules that the node uses.
     derived: [String; 3],
+    /// The version of the tables that the node has heard of.
+    tables: String,
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
 }
 
 impl Follower {
     pub fn new(node: Arc<Node>) -> Follower {
-        Follower { node, taken: 0, derived: Default::default(), check: JoinSet::new() }
+        Follower { node, taken: 0, derived: Default::default(), tables: String::new(), check: JoinSet::new() }
     }
 
     /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
     /// change nothing.
     pub async fn take(&mut self, state: &ClusterState) {
         self.invalidate_changed(state).await;
+        self.follow_tables(state).await;
         let Some(agreed) = state.groups().filter(|agreed| agreed.version != self.taken) else { return };
         self.taken = agreed.version;
         // Ends the check of the former groups.
@@ -71,6 +75,23 @@ impl Follower {
         invalidate(&self.node, origin, generations, newly_invalidated).await;
     }
 
+    async fn follow_tables(&mut self, state: &ClusterState) {
+        let Some(origin) = self.node.origin.as_ref().filter(|_| self.node.groups.tables.is_some()) else { return };
+        if self.tables != tables::agreed(state) {
+            tables::agreed(state).clone_into(&mut self.tables);
+            self.node.groups.has_new_tables.notify_one();
+        }
+        let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
+        let mut sources = self.node.groups.sources.lock().await;
+        let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
+        if is_changed
+            && sources.version > 0
+            && let Err(faults) = replace(&self.node, origin, &sources).await
+        {
+            error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));
+        }
+    }
+
     /// Waits until the databases have checked the groups that were taken over last. Waits for ever
     /// if no check is under way.
     pub async fn checked(&mut self) {
@@ -86,18 +107,28 @@ impl Follower {
             let hint = "start it with the --origin that the other nodes have";
             return Err(vec![Fault::unplaced("groups", "this node has no origin to load their keys from", hint)]);
         };
-        let before = origin.groups();
-        origin.replace(groups.clone(), agreed.version).await?;
-        if before.version() == 0 && !before.is_empty() {
+        let mut sources = self.node.groups.sources.lock().await;
+        let changed = Sources { own: groups.clone(), version: agreed.version, ..sources.clone() };
+        replace(&self.node, origin, &changed).await?;
+        if sources.version == 0 && !sources.own.is_empty() {
             info!("the groups of this node's configuration are not used any more: the cluster has agreed on groups");
         }
-        // This comes after `replace`. A task checks the entries of marked slots, and then removes
-        // the marks. If it still checked by the former groups, it would keep their entries.
-        revalidate_all(&self.node);
+        *sources = changed;
+        // A former group may have replaced that of a table.
+        self.node.groups.has_new_tables.notify_one();
         info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");
         self.check.spawn(check(Arc::clone(&self.node), Arc::clone(origin), agreed.version, groups));
         Ok(())
     }
+}
+
+/// Replaces all groups. The caller holds the lock of the sources.
+pub(super) async fn replace(node: &Node, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
+    origin.replace(sources.groups(), sources.version).await?;
+    // This comes second. A task checks the entries of marked slots, and then removes the marks. If it
+    // still checked by the former groups, it would keep their entries.
+    revalidate_all(node);
+    Ok(())
 }
 
 /// Invalidates groups on a node without a cluster. In a cluster, [`Follower`] does this when the

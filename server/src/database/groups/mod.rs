@@ -3,7 +3,8 @@
 //! that former groups have loaded.
 //!
 //! Until its cluster has agreed on groups, a node uses those of its own configuration. From then on
-//! it uses the agreed ones, also after a restart. A node that cannot use the agreed groups logs
+//! it uses the agreed ones, also after a restart. The groups of `--tables` come after either
+//! ([`tables`]). A node that cannot use the agreed groups logs
 //! their faults and keeps its former groups. [`follow`] applies the groups of a cluster state
 //! before the slots of that state. So when a node gets a slot, it already uses the groups of the
 //! same state, unless it cannot use them.
@@ -44,19 +45,20 @@ mod follow;
 mod invalidated;
 mod service;
 mod sweep;
+pub mod tables;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
-use forebay_origin::Fault;
+use forebay_origin::{Fault, GroupConfig, TableSelection};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use follow::{Follower, invalidate_alone};
 use invalidated::InvalidatedGroups;
-pub use service::GroupsService;
+pub use service::{GroupsService, differences};
 pub use sweep::{look_through_keys, mark_for_revalidation, may_be_former, revalidate_slots};
 
 /// The most bytes of the agreed groups as text. The text is limited, because it is in the Raft log
@@ -73,6 +75,37 @@ pub struct Agreement {
     /// The generation of each group ([`invalidated`]), on a node without a cluster.
     generations: Mutex<HashMap<String, u16>>,
     invalidated: InvalidatedGroups,
+    /// The groups are replaced under this lock.
+    sources: tokio::sync::Mutex<Sources>,
+    /// The value of `--tables`.
+    tables: Option<TableSelection>,
+    /// Notified when the tables must be listed again.
+    has_new_tables: Notify,
+    /// The lines that the log has about the tables.
+    reported: Mutex<Vec<String>>,
+}
+
+/// The groups that a node uses, by their sources.
+#[derive(Clone, Default)]
+struct Sources {
+    /// The groups of the configuration, or the agreed ones.
+    own: Vec<GroupConfig>,
+    /// The version of the agreed groups, or 0.
+    version: u64,
+    tables: Vec<GroupConfig>,
+    /// True while a member of an earlier release may be the feed leader. With agreed groups, it would
+    /// not follow the tables.
+    has_older_members: bool,
+}
+
+impl Sources {
+    fn groups(&self) -> Vec<GroupConfig> {
+        let is_replaced =
+            |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
+        let tables =
+            self.tables.iter().filter(|table| !is_replaced(table) && (self.version == 0 || !self.has_older_members));
+        self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
+    }
 }
 
 /// The latest groups that this node has received from the cluster. If it cannot use them, it keeps
@@ -86,6 +119,13 @@ pub struct AgreedGroups {
 }
 
 impl Agreement {
+    /// `groups` are those of the node's start, and `reported` are the lines about its tables.
+    pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
+        let (of_tables, own) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
+        Agreement { sources, tables, reported: reported.into(), ..Agreement::default() }
+    }
+
     pub fn agreed(&self) -> Arc<AgreedGroups> {
         self.agreed.load_full()
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use forebay_cluster::Release;
 use forebay_cluster::membership::groups::{
-    AppliedGroups, ApplyGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups,
+    AppliedGroups, ApplyGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, WarmGroup, Warming,
 };
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, Change, ClusterState, Description, Member};
 use forebay_origin::{
-    Checked, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, WriteStrategy, length, parse_groups, to_toml,
+    Checked, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy, length, parse_groups,
+    to_toml,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -20,6 +21,8 @@ use tracing::info;
 use super::{MAX_TEXT, one_line};
 use crate::database::freshness::sync::SYNC_SINCE;
 use crate::database::groups::follow::AGREED;
+use crate::database::warm::Warmings;
+use crate::engine::Engine;
 use crate::node::Node;
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed
@@ -34,12 +37,25 @@ const COLLECTION_WRITES_SINCE: Release = Release::new(0, 4);
 
 /// The groups service of one node.
 pub struct GroupsService {
+    engine: Arc<Engine>,
+    warmings: Warmings,
     node: Arc<Node>,
 }
 
 impl GroupsHandler for GroupsService {
     fn apply(&self, wanted: ApplyGroups) -> BoxFuture<'_, Result<AppliedGroups, GroupsError>> {
         self.apply_checked(wanted).boxed()
+    }
+
+    fn warm(&self, WarmGroup { name, begins }: WarmGroup) -> Result<Warming, GroupsError> {
+        if begins {
+            let groups = self.node.origin.as_ref().map(|origin| origin.groups());
+            let rules = groups.iter().flat_map(|groups| groups.rules()).find(|rules| rules.group.name == name);
+            let unknown =
+                || refused(&format!("there is no group \"{name}\""), "`forebay groups list` shows their names");
+            self.warmings.begin(&self.engine, rules.ok_or_else(unknown)?.clone());
+        }
+        self.warmings.progress(&name).ok_or_else(|| refused("the node has restarted", "run the command again"))
     }
 
     fn list(&self) -> ListedGroups {
@@ -59,8 +75,8 @@ impl GroupsHandler for GroupsService {
 }
 
 impl GroupsService {
-    pub fn new(node: Arc<Node>) -> GroupsService {
-        GroupsService { node }
+    pub fn new(engine: Arc<Engine>) -> GroupsService {
+        GroupsService { node: Arc::clone(engine.node()), engine, warmings: Warmings::default() }
     }
 
     /// The groups that this node uses. A node without an origin returns the agreed ones.
@@ -88,7 +104,7 @@ impl GroupsService {
         let state = Arc::clone(&membership.state().borrow());
         let before = match state.groups() {
             Some(agreed) => parse_groups(&agreed.text, AGREED).unwrap_or_default(),
-            None => self.present(),
+            None => self.present().into_iter().filter(|group| !group.is_of_table).collect(),
         };
         refuse_equal_fingerprints(&before, &groups)?;
         raise_level(&membership, &state, &groups).await?;
@@ -192,6 +208,9 @@ fn new_setting(group: &GroupConfig) -> Option<NewSetting<'_>> {
     let shape = group.as_.as_str();
     let (since, setting) = match group.as_.has_many_rows() {
         _ if group.reads == Reads::Current => (SYNC_SINCE, "reads = \"current\"".to_owned()),
+        _ if group.preload.is_some() => (SYNC_SINCE, "`preload`".to_owned()),
+        _ if group.refresh == Refresh::OnChange => (SYNC_SINCE, "refresh = \"on_change\"".to_owned()),
+        true if group.as_ == Shape::JsonArray => (SYNC_SINCE, format!("as = \"{shape}\"")),
         _ if group.is_auto => (SYNC_SINCE, "invalidated_by = \"auto\"".to_owned()),
         _ if group.invalidated_by.iter().any(|named| !named.open.is_empty()) => {
             (SYNC_SINCE, "a `*` in invalidated_by".to_owned())
@@ -252,7 +271,7 @@ fn version_of(state: &ClusterState) -> Option<u64> {
 }
 
 /// The names of the new, changed and removed groups.
-fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGroups {
+pub fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGroups {
     let old: HashMap<&str, String> = before.iter().map(|group| (group.name.as_str(), group.to_toml())).collect();
     let mut found = AppliedGroups::default();
     for group in after {
@@ -276,6 +295,7 @@ fn listed(group: &GroupConfig, derived: Option<&Derived>) -> ListedGroup {
         shape: group.as_.as_str().to_owned(),
         ttl: group.ttl.map_or_else(|| "none".to_owned(), length),
         toml: group.to_toml() + &comments,
+        is_of_table: group.is_of_table,
     }
 }
 

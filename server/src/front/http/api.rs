@@ -177,7 +177,7 @@ async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], valu
         false => {
             let origin = node.origin.as_ref();
             let shape = origin.and_then(|origin| Some(origin.groups().rules_of(key)?.group.as_));
-            shape == Some(Shape::Json)
+            shape.is_some_and(Shape::is_json)
         }
     };
     match is_json {

@@ -7,6 +7,7 @@ use sqlx::postgres::PgRow;
 
 use crate::feed::mapping::Spelling;
 use crate::group::Feed;
+use crate::group_text::quoted;
 use crate::invalidation::{Invalidation, TableName};
 
 /// A table as the database describes it.
@@ -41,6 +42,8 @@ pub(super) struct Found {
 #[derive(Debug, Clone)]
 pub(super) struct FoundColumn {
     pub(super) name: String,
+    /// True if an index begins with the column.
+    pub(super) is_indexed: bool,
     pub(super) type_oid: u32,
     type_name: String,
     is_enum: bool,
@@ -157,9 +160,9 @@ impl Found {
                 column.name, column.type_name
             );
             let hint = format!(
-                "use a column of whole numbers, text or uuid; or write \"{}\" without columns, if every change should \
+                "use a column of whole numbers, text or uuid; or write {} without columns, if every change should \
                  invalidate every key",
-                named.table
+                quoted(&named.table)
             );
             return Some((problem, hint));
         }
@@ -229,6 +232,7 @@ impl FoundColumn {
             is_enum: row.try_get("is_enum")?,
             is_exact: row.try_get("is_exact")?,
             is_generated: row.try_get("is_generated")?,
+            is_indexed: row.try_get("is_indexed")?,
             is_virtual: row.try_get("is_virtual")?,
             may_publish_generated: row.try_get("may_publish_generated")?,
             in_identity: row.try_get("in_identity")?,

@@ -65,6 +65,7 @@ pub(super) const COLUMNS: &str = concat!(
         t.typtype = 'e' AS is_enum, a.attgenerated <> '' AS is_generated, a.attgenerated = 'v' AS is_virtual,
         current_setting('server_version_num')::int4 >= 180000 AS may_publish_generated,
         coalesce((SELECT l.collisdeterministic FROM pg_catalog.pg_collation l WHERE l.oid = a.attcollation), true) AS is_exact,
+        EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indkey[0] = a.attnum) AS is_indexed,
         coalesce(identity.of_all, true) AS in_identity, coalesce(identity.of_any, false) AS in_any_identity
     FROM (SELECT c.oid, ARRAY(",
     leaves!(),

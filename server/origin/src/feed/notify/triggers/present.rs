@@ -35,7 +35,8 @@ pub(super) struct Function {
 pub(super) struct Trigger {
     pub(super) table: TableName,
     pub(super) name: String,
-    /// True if it also fires for rows that a subscription replicates into the table.
+    /// True if it also fires for rows that a subscription replicates into the table, and the same
+    /// holds for its copies on all partitions.
     pub(super) is_always: bool,
     /// True if this user has the rights of the table's owner, and so may drop the trigger.
     pub(super) is_own: bool,
@@ -54,7 +55,9 @@ impl Present {
             "SELECT fs.nspname::text AS schema, p.proname::text AS name, p.prosrc AS body, p.prosecdef AS is_definer, \
                  p.proowner = r.oid AND has_schema_privilege(fs.oid, 'CREATE') AS is_own, \
                  ts.nspname::text AS table_schema, c.relname::text AS table_name, t.tgname::text AS trigger, \
-                 t.tgenabled = 'A' AS is_always, pg_has_role(c.relowner, 'USAGE') AS owns_table \
+                 NOT EXISTS (SELECT FROM pg_catalog.pg_trigger k WHERE k.tgenabled <> 'A' \
+                     AND (k.oid = t.oid OR c.relkind = 'p' AND k.tgparentid <> 0 AND k.tgfoid = t.tgfoid AND k.tgname = t.tgname)) AS is_always, \
+                 pg_has_role(c.relowner, 'USAGE') AS owns_table \
              FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace fs ON fs.oid = p.pronamespace \
              JOIN pg_catalog.pg_roles r ON r.rolname = current_user \
              LEFT JOIN (pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid \

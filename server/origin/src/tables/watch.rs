@@ -1,0 +1,61 @@
+//! Notices that the tables of a database have changed.
+
+use crc::{CRC_64_XZ, Crc};
+
+use super::{CATALOGUE_TIMEOUT, sqlite};
+use crate::postgres::Catalog;
+use crate::session::SessionError;
+
+/// A text that changes when a transaction ends.
+const SNAPSHOT: &str = "SELECT to_json(pg_catalog.pg_current_snapshot()::text)";
+
+/// A text that changes with the tables of users, their columns, keys, rights and policies.
+const VERSION: &str = "
+    WITH own AS (SELECT oid, xmin FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p') AND relpersistence <> 't')
+    SELECT to_json(concat_ws(' ', count(*), sum(xmin::text::int8))) FROM (
+        SELECT xmin FROM own
+        UNION ALL SELECT a.xmin FROM pg_catalog.pg_attribute a JOIN own ON attrelid = own.oid WHERE attnum > 0
+        UNION ALL SELECT i.xmin FROM pg_catalog.pg_index i JOIN own ON indrelid = own.oid WHERE indisprimary
+        UNION ALL SELECT xmin FROM pg_catalog.pg_policy
+        UNION ALL SELECT xmin FROM pg_catalog.pg_publication_rel
+        UNION ALL SELECT xmin FROM pg_catalog.pg_namespace WHERE nspname !~ '^pg_'
+    ) versions";
+
+/// Asks the primary for the version of its tables. It keeps a connection open.
+#[derive(Debug)]
+pub struct TablesWatch {
+    url: String,
+    session: Option<Catalog>,
+    /// The last snapshot, and the version right after it.
+    known: Option<(String, String)>,
+}
+
+impl TablesWatch {
+    pub(crate) fn new(url: &str) -> TablesWatch {
+        TablesWatch { url: url.to_owned(), session: None, known: None }
+    }
+
+    /// A text that changes when [`super::serve_tables`] may have another result. `None` if the database
+    /// does not answer.
+    pub async fn version(&mut self) -> Option<String> {
+        tokio::time::timeout(CATALOGUE_TIMEOUT, self.ask()).await.ok()?.ok()
+    }
+
+    async fn ask(&mut self) -> Result<String, SessionError> {
+        if self.url.starts_with("sqlite:") {
+            let relations = format!("{:?}", sqlite::relations(&self.url, CATALOGUE_TIMEOUT).await?);
+            return Ok(Crc::<u64>::new(&CRC_64_XZ).checksum(relations.as_bytes()).to_string());
+        }
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => Catalog::connect(&self.url, CATALOGUE_TIMEOUT).await?,
+        };
+        let snapshot: String = session.json(SNAPSHOT).await?;
+        let version = match self.known.take().filter(|(known, _)| *known == snapshot) {
+            Some((_, version)) => version,
+            None => session.json(VERSION).await?,
+        };
+        (self.session, self.known) = (Some(session), Some((snapshot, version.clone())));
+        Ok(version)
+    }
+}
