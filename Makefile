@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-disks show-eviction show-freshness fuzz bench
+.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
 
 help:
 	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
@@ -17,6 +17,7 @@ help:
 	@echo "make show            test read-through under load, outages, hostile clients and memory pressure in full size, with figures"
 	@echo "make show-cluster    test clusters under kills, partitions, joins, drains and restarts in full size, with figures"
 	@echo "make show-freshness  look for stale values for ten minutes. Then switch off each guard against them in turn, to check that stale values are found"
+	@echo "make show-derived    compare 10,000 random queries with invalidated_by = \"auto\" with psql, and measure derived rules and FOREBAY.SYNC"
 	@echo "make show-eviction   compare the hit ratios of one node and three, and run a mixed application at its memory limit for twice ten minutes"
 	@echo "make show-disks      damage each file of a node in each way, and print the table of docs/damaged-disks.md (needs root)"
 	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
@@ -53,7 +54,7 @@ test-deploy: setup
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-OF_DATABASES = check feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough sync tables writes writes_held_up writes_refused
+OF_DATABASES = check derived feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough sync tables tables_follow warm writes writes_held_up writes_refused
 test-databases: setup
 	cargo nextest run --workspace --no-run
 	@failed=; \
@@ -145,6 +146,10 @@ show-freshness:
 	cargo build --release -p forebay
 	FOREBAY_CHECK_SECONDS=600 FOREBAY_CHECK_READERS=48 FOREBAY_CHECK_COMMITS=240 FOREBAY_FAULTS=all FOREBAY_OUTAGE_SECONDS=60 FOREBAY_RESTARTS=100 FOREBAY_CLAIMS=1 \
 		$(call IN_FULL_SIZE,$(SHOW_FRESHNESS))
+
+show-derived: setup
+	cargo build --release -p forebay
+	FOREBAY_QUERIES=10000 FOREBAY_HERD=1000 $(call IN_FULL_SIZE,derived cluster_derived sync cluster_sync)
 
 show-eviction: setup
 	cargo build --release -p forebay

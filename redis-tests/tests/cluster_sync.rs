@@ -56,7 +56,7 @@ fn a_commit_has_taken_effect_everywhere_after_sync() {
 }
 
 #[test]
-#[ignore = "measures time: run it by make show-freshness"]
+#[ignore = "measures time: run it by make show-derived"]
 fn sync_takes_few_round_trips() {
     println!("| feed | before the call | asked node | median wait | round trip to Postgres |\n|---|---|---|--:|--:|");
     for feed in ["wal", "notify"] {

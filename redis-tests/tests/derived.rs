@@ -226,7 +226,7 @@ fn a_query_with_a_blind_spot_needs_a_ttl() {
 }
 
 #[test]
-#[ignore = "measures time: run it by make show-freshness"]
+#[ignore = "measures time: run it by make show-derived"]
 fn the_cost_of_derived_rules() {
     let mut store = Store::start(&films("wal"));
     let mut psql = Psql::open(&store.database.url());
