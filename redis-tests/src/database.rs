@@ -171,7 +171,7 @@ fn runtime() -> Runtime {
 /// The condition for statements that contain `part`. It leaves out the tests' own queries of the
 /// statistics, which contain `part` too.
 fn of(part: &str) -> String {
-    format!("WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_%' AND query NOT LIKE 'EXPLAIN%'")
+    format!("WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_%' AND query NOT LIKE 'CREATE TEMP VIEW%'")
 }
 
 /// Samples `pg_stat_activity` over a connection of its own.

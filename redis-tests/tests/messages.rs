@@ -219,16 +219,15 @@ fn a_refused_login_is_logged_with_the_databases_message() {
 }
 
 #[test]
-fn the_error_for_several_rows_has_a_query_that_returns_a_list() {
+fn the_error_for_several_rows_names_the_type_that_returns_all() {
     let database = Database::start(TABLES);
     let node = Forebay::with_database(&database, GROUPS, &[]);
     let refused = node.connect().command("GET notes:ann").words();
-    let query = "SELECT jsonb_agg(each_row) FROM (SELECT line FROM notes WHERE author = $1) AS each_row";
-    let advice = format!("To get a list, write load = \"{query}\" and as = \"json\"");
-    assert!(refused.contains(&advice), "{refused}");
-    let groups = format!("[[group]]\nname = 'notes'\nkey = 'notes:{{author}}'\nload = \"{query}\"\nas = 'json'\n");
+    assert!(refused.contains("To get all of them, write as = \"json_array\""), "{refused}");
+    let query = "SELECT line FROM notes WHERE author = $1";
+    let groups = format!("[[group]]\nname = 'notes'\nkey = 'notes:{{author}}'\nload = '{query}'\nas = 'json_array'\n");
     let node = Forebay::with_database(&database, &groups, &[]);
-    assert_eq!(node.connect().command("GET notes:ann"), Reply::bulk("[{\"line\": 1}, {\"line\": 2}]"));
+    assert_eq!(node.connect().command("GET notes:ann"), Reply::bulk("[{\"line\":1},{\"line\":2}]"));
 }
 
 #[test]

@@ -109,7 +109,7 @@ fn missing_keys_cause_few_queries() {
     client.command("GET title:2000");
     client.command("GET product:2000");
 
-    for line in ["GET product:abc", "GET product:99999999999", "GET product:007", "GET product:", "GET product:1;--"] {
+    for line in ["GET product:abc", "GET product:99999999999", "GET product:7.0", "GET product:", "GET product:1;--"] {
         assert_eq!(asked(&database, "products", || client.command(line)), (Reply::NilBulk, 0), "{line}");
     }
     client.command("SELECT 1");

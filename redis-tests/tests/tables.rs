@@ -153,10 +153,10 @@ fn suggested_groups_serve_the_same_values() {
     std::fs::write(&file, &suggested).expect("a file");
     let checked = succeed(&run(&["check", "--origin", &database.url(), "--groups", &file]));
     assert!(checked.ends_with("ok: the origin answers, and 8 groups are prepared\n"), "{checked}");
-    // The file has exactly the groups that the node uses, so `apply` changes nothing.
+    // The file has exactly the groups that the node uses, but derives their rules.
     let node = format!("127.0.0.1:{}", server.ports().peer);
     let applied = succeed(&run(&["groups", "apply", &file, "--node", &node]));
-    assert!(applied.contains("nothing differs"), "{applied}");
+    assert_eq!((applied.matches("changed  ").count(), applied.lines().count()), (8, 9), "{applied}");
     let other = start(&database.url(), &["--groups", &file, "--feed-name", "other"]);
     other.await_feed("wal");
     assert_rows_and_updates(&database, &mut other.connect());

@@ -76,7 +76,7 @@ pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'sta
     async move {
         let mut checked = prepare(config.clone(), groups.clone()).await;
         if checked.has_primary {
-            checked.add_review(derived::review(&config.url, &groups).await);
+            checked.add_review(derived::review(&config.url, &groups, |_| true).await);
         }
         checked
     }

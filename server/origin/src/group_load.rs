@@ -10,7 +10,6 @@ use tokio::sync::Semaphore;
 
 use crate::group::{GroupConfig, Shape};
 use crate::group_errors::GroupErrors;
-use crate::group_text::Quoted;
 use crate::load::{LoadError, Value};
 use crate::load_memory::LoadMemory;
 use crate::log_text::shortened;
@@ -30,8 +29,7 @@ const LARGE_VALUES: usize = 2;
 /// Above this many bytes, a key's reply may not fit into its client's socket.
 const LARGE_ROWS: usize = 64 << 10;
 
-/// The longest query, in bytes, that an error message repeats.
-const LONGEST_EXAMPLE: usize = 500;
+const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get all of them, write as = \"json_array\". To get one of them, add LIMIT 1";
 
 /// One group's loads.
 #[derive(Debug)]
@@ -182,23 +180,9 @@ impl GroupLoad {
         let group = Arc::clone(&self.name);
         match problem {
             KeyProblem::Shape(problem) => LoadError::Shape { group, problem: shortened(&problem).into() },
-            KeyProblem::SeveralRows(list) => LoadError::Shape { group, problem: self.several_rows(&list).into() },
+            KeyProblem::SeveralRows => LoadError::Shape { group, problem: SEVERAL_ROWS.into() },
             KeyProblem::Query(message) => LoadError::Query { group, message: shortened(&message).into() },
         }
-    }
-
-    /// The error for a query that returned several rows. It proposes a query that returns them as a
-    /// list. `list` is the SQL that aggregates the rows of the subquery `each_row`.
-    fn several_rows(&self, list: &str) -> String {
-        let query = self.load.query.on_one_line();
-        let query = if query.len() <= LONGEST_EXAMPLE { query.as_str() } else { "…" };
-        let example = format!("SELECT {list} FROM ({query}) AS each_row");
-        let many = if self.load.many.is_some() { "; load_many then needs a GROUP BY" } else { "" };
-        format!(
-            "the query returned several rows for one key. To get a list, write load = {} and as = \"json\"{many}. To get one of \
-             the rows, add LIMIT 1",
-            Quoted(&example)
-        )
     }
 
     pub(crate) fn status(&self) -> GroupStatus {

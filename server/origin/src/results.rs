@@ -1,6 +1,5 @@
 //! The results of one query while its rows arrive, and the limits on their size.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,10 +83,8 @@ pub(crate) type KeyResult = Result<Found, KeyProblem>;
 pub(crate) enum KeyProblem {
     /// The row does not fit the group's shape.
     Shape(Arc<str>),
-    /// The query returned several rows. Contains SQL that aggregates the rows of a subquery
-    /// `each_row` to a JSON list, such as `jsonb_agg(each_row)`. The error message proposes a query
-    /// with this SQL.
-    SeveralRows(Cow<'static, str>),
+    /// The query returned several rows.
+    SeveralRows,
     /// The database refused the query for this key.
     Query(Arc<str>),
 }

@@ -190,7 +190,7 @@ impl SqliteSession {
         let mut has_row = false;
         while let Some(row) = rows.try_next().await.map_err(session_error)? {
             if std::mem::replace(&mut has_row, true) && !plan.shape.has_many_rows() {
-                results.keys[index] = Err(KeyProblem::SeveralRows(list_of(&row).into()));
+                results.keys[index] = Err(KeyProblem::SeveralRows);
                 break;
             }
             let value = plan.value(&row);
@@ -224,20 +224,6 @@ impl SqlitePlan {
                 let score = if row.len() > 1 { Cell::of(row, 1)?.into_bytes() } else { None };
                 Value::of_row(self.shape, Cell::of(row, 0)?.into_bytes(), score)
             }
-        }
-    }
-}
-
-/// The SQL that aggregates rows like this one to a JSON list. It is a list of values if the rows
-/// have one column, and a list of objects otherwise.
-fn list_of(row: &SqliteRow) -> String {
-    let names: Vec<&str> = row.columns().iter().map(Column::name).collect();
-    let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-    match names.as_slice() {
-        [name] => format!("json_group_array({})", quoted(name)),
-        names => {
-            let fields = names.iter().map(|name| format!("'{}', {}", name.replace('\'', "''"), quoted(name)));
-            format!("json_group_array(json_object({}))", fields.collect::<Vec<_>>().join(", "))
         }
     }
 }

@@ -29,7 +29,6 @@ use crate::client::waiting::Waiting;
 use crate::cluster::{Cluster, Member, Participant};
 use crate::database::freshness::{Freshness, Guard};
 use crate::database::groups::Agreement;
-use crate::database::warm::Refreshes;
 use crate::database::writes::Writes;
 use crate::node::clock::Clock;
 use crate::node::identity::Identity;
@@ -52,7 +51,6 @@ pub struct Node {
     /// None for a plain cache without a database.
     pub origin: Option<Arc<Origin>>,
     pub groups: Agreement,
-    pub refreshes: Refreshes,
     pub freshness: Freshness,
     pub writes: Writes,
     pub topology: ArcSwap<Topology>,

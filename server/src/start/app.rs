@@ -291,7 +291,6 @@ fn build(
         store,
         origin,
         groups: groups::Agreement::new(&config.groups, config.tables.clone(), config.tables_log.clone()),
-        refreshes: Default::default(),
         freshness: Default::default(),
         writes: Writes::new(behind),
         topology: ArcSwap::from_pointee(topology),

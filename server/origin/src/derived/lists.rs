@@ -89,7 +89,7 @@ impl Scan<'_> {
         self.similar.iter().find(is_of_both)?;
         let (table, number) = (&entry.table, capture + 1);
         let problem = format!(
-            "several spellings of ${number} find one row of `{table}`. A change invalidates only the key that is spelled \
+            "several spellings of a key find one row of `{table}`. A change invalidates only the key that is spelled \
              as the column `{name}`, so the others keep old values"
         );
         let hint = format!("compare the column with the capture itself, as in {} = ${number}; {OR_AUTO}", Name(name));

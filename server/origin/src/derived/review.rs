@@ -18,10 +18,15 @@ use crate::session::SessionError;
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Reviews the groups at the primary. A query that the database refuses is left to the other checks.
+/// Only the queries of the groups for which `is_wanted` holds are analysed.
 ///
 /// # Errors
 /// When the primary does not answer, or a table is locked.
-pub(crate) async fn review(url: &str, groups: &[GroupConfig]) -> Result<Findings, SessionError> {
+pub(crate) async fn review(
+    url: &str,
+    groups: &[GroupConfig],
+    is_wanted: fn(&GroupConfig) -> bool,
+) -> Result<Findings, SessionError> {
     let mut findings = Findings::default();
     if url.starts_with("sqlite:") {
         return Ok(findings);
@@ -34,8 +39,10 @@ pub(crate) async fn review(url: &str, groups: &[GroupConfig]) -> Result<Findings
         group.fault("invalidated_by", problem, "write invalidated_by = \"auto\", or set a `ttl`")
     }));
     // The feeds analyse their own groups, and the list of a plain table is complete.
-    let groups: Vec<&GroupConfig> =
-        groups.iter().filter(|group| (!group.is_of_table || group.is_secured) && !group.is_auto).collect();
+    let groups: Vec<&GroupConfig> = groups
+        .iter()
+        .filter(|group| (!group.is_of_table || group.is_secured) && !group.is_auto && is_wanted(group))
+        .collect();
     if groups.is_empty() {
         return Ok(findings);
     }
@@ -59,7 +66,8 @@ pub(crate) async fn review(url: &str, groups: &[GroupConfig]) -> Result<Findings
 pub(crate) async fn warn(url: String, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
     loop {
         let groups = Arc::clone(&watch.borrow_and_update());
-        let Ok(Findings { other_spellings, warnings }) = review(&url, &groups).await else {
+        let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
+        let Ok(Findings { other_spellings, warnings }) = review(&url, &groups, is_wanted).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };

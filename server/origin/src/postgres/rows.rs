@@ -89,7 +89,7 @@ impl<'p> RowReader<'p> {
         match self.load.shape {
             shape if shape.has_many_rows() => add_row(result, self.element(&mut cells)?),
             // A key with several rows gets an error, and its rows are not kept in memory.
-            _ if had_row => *result = Err(KeyProblem::SeveralRows("jsonb_agg(each_row)".into())),
+            _ if had_row => *result = Err(KeyProblem::SeveralRows),
             _ => *result = Ok(Found { value: self.value(&mut cells)?, snapshot: None }),
         }
         Ok(())

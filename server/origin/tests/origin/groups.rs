@@ -126,7 +126,7 @@ fn wrong_settings_for_invalidation_are_faults() {
             "invalidated_by = ['friends(a)']",
             &[
                 "g:6:18: error: group \"a\".invalidated_by: `friends(a)` names 1 column, but `a:{x}:{y}` has 2 captures\n  \
-                 hint: write a column for each of x, y; or write \"friends\" alone, so that any change invalidates all keys of the group",
+                 hint: write a column or a * for each of x, y; or write \"friends\" alone, so that any change invalidates all keys of the group",
             ][..],
         ),
         (

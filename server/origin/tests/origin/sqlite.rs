@@ -67,6 +67,7 @@ async fn rows_become_strings_documents_and_hashes() {
         ),
         group("second", "second:{ignored}:{line}", "SELECT max(author) FROM notes WHERE line = $2", "string"),
         group("blob", "blob:{id}", "SELECT id, picture FROM products WHERE id = $1", "json"),
+        group("notes", "notes:{author}", "SELECT line FROM notes WHERE author = $1", "json_array"),
         group("note", "note:{author}", "SELECT line FROM notes WHERE author = $1", "string"),
         group("gone", "gone:{id}", "SELECT x FROM missing WHERE id = $1", "string"),
     ];
@@ -90,11 +91,12 @@ async fn rows_become_strings_documents_and_hashes() {
     let (ann, bob) = tokio::join!(load(&origin, "note:ann"), text(&origin, "note:bob"));
     assert_eq!(
         ann.unwrap_err().reply(),
-        "ORIGINERR group 'note': the query returned several rows for one key. To get a list, write load = \
-         \"SELECT json_group_array(\\\"line\\\") FROM (SELECT line FROM notes WHERE author = $1) AS each_row\" and \
-         as = \"json\". To get one of the rows, add LIMIT 1"
+        "ORIGINERR group 'note': the query returned several rows for one key. To get all of them, write \
+         as = \"json_array\". To get one of them, add LIMIT 1"
     );
     assert_eq!(bob.as_deref(), Some("1"));
+    assert_eq!(text(&origin, "notes:ann").await.as_deref(), Some(r#"[{"line":1},{"line":2}]"#));
+    assert_eq!(text(&origin, "notes:nobody").await.as_deref(), Some("[]"));
     let blob = load(&origin, "blob:1").await.unwrap_err();
     assert!(matches!(&blob, LoadError::Shape { .. }) && blob.to_string().contains("picture"), "{blob}");
     assert_eq!(load(&origin, "gone:1").await.unwrap_err().reply(), "ORIGINERR group 'gone': no such table: missing");

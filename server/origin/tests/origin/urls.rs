@@ -96,7 +96,9 @@ async fn check_names_unknown_parameters_and_connection_limit_caps_the_pool() {
     let postgres = shop::postgres().await;
     let url = format!("{}?schema=public&connection_limit=3&pool_timeout=5&colour=red", postgres.url("postgres"));
     let config = OriginConfig { url, ..shop::long_timeout(&postgres) };
-    let checked = examine(config.clone(), vec![shop::names()]).await;
+    let mut names = shop::names();
+    names.ttl = Some(std::time::Duration::from_secs(60));
+    let checked = examine(config.clone(), vec![names]).await;
     let advice: Vec<&str> = checked.advice.iter().map(|advice| advice.problem.as_str()).collect();
     assert_eq!(
         advice,

@@ -43,9 +43,8 @@ async fn a_key_whose_capture_has_the_wrong_type_is_absent_without_a_query() {
     let postgres = shop::postgres().await;
     let groups = vec![shop::names(), group("thing", "thing:{u}", "SELECT t FROM things WHERE u = $1", "string")];
     let origin = shop::origin(shop::long_timeout(&postgres), groups).await;
-    // An integer or UUID is accepted only in the spelling that Postgres prints, so `007` is not.
     for key in
-        ["name:abc", "name:007", "name:99999999999999999999", "thing:x", "thing:123E4567-e89b-12d3-a456-426614174000"]
+        ["name:abc", "name:7.0", "name:99999999999999999999", "thing:x", "thing:123e4567-e89b-12d3-a456-42661417400g"]
     {
         assert_eq!(text(&origin, key).await, None, "{key}");
     }
@@ -153,14 +152,13 @@ async fn rows_that_do_not_fit_their_group_are_errors_that_name_it() {
     let (ann, bob) = tokio::join!(load(&origin, "note:ann"), load(&origin, "note:bob"));
     assert_eq!(
         ann.unwrap_err().reply(),
-        "ORIGINERR group 'note': the query returned several rows for one key. To get a list, write load = \
-         \"SELECT jsonb_agg(each_row) FROM (SELECT line FROM notes WHERE author = $1) AS each_row\" and as = \"json\". \
-         To get one of the rows, add LIMIT 1"
+        "ORIGINERR group 'note': the query returned several rows for one key. To get all of them, write \
+         as = \"json_array\". To get one of them, add LIMIT 1"
     );
     assert_eq!(bob.unwrap().value, Some(Value::String(b"1"[..].into())), "the other key is loaded");
+    assert_eq!(text(&origin, "blob:1").await.as_deref(), Some(r#"{"id":1,"picture":"AP8="}"#));
     for (key, words) in [
         ("wide:1", "a string is one column"),
-        ("blob:1", "picture"),
         ("twice:1", "two columns"),
         ("list:1", "an element of a list is one column, but the query returns 2"),
         ("scoreless:1", "an element of a sorted set is two columns, but the query returns 1"),

@@ -57,10 +57,15 @@ async fn apply(admin: &Admin, file: &str, unchecked: bool, may_be_empty: bool) -
 async fn compare(admin: &Admin, file: &str) -> Result<(), AdministerError> {
     let text = read(file)?;
     check_file(&text, file).map_err(AdministerError::Faults)?;
-    let listed = admin.list_groups().await?.groups;
-    let present: String = listed.into_iter().filter(|group| !group.is_of_table).map(|group| group.toml).collect();
-    let [before, after] = [&present, &text].map(|text| read_groups(text, file).map(|read| read.groups));
-    let found = differences(&before.map_err(AdministerError::Faults)?, &after.map_err(AdministerError::Faults)?);
+    let read = |text: &str| read_groups(text, file).map(|read| read.groups).map_err(AdministerError::Faults);
+    let mut before = Vec::new();
+    for listed in admin.list_groups().await?.groups {
+        for mut group in read(&listed.toml)? {
+            group.is_of_table = listed.is_of_table;
+            before.push(group);
+        }
+    }
+    let found = differences(&before, &read(&text)?);
     let mut out = io::stdout().lock();
     let result = if print_differences(&mut out, &found)? { "nothing differs" } else { "nothing was changed" };
     Ok(writeln!(out, "dry run: {result}; `forebay check` tries the groups' SQL")?)

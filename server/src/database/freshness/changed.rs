@@ -43,7 +43,7 @@ pub fn apply(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: Re
         freshness.count(|counts| &counts.survived);
         return false;
     }
-    node.refreshes.changed(node, keyspace, key, now);
+    freshness.refreshes.changed(node, keyspace, key, now);
     if loads_are_void {
         // Unlike `discard`, `remove` also makes the loads of the key that are under way invalid.
         keyspace.remove(key);

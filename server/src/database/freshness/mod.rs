@@ -56,6 +56,7 @@ mod guards;
 mod memory;
 pub mod meter;
 pub mod parts;
+mod refreshes;
 pub mod sync;
 pub mod unfollowed;
 
@@ -76,6 +77,7 @@ pub use memory::{KeyHistory, Load, Memory};
 pub struct Freshness {
     pub memory: Memory,
     pub parts: parts::Parts,
+    pub refreshes: refreshes::Refreshes,
     pub counts: Counts,
     /// The delays from the commit of a change to its arrival at this node, by the clocks of the
     /// database and of this node.

@@ -102,10 +102,11 @@ impl GroupsService {
             false => self.ask_databases(&groups).await?,
         };
         let state = Arc::clone(&membership.state().borrow());
-        let before = match state.groups() {
-            Some(agreed) => parse_groups(&agreed.text, AGREED).unwrap_or_default(),
-            None => self.present().into_iter().filter(|group| !group.is_of_table).collect(),
-        };
+        let mut before = self.present();
+        if let Some(agreed) = state.groups() {
+            before.retain(|group| group.is_of_table);
+            before.extend(parse_groups(&agreed.text, AGREED).unwrap_or_default());
+        }
         refuse_equal_fingerprints(&before, &groups)?;
         raise_level(&membership, &state, &groups).await?;
         let version = agree(&membership, &state, to_toml(&groups)).await?;
@@ -270,7 +271,7 @@ fn version_of(state: &ClusterState) -> Option<u64> {
     state.groups().map(|agreed| agreed.version)
 }
 
-/// The names of the new, changed and removed groups.
+/// The names of the new, changed and removed groups. Those of `--tables` are never removed.
 pub fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGroups {
     let old: HashMap<&str, String> = before.iter().map(|group| (group.name.as_str(), group.to_toml())).collect();
     let mut found = AppliedGroups::default();
@@ -281,7 +282,7 @@ pub fn differences(before: &[GroupConfig], after: &[GroupConfig]) -> AppliedGrou
             Some(_) => found.unchanged += 1,
         }
     }
-    let is_gone = |group: &&GroupConfig| after.iter().all(|new| new.name != group.name);
+    let is_gone = |group: &&GroupConfig| !group.is_of_table && after.iter().all(|new| new.name != group.name);
     found.removed = before.iter().filter(is_gone).map(|group| group.name.clone()).collect();
     found
 }

@@ -1,29 +1,35 @@
-//! Loads keys before clients ask for them.
+//! Loads keys before clients ask for them: those of `preload` ([`preload`]), and those of
+//! `refresh = "on_change"`.
 //!
 //! These are ordinary loads of missing keys, so they pass the same fences as a client's.
-//!
-//! | module | content |
-//! |---|---|
-//! | `preload` | the keys that a group's `preload` names, and `forebay groups warm` |
-//! | `refresh` | keys that a change has removed, with `refresh = "on_change"` |
 
 mod preload;
-mod refresh;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use forebay_resp::{Args, Reply};
+use futures_util::future::join_all;
 
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::engine::Engine;
 
 pub use preload::{Warmings, preload};
-pub use refresh::{Refreshes, refresh};
 
 /// The keys of one request. Their owners load them in one query each.
 const KEYS_OF_REQUEST: usize = 100;
+
+/// Loads the keys that changes have removed, when they are due. Never returns.
+pub async fn refresh(engine: Arc<Engine>) -> Infallible {
+    loop {
+        let due = engine.node().freshness.refreshes.due().await;
+        // A key whose load fails is left to its next reader, which gets the error.
+        let loads: Vec<_> = due.chunks(KEYS_OF_REQUEST).map(|keys| load(&engine, keys)).collect();
+        join_all(loads).await;
+    }
+}
 
 /// Lets the owners load the missing ones of these keys.
 ///

@@ -1,20 +1,15 @@
-//! Loads a key again after a change has removed it, if its group has `refresh = "on_change"` and
-//! clients have read it lately.
+//! The keys to load again after a change has removed them. Their groups have `refresh = "on_change"`,
+//! and clients have read them lately.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::Refresh;
 use forebay_store::{Key, Keyspace};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{KEYS_OF_REQUEST, load};
-use crate::engine::Engine;
 use crate::node::Node;
 
 /// A key counts as read lately for this time.
@@ -29,8 +24,8 @@ const LONGEST_WAIT: Duration = Duration::from_millis(200);
 /// The most keys that are remembered. Further keys are left to their next readers.
 const MAX_KEYS: usize = 50_000;
 
-/// The requests that are under way together.
-const REQUESTS: usize = 4;
+/// The most keys that are loaded together.
+const MOST_DUE: usize = 400;
 
 /// The keys that this node refreshes.
 #[derive(Default)]
@@ -46,6 +41,7 @@ struct Keys {
     /// The times of the last known read and of the last refresh. A refresh uses the entry as a read
     /// does, so without these, a key would be refreshed for ever.
     refreshed: HashMap<Bytes, (Instant, Instant)>,
+    pruned_at: Option<Instant>,
 }
 
 impl Refreshes {
@@ -77,37 +73,31 @@ impl Refreshes {
         }
     }
 
+    /// Waits until keys are due, and takes them.
+    pub async fn due(&self) -> Vec<Bytes> {
+        loop {
+            match self.take_due(Instant::now()) {
+                Some(due) if due.is_empty() => tokio::time::sleep(QUIET / 2).await,
+                Some(due) => return due,
+                // The time limit lets a full table of keys be pruned.
+                None => drop(tokio::time::timeout(LATELY, self.has_due.notified()).await),
+            }
+        }
+    }
+
     /// Takes the keys that are due. `None` if no key waits.
     fn take_due(&self, now: Instant) -> Option<Vec<Bytes>> {
         let mut keys = self.keys.lock();
+        if keys.pruned_at.is_none_or(|at| now - at >= LATELY / 4) {
+            keys.refreshed.retain(|_, (_, refreshed_at)| now - *refreshed_at < LATELY);
+            keys.pruned_at = Some(now);
+        }
         if keys.waiting.is_empty() {
             return None;
         }
         let is_due =
             |_: &Bytes, (first, last): &mut (Instant, Instant)| now - *last >= QUIET || now - *first >= LONGEST_WAIT;
-        Some(keys.waiting.extract_if(is_due).map(|(key, _)| key).take(REQUESTS * KEYS_OF_REQUEST).collect())
-    }
-}
-
-/// Loads the keys that are due. Never returns.
-pub async fn refresh(engine: Arc<Engine>) -> Infallible {
-    let (refreshes, mut pruned_at) = (&engine.node().refreshes, Instant::now());
-    loop {
-        // The time limit lets a full table of keys be pruned.
-        let _woken = tokio::time::timeout(LATELY, refreshes.has_due.notified()).await;
-        loop {
-            if pruned_at.elapsed() >= LATELY / 4 {
-                refreshes.keys.lock().refreshed.retain(|_, (_, refreshed_at)| refreshed_at.elapsed() < LATELY);
-                pruned_at = Instant::now();
-            }
-            let Some(due) = refreshes.take_due(Instant::now()) else { break };
-            if due.is_empty() {
-                tokio::time::sleep(QUIET / 2).await;
-            }
-            // A key whose load fails is left to its next reader, which gets the error.
-            let loads: Vec<_> = due.chunks(KEYS_OF_REQUEST).map(|keys| load(&engine, keys)).collect();
-            join_all(loads).await;
-        }
+        Some(keys.waiting.extract_if(is_due).map(|(key, _)| key).take(MOST_DUE).collect())
     }
 }
 
