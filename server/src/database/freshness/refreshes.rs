@@ -62,7 +62,7 @@ impl Refreshes {
         let idle = entry.idle_seconds().unwrap_or_default();
         let is_read = entry.fill().is_none_or(|fill| (idle as i64 + 1) * 1000 < unix_now - fill.filled_at);
         let known = keys.refreshed.get(key.bytes()).filter(|_| !is_read).map(|(read_at, _)| *read_at);
-        let read_at = known.or_else(|| now.checked_sub(Duration::from_secs(idle as u64)));
+        let read_at = known.or_else(|| now.checked_sub(Duration::from_secs(idle)));
         if let Some(read_at) =
             read_at.filter(|at| now - *at < LATELY && (known.is_some() || keys.refreshed.len() < MAX_KEYS))
         {
