@@ -76,7 +76,10 @@ fn sync_takes_few_round_trips() {
                 };
                 let mut waits: Vec<Duration> = (0..1000).map(&mut wait).collect();
                 waits.sort();
-                println!("| {feed} | {before} | {role} | {:.0?} | {round_trip:.0?} |", waits[waits.len() / 2]);
+                println!(
+                    "| {feed} | {before} | {role} | {} µs | {round_trip:.0?} |",
+                    waits[waits.len() / 2].as_micros()
+                );
             }
         }
     }

@@ -120,6 +120,26 @@ fn a_change_removes_the_keys_whose_values_it_changes() {
 }
 
 #[test]
+fn aliases_and_branches_over_an_outer_row_hide_no_change() {
+    let either = "SELECT max(amount) FROM payment p, LATERAL (SELECT p.payment_id UNION SELECT p.customer_id) u(id) WHERE u.id = $1";
+    let loads = [
+        either,
+        "SELECT c1::text FROM payment c1 WHERE customer_id = $1 ORDER BY payment_id LIMIT 1",
+        "SELECT n::text FROM film n WHERE film_id = $1",
+    ];
+    let groups = loads
+        .iter()
+        .zip(0..)
+        .map(|(load, n)| group(&format!("g{n}"), &format!("g{n}:{{id}}"), load, "invalidated_by = 'auto'"));
+    let mut store = Store::start(&groups.collect::<String>());
+    assert_eq!([store.get("g0:2"), store.get("g1:2")], [Reply::bulk("15575"), Reply::bulk("(1,2,1)")]);
+    store.commit("UPDATE payment SET amount = 99999 WHERE payment_id = 1");
+    assert_eq!([store.get("g0:2"), store.get("g1:2")], [Reply::bulk("99999"), Reply::bulk("(1,2,99999)")]);
+    let films = ["(7,\"film 7\",0)", "(8,\"film 8\",0)"].map(Reply::bulk);
+    assert_eq!(store.client.command("MGET g2:7 g2:8"), Reply::Array(films.to_vec()));
+}
+
+#[test]
 fn other_spellings_are_answered_and_not_cached() {
     let by_hand =
         group("title", "title:{id}", "SELECT title FROM film WHERE film_id = $1", "invalidated_by = ['film(film_id)']");

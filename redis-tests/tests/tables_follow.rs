@@ -96,7 +96,21 @@ fn schemas_and_columns_can_be_left_out_and_secrets_are_named() {
     assert_eq!(client.command("GET users:1"), Reply::bulk(r#"{"id":1,"email":"ann@x","refresh_token":"t"}"#));
     assert_eq!(client.command("GET auth.sessions:1"), Reply::NilBulk);
     await_log(&mut server, "add -public.users.refresh_token to --tables");
+    database.sql(
+        "ALTER TABLE users RENAME password TO hash; ALTER TABLE users RENAME TO people; ALTER SCHEMA auth RENAME TO a",
+    );
+    client.await_reply("GET people:1", &Reply::bulk(r#"{"id":1,"email":"ann@x","refresh_token":"t"}"#));
+    assert_eq!(client.command("GET a.sessions:1"), Reply::NilBulk);
     drop(server);
+    database.sql(
+        "ALTER TABLE people RENAME TO users; ALTER TABLE users RENAME hash TO password; ALTER SCHEMA a RENAME TO auth",
+    );
+
+    let (mut server, mut client) = start(&database.url(), "all,-*.pin,-cards.numbr", false);
+    database.sql("ALTER TABLE orders ADD pin int; CREATE TABLE cards (id int PRIMARY KEY, number text); INSERT INTO cards VALUES (1, '')");
+    assert_eq!(client.command("GET orders:1"), Reply::bulk(r#"{"id":1,"user_id":1,"total":10}"#));
+    await_log(&mut server, "did you mean the column number?");
+    assert_eq!(client.command("GET cards:1"), Reply::NilBulk);
 
     let check = |tables| run(&["check", "--origin", &database.url(), "--tables", tables]);
     let (is_right, output) = check("auth.*");
@@ -150,6 +164,16 @@ fn suggested_groups_find_rows_by_their_other_keys_and_leave_the_tables_served() 
     assert_eq!(get_after_sync(&mut client, "orders_by_user_id:1"), Reply::bulk(orders));
     database.sql("DELETE FROM orders");
     assert_eq!(get_after_sync(&mut client, "orders_by_user_id:1"), Reply::bulk("[]"));
+}
+
+#[test]
+fn sync_names_a_table_that_no_feed_can_follow() {
+    let database = Database::start(&format!(
+        "{SHOP} RESET ROLE; CREATE TABLE logs (id int PRIMARY KEY); GRANT SELECT ON logs TO app"
+    ));
+    let (_server, mut client) = start(&as_app(&database), "all", false);
+    let refused = client.command(SYNC);
+    assert!(refused.is_error("ORIGINERR") && refused.words().contains("group \"logs\""), "{refused}");
 }
 
 #[test]

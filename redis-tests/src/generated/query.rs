@@ -133,7 +133,7 @@ impl<'w> Writer<'w> {
     fn condition(&mut self, depth: usize, aliases: &[String]) -> String {
         let [one, other] = [(); 2].map(|()| self.one_of(aliases));
         let not = self.pick(&["", "", "NOT "]);
-        match self.random.random_range(0..14) {
+        match self.random.random_range(0..15) {
             0 => format!("({} OR {})", self.with_capture(&one), self.with_capture(&other)),
             1 => format!("({} OR {other}.{} IS NULL)", self.with_capture(&one), self.column()),
             2 => format!("{not}EXISTS (SELECT {} AND {})", self.correlated(depth, &one), self.with_capture("z")),
@@ -150,6 +150,12 @@ impl<'w> Writer<'w> {
                 )
             }
             6 => self.equality(&one, &other),
+            7 => {
+                let branches = format!(
+                    "SELECT {one}.id, {one}.a, {one}.b, {one}.s UNION SELECT {other}.a, {other}.b, {other}.id, {other}.s"
+                );
+                format!("EXISTS (SELECT FROM ({branches}) z WHERE {})", self.with_capture("z"))
+            }
             _ => self.with_capture(&one),
         }
     }

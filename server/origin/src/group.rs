@@ -188,6 +188,8 @@ pub struct GroupConfig {
     pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
     pub(crate) is_secured: bool,
+    /// True if `--tables` of release 0.4 makes no group for this table, so that its feed lacks it.
+    pub is_unknown_to_0_4: bool,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
     /// Which commits a read may miss.
@@ -226,6 +228,7 @@ impl GroupConfig {
             is_auto: false,
             is_of_table: false,
             is_secured: false,
+            is_unknown_to_0_4: false,
             feed: None,
             reads: Reads::Cached,
             places: Places::default(),

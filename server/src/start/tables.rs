@@ -28,10 +28,10 @@ pub async fn with_table_groups(config: &Config) -> Result<Config, StartError> {
     }
     let Some((origin, selection)) = wanted(config) else { return Ok(config.clone()) };
     let served = wait_for_tables(origin, selection, &config.groups).await?;
-    let mut tables_log = Vec::new();
+    let (tables, mut tables_log) = (Some(selection.after(&served)), Vec::new());
     report(&served, &mut tables_log);
     let groups: Vec<GroupConfig> = config.groups.iter().cloned().chain(served.groups).collect();
-    Ok(Config { groups, tables_log, ..config.clone() })
+    Ok(Config { groups, tables, tables_log, ..config.clone() })
 }
 
 /// The database and its tables that the configuration selects.

@@ -51,13 +51,14 @@ impl Analyst {
         let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
         let types = self.parameter_types(&query).await?;
         let captures = || (1..=group.key.names().len()).map(|number| (number, types.get(&number)));
-        let nulls = captures().map(|(number, of)| format!("NULL::{} AS c{number}", of.map_or("text", |of| &of.0)));
+        let nulls =
+            captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.0)));
         let sql = format!(
             "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
              SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user)) \
              FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
             nulls.collect::<Vec<_>>().join(", "),
-            query.replace(|number| format!("{CAPTURES}.c{number}")),
+            query.replace(|number| format!("{CAPTURES}.__forebay_c{number}")),
         );
         let (tree, role): (Tree, u32) = self.session.json_and_roll_back(&sql).await?;
         self.schema.complete(&mut self.session, &tree).await?;

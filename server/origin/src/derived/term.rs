@@ -141,6 +141,16 @@ impl Term {
         }
     }
 
+    /// The term as a column of a branch whose own uses begin with `first`. An earlier use is outside
+    /// the branch, so its row can reach the result through another branch.
+    pub(super) fn of_uses_from(&self, first: usize) -> Term {
+        match self {
+            Term::Column(value) if value.usage < first => Term::Unknown,
+            Term::Branches(terms) => Term::Branches(terms.iter().map(|term| term.of_uses_from(first)).collect()),
+            other => other.clone(),
+        }
+    }
+
     /// The edges that `self = other` gives to the uses in `self` for which `may_narrow` is true.
     pub(super) fn edges_to(&self, other: &Term, may_narrow: &impl Fn(usize) -> bool) -> Vec<Edge> {
         let from = match self {

@@ -144,9 +144,10 @@ impl<'t> Walk<'t> {
     /// The columns of a UNION, INTERSECT or EXCEPT.
     fn branches(&mut self, operation: &'t Tree) -> Vec<Term> {
         if operation.kind() == "RANGETBLREF" {
+            let first = self.found.uses.len();
             self.source(operation);
             return match self.scopes.last().and_then(|scope| scope.sources.last()) {
-                Some((_, Source::Columns(columns))) => columns.clone(),
+                Some((_, Source::Columns(columns))) => columns.iter().map(|term| term.of_uses_from(first)).collect(),
                 _ => Vec::new(),
             };
         }

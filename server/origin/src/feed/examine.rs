@@ -45,6 +45,8 @@ pub(crate) struct Examined {
     /// The SQL that the feeds need. Statements that are already done are comments.
     pub(crate) sql: String,
     pub(crate) derived: DerivedGroups,
+    /// True if a fault has a passing cause, such as a lock.
+    pub(crate) is_unfinished: bool,
 }
 
 /// Returns the SQL that the groups' feeds need in the primary. When a feed starts, it creates its
@@ -139,6 +141,7 @@ impl Examined {
         mut survey: Survey,
         feed: Feed,
     ) -> Result<(), SessionError> {
+        self.is_unfinished |= survey.is_unfinished;
         self.derived.append(&mut survey.derived);
         self.faults.extend(survey.faults.iter().cloned());
         self.advice.extend(survey.advice.iter().cloned());

@@ -117,8 +117,8 @@ impl Load {
         let array = |(parameter, place): (&Parameter, usize)| format!("(SELECT {})", parameter.kind.array(place));
         let arrays: Vec<String> = self.parameters.iter().zip(1..).map(array).collect();
         let names: String = (1..=arrays.len()).map(|place| format!("c{place}, ")).collect();
-        let from = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}n) {joins}", arrays.join(", "));
-        self.with_head_row("__forebay_k.n", &from)
+        let from = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n) {joins}", arrays.join(", "));
+        self.with_head_row("__forebay_k.__forebay_n", &from)
     }
 
     /// The row as a JSON object. JSON has no binary strings, so they are in base64, without the line

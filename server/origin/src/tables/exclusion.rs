@@ -25,6 +25,11 @@ impl Exclusion {
         self.0.split_last().is_some_and(|(last, rest)| last.as_deref() == Some(column) && names(rest, table))
     }
 
+    /// True if it names a column that the table has, or may get.
+    pub(super) fn may_have_column(&self, table: &Relation) -> bool {
+        self.0.last().and_then(Option::as_ref).is_some_and(|column| self.has_column(table, column))
+    }
+
     pub(super) fn has_effect(&self, relations: &[Relation]) -> bool {
         let has_column = |table: &Relation| table.columns.iter().any(|column| self.has_column(table, &column.name));
         relations.iter().any(|table| self.has_table(table) || has_column(table))

@@ -68,9 +68,11 @@ pub(super) async fn follow_policies(
         }
         let auto = [GroupConfig { is_auto: true, invalidated_by: Vec::new(), ..table.group.clone() }];
         let examined = feed::examine(config, &auto).await?;
-        if examined.faults.is_empty() {
+        // After a passing fault, the feed itself tries again.
+        if examined.faults.is_empty() || examined.is_unfinished {
             table.has_blind_spots = examined.advice.iter().any(is_blind_spot);
             [table.group] = auto;
+            continue;
         }
         warnings.extend(examined.faults.into_iter().map(|fault| {
             let problem =

@@ -20,6 +20,7 @@ mod suggestion;
 mod table_group;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::OriginConfig;
@@ -55,6 +56,8 @@ pub struct ServedTables {
     pub warnings: Vec<Fault>,
     /// The groups for a groups file: those of the tables, and more for their other keys.
     suggested: Vec<GroupConfig>,
+    /// The tables and columns that `--tables` has left out so far.
+    left_out: BTreeSet<selection::Place>,
     /// The change feeds of the tables.
     pub following: Vec<Following>,
     /// The database's URL without its password.
@@ -92,7 +95,7 @@ pub fn serve_tables<'a>(
         });
         let late = |_| SessionError::TooSlow;
         let relations = relations.await.map_err(late).and_then(|read| read).map_err(|error| failed(config, error))?;
-        let Selected { tables, mut passed_over, mut warnings } =
+        let Selected { tables, mut passed_over, mut warnings, left_out } =
             selection.select(relations).map_err(TablesError::Faults)?;
         let mut served = table_group::groups_of(tables, own, &mut passed_over);
         refuse_too_many(served.len() + own.len())?;
@@ -104,7 +107,15 @@ pub fn serve_tables<'a>(
         warnings.extend(following::follow_policies(config, &mut served).await.map_err(|error| failed(config, error))?);
         let suggested = served.iter().flat_map(table_group::suggested).take(MAX_GROUPS).collect();
         let groups = served.into_iter().map(|table| table.group).collect();
-        Ok(ServedTables { groups, passed_over, warnings, suggested, following, origin: without_password(&config.url) })
+        Ok(ServedTables {
+            groups,
+            passed_over,
+            warnings,
+            suggested,
+            left_out,
+            following,
+            origin: without_password(&config.url),
+        })
     }
     .boxed()
 }

@@ -55,7 +55,7 @@ const COLUMNS: &str = "
         UNION ALL
         SELECT b.domain, t.typbasetype FROM base b JOIN pg_catalog.pg_type t ON t.oid = b.type WHERE t.typtype = 'd'
     )
-    SELECT a.attrelid::int8 AS table_oid, a.attname::text AS name, quote_ident(a.attname) AS sql_name,
+    SELECT a.attrelid::int8 AS table_oid, a.attnum AS number, a.attname::text AS name, quote_ident(a.attname) AS sql_name,
         array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum) AS key_place,
         t.typname::text AS type_name, format_type(t.oid, NULL) AS sql_type, t.typtype = 'e' AS is_enum,
         NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT') AS is_left_out
@@ -97,6 +97,8 @@ fn relation(row: &PgRow, columns: Vec<Column>) -> Result<Relation, sqlx::Error> 
         _ => Kind::View,
     };
     Ok(Relation {
+        oid: row.try_get("oid")?,
+        may_hide_columns: false,
         schema: row.try_get("schema")?,
         name: row.try_get("name")?,
         sql_name: row.try_get("sql_name")?,
@@ -121,6 +123,7 @@ fn relation(row: &PgRow, columns: Vec<Column>) -> Result<Relation, sqlx::Error> 
 
 fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
     Ok(Column {
+        number: row.try_get("number")?,
         name: row.try_get("name")?,
         sql_name: row.try_get("sql_name")?,
         key_place: row.try_get("key_place")?,

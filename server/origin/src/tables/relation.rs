@@ -18,6 +18,8 @@ pub(super) const OWN_GROUP: &str = "write a group with a query of your own in a 
 /// A table, a view or a foreign table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Relation {
+    /// 0 in SQLite.
+    pub(super) oid: i64,
     pub(super) schema: String,
     pub(super) name: String,
     /// Schema and name as the database quotes them.
@@ -30,6 +32,8 @@ pub(super) struct Relation {
     pub(super) path_place: Option<i32>,
     /// All columns in their order.
     pub(super) columns: Vec<Column>,
+    /// True if a column that is added later may have to be left out.
+    pub(super) may_hide_columns: bool,
     pub(super) is_of_extension: bool,
     /// True if other tables inherit from it. Partitions do not count.
     pub(super) has_children: bool,
@@ -68,6 +72,8 @@ pub(super) enum Kind {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Column {
+    /// `pg_attribute.attnum`.
+    pub(super) number: i16,
     pub(super) name: String,
     /// The name as the database quotes it.
     pub(super) sql_name: String,

@@ -1,10 +1,11 @@
 //! The value of `--tables`: `all`, or names as in SQL, such as `users, shop.*, "Order items"`. Names
 //! with a `-` are left out.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use super::exclusion::Exclusion;
-use super::{PLACE, Relation};
+use super::{PLACE, Relation, ServedTables};
 use crate::fault::{Fault, nearest};
 use crate::invalidation::{Invalidation, InvalidationError, TableName};
 
@@ -20,9 +21,13 @@ pub struct TableSelection {
     schemas: Vec<String>,
     pub named: Vec<TableName>,
     excluded: Vec<Exclusion>,
-    /// True if a name that cannot be served is no error. A running node must outlast migrations.
-    is_lenient: bool,
+    /// The tables and columns that were left out so far, which stay left out when they are renamed.
+    /// `None` before the first listing. Afterwards, a name that cannot be served is no error.
+    left_out: Option<BTreeSet<Place>>,
 }
+
+/// The oid of a table, and the number of a column or 0.
+pub(super) type Place = (i64, i16);
 
 /// The error of a text that is not a selection of tables.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -116,6 +121,7 @@ pub(super) struct Selected {
     pub(super) passed_over: Vec<Fault>,
     /// The exclusions that have no effect.
     pub(super) warnings: Vec<Fault>,
+    pub(super) left_out: BTreeSet<Place>,
 }
 
 impl TableSelection {
@@ -124,9 +130,9 @@ impl TableSelection {
         TableSelection { is_all: true, ..TableSelection::default() }
     }
 
-    /// The same tables for a running node: the faults of names become warnings.
-    pub fn lenient(&self) -> TableSelection {
-        TableSelection { is_lenient: true, ..self.clone() }
+    /// The selection for the next listing of a running node, which must outlast migrations.
+    pub fn after(&self, served: &ServedTables) -> TableSelection {
+        TableSelection { left_out: Some(served.left_out.clone()), ..self.clone() }
     }
 
     /// Selects tables among all relations of a database.
@@ -136,6 +142,7 @@ impl TableSelection {
     /// served.
     pub(super) fn select(&self, relations: Vec<Relation>) -> Result<Selected, Vec<Fault>> {
         let (mut selected, mut faults) = (Selected::default(), Vec::new());
+        selected.left_out = self.left_out.clone().unwrap_or_default();
         for exclusion in self.excluded.iter().filter(|exclusion| !exclusion.has_effect(&relations)) {
             match exclusion.without_effect(&relations) {
                 Ok(warning) => selected.warnings.push(warning),
@@ -148,29 +155,46 @@ impl TableSelection {
         for (place, mut relation) in relations.into_iter().enumerate() {
             let is_named = places.contains(&Some(place));
             let is_included = relation.is_whole_table() && (self.is_all || self.schemas.contains(&relation.schema));
-            if !(is_named || is_included) || self.excluded.iter().any(|exclusion| exclusion.has_table(&relation)) {
+            if !(is_named || is_included) || !self.leave_out(&mut relation, &mut selected.left_out) {
                 continue;
             }
-            self.leave_out_columns(&mut relation);
             match relation.obstacle() {
                 None => selected.tables.push(relation),
                 Some(obstacle) if is_named => faults.push(obstacle),
                 Some(obstacle) => selected.passed_over.push(obstacle),
             }
         }
-        if !faults.is_empty() && !self.is_lenient {
+        if !faults.is_empty() && self.left_out.is_none() {
             return Err(faults);
         }
         selected.warnings.extend(faults);
         Ok(selected)
     }
 
-    fn leave_out_columns(&self, relation: &mut Relation) {
-        for place in 0..relation.columns.len() {
-            let name = &relation.columns[place].name;
-            let is_excluded = self.excluded.iter().any(|exclusion| exclusion.has_column(relation, name));
-            relation.columns[place].is_left_out |= is_excluded;
+    /// Marks the columns to leave out. Returns false if the whole table is left out.
+    fn leave_out(&self, relation: &mut Relation, left_out: &mut BTreeSet<Place>) -> bool {
+        let mut is_left_out = |number, is_named| {
+            // SQLite has no oids.
+            left_out.extend((is_named && relation.oid != 0).then_some((relation.oid, number)));
+            is_named || left_out.contains(&(relation.oid, number))
+        };
+        if is_left_out(0, self.excluded.iter().any(|exclusion| exclusion.has_table(relation))) {
+            return false;
         }
+        let is_named = |name| self.excluded.iter().any(|exclusion| exclusion.has_column(relation, name));
+        let marks: Vec<bool> = relation.columns.iter().map(|it| is_left_out(it.number, is_named(&it.name))).collect();
+        for (column, is_left_out) in relation.columns.iter_mut().zip(marks) {
+            column.is_left_out |= is_left_out;
+        }
+        relation.may_hide_columns = self.excluded.iter().any(|exclusion| exclusion.may_have_column(relation));
+        // A misspelt name must not reveal its column. A renamed or dropped one has its place in `left_out`.
+        let is_misspelt = |exclusion: &Exclusion| {
+            let alone = std::slice::from_ref(&*relation);
+            !exclusion.has_effect(alone) && exclusion.without_effect(alone).is_err()
+        };
+        left_out.iter().any(|(oid, _)| *oid == relation.oid)
+            || self.left_out.is_none()
+            || !self.excluded.iter().any(is_misspelt)
     }
 }
 

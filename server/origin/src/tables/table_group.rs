@@ -72,6 +72,8 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     let mut group = GroupConfig::new(name, key, load(relation, &relation.key()), Shape::Json);
     group.invalidated_by = vec![rule(relation)];
     (group.is_of_table, group.is_secured) = (true, relation.is_secured);
+    let is_reordered = !relation.key().is_sorted_by_key(|column| column.key_place);
+    group.is_unknown_to_0_4 = is_reordered || relation.columns.iter().any(|column| column.is_left_out);
     Ok(group)
 }
 
@@ -161,7 +163,7 @@ fn load(relation: &Relation, key: &[&Column]) -> String {
 
 /// The selected columns: `*`, unless some are left out, or SQLite has to encode binary ones for JSON.
 fn columns(relation: &Relation) -> String {
-    if !relation.columns.iter().any(|column| column.is_left_out || column.is_blob()) {
+    if !relation.may_hide_columns && !relation.columns.iter().any(|column| column.is_left_out || column.is_blob()) {
         return "*".to_owned();
     }
     let columns = relation.columns.iter().filter(|column| !column.is_left_out).map(|column| {

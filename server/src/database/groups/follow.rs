@@ -24,15 +24,13 @@ pub struct Follower {
     taken: u64,
     /// For each feed, the text of the derived rules that the node uses.
     derived: [String; 3],
-    /// The version of the tables that the node has heard of.
-    tables: String,
     /// The task in which the databases check the groups that were taken over last.
     check: JoinSet<()>,
 }
 
 impl Follower {
     pub fn new(node: Arc<Node>) -> Follower {
-        Follower { node, taken: 0, derived: Default::default(), tables: String::new(), check: JoinSet::new() }
+        Follower { node, taken: 0, derived: Default::default(), check: JoinSet::new() }
     }
 
     /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
@@ -77,17 +75,13 @@ impl Follower {
 
     async fn follow_tables(&mut self, state: &ClusterState) {
         let Some(origin) = self.node.origin.as_ref().filter(|_| self.node.groups.tables.is_some()) else { return };
-        if self.tables != tables::agreed(state) {
-            tables::agreed(state).clone_into(&mut self.tables);
-            self.node.groups.has_new_tables.notify_one();
+        if *self.node.groups.announced.borrow() != tables::agreed(state) {
+            self.node.groups.announced.send_replace(tables::agreed(state).to_owned());
         }
         let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
         let mut sources = self.node.groups.sources.lock().await;
         let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
-        if is_changed
-            && sources.version > 0
-            && let Err(faults) = replace(&self.node, origin, &sources).await
-        {
+        if is_changed && let Err(faults) = replace(&self.node, origin, &sources).await {
             error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));
         }
     }
@@ -114,8 +108,6 @@ impl Follower {
             info!("the groups of this node's configuration are not used any more: the cluster has agreed on groups");
         }
         *sources = changed;
-        // A former group may have replaced that of a table.
-        self.node.groups.has_new_tables.notify_one();
         info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");
         self.check.spawn(check(Arc::clone(&self.node), Arc::clone(origin), agreed.version, groups));
         Ok(())

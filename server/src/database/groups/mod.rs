@@ -54,7 +54,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use arc_swap::ArcSwap;
 use forebay_origin::{Fault, GroupConfig, TableSelection};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 pub use follow::{Follower, invalidate_alone};
 use invalidated::InvalidatedGroups;
@@ -77,10 +77,10 @@ pub struct Agreement {
     invalidated: InvalidatedGroups,
     /// The groups are replaced under this lock.
     sources: tokio::sync::Mutex<Sources>,
-    /// The value of `--tables`.
-    tables: Option<TableSelection>,
-    /// Notified when the tables must be listed again.
-    has_new_tables: Notify,
+    /// The value of `--tables`. The tables are listed under this lock.
+    tables: Option<tokio::sync::Mutex<TableSelection>>,
+    /// The groups of tables that the feed leader has announced ([`tables`]).
+    announced: watch::Sender<String>,
     /// The lines that the log has about the tables.
     reported: Mutex<Vec<String>>,
 }
@@ -93,8 +93,8 @@ struct Sources {
     /// The version of the agreed groups, or 0.
     version: u64,
     tables: Vec<GroupConfig>,
-    /// True while a member of an earlier release may be the feed leader. With agreed groups, it would
-    /// not follow the tables.
+    /// True while a member of an earlier release may be the feed leader. It would not follow some
+    /// tables, and none beside agreed groups.
     has_older_members: bool,
 }
 
@@ -102,8 +102,9 @@ impl Sources {
     fn groups(&self) -> Vec<GroupConfig> {
         let is_replaced =
             |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
-        let tables =
-            self.tables.iter().filter(|table| !is_replaced(table) && (self.version == 0 || !self.has_older_members));
+        let is_unfollowed =
+            |table: &GroupConfig| self.has_older_members && (self.version > 0 || table.is_unknown_to_0_4);
+        let tables = self.tables.iter().filter(|table| !is_replaced(table) && !is_unfollowed(table));
         self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
     }
 }
@@ -123,7 +124,7 @@ impl Agreement {
     pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
         let (of_tables, own) = groups.iter().cloned().partition(|group| group.is_of_table);
         let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
-        Agreement { sources, tables, reported: reported.into(), ..Agreement::default() }
+        Agreement { sources, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
     }
 
     pub fn agreed(&self) -> Arc<AgreedGroups> {

@@ -1,13 +1,17 @@
 //! Keeps the groups of `--tables` up to date.
 //!
-//! Only the feed leader watches the catalog. When it has changed, the cluster stores its new version,
-//! and each node lists the tables again, by its own `--tables`. A feed reports a gap when it begins
-//! to cover a group, so a node may use a new group before the feed leader does.
+//! Only the feed leader watches the catalog. When it has changed, the feed leader lists the tables
+//! again, and uses their groups. Then it announces a hash of each group, and the other nodes list the
+//! tables, too, by their own `--tables`.
+//!
+//! **Invariant.** *A running node begins to use a table's group only after the feed leader does.* So
+//! the feed's next barrier covers the group.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use crc::{CRC_64_XZ, Crc};
 use forebay_cluster::state::{Change, ClusterState};
 use forebay_origin::{Fault, Feed, FeedState, Following, GroupConfig, Origin, Position, ServedTables};
 use tracing::{info, warn};
@@ -15,8 +19,10 @@ use tracing::{info, warn};
 use super::follow::replace;
 use crate::node::Node;
 
-/// The name under which the cluster stores the version of the tables, beside the feeds' checkpoints.
+/// The name under which the cluster stores the announcement, beside the feeds' checkpoints.
 const CHECKPOINT: &str = "tables";
+
+const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 
 /// The interval of the feed leader's checks, and of further attempts to list the tables.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// catalog, which takes a while with thousands of tables.
 const PAUSE_PER_CHECK: u32 = 20;
 
-/// The version of the tables in a state of the cluster.
+/// The announcement in a state of the cluster.
 pub(super) fn agreed(state: &ClusterState) -> &str {
     state.invalidations().checkpoint(CHECKPOINT).unwrap_or_default()
 }
@@ -35,21 +41,23 @@ pub async fn watch(node: &Node) -> Infallible {
     let Some(origin) = node.origin.as_ref().filter(|_| node.groups.tables.is_some()) else {
         return std::future::pending().await;
     };
-    let (mut watch, mut announced, mut checked_at) = (origin.watch_tables(), String::new(), None);
-    let (mut pause, mut seen_at) = (INTERVAL, None);
+    let (mut watch, mut listed, mut last_fault) = (origin.watch_tables(), None, None);
+    let (mut pause, mut checked_at) = (INTERVAL, [None; 2]);
     loop {
         tokio::time::sleep(pause).await;
-        let (position, began) = (end_of_log(node), Instant::now());
-        // Each migration adds to the log. So an idle database gets no query, and can go to sleep.
-        if position.is_some() && position == checked_at {
+        // A group of the cluster may have replaced that of a table.
+        let (groups, began) = (origin.groups().version(), Instant::now());
+        let position = end_of_log(node).map(|position| (position, groups));
+        // Each migration adds to the log. So an idle database gets no query, and can go to sleep. A
+        // commit can be in the log before it is visible, so each position is checked twice.
+        if position.is_some() && checked_at == [position; 2] {
             continue;
         }
         let Some(version) = watch.version().await else { continue };
-        pause = INTERVAL.max(began.elapsed() * PAUSE_PER_CHECK).min(10 * INTERVAL);
-        if version == announced || announce(node, &version).await {
-            // A commit can be in the log before it is visible, so each position is checked twice.
-            checked_at = position.filter(|_| std::mem::replace(&mut seen_at, position) == position);
-            announced = version;
+        pause = (began.elapsed() * PAUSE_PER_CHECK).clamp(INTERVAL, 10 * INTERVAL);
+        let version = Some((version, groups));
+        if version == listed || list_or_warn(node, origin, None, &mut last_fault).await && announce(node).await {
+            (listed, checked_at) = (version, [checked_at[1], position]);
         }
     }
 }
@@ -63,45 +71,75 @@ fn end_of_log(node: &Node) -> Option<Position> {
         .next()
 }
 
-async fn announce(node: &Node, version: &str) -> bool {
-    let Some(member) = node.member() else {
-        node.groups.has_new_tables.notify_one();
-        return true;
-    };
-    let memories = [(CHECKPOINT.to_owned(), version.to_owned())].into_iter().collect();
-    member.membership.propose(Change::CallIn { groups: Vec::new(), memories }).await.is_ok()
+async fn announce(node: &Node) -> bool {
+    let (Some(member), text) = (node.member(), announcement(node).await) else { return true };
+    let is_known = text == agreed(&member.membership.state().borrow());
+    let memories = [(CHECKPOINT.to_owned(), text)].into_iter().collect();
+    is_known || member.membership.propose(Change::CallIn { groups: Vec::new(), memories }).await.is_ok()
 }
 
-/// Lists the tables whenever they have changed, and uses their groups. Never returns.
+/// The hashes of this node's groups of tables. The text is never empty, which stands for no
+/// announcement.
+async fn announcement(node: &Node) -> String {
+    node.groups.sources.lock().await.tables.iter().fold("groups".to_owned(), |text, group| text + " " + &hash(group))
+}
+
+fn hash(group: &GroupConfig) -> String {
+    format!("{:x}", HASH.checksum(group.to_toml().as_bytes()))
+}
+
+/// Lists the tables whenever the feed leader has announced other groups. Never returns.
 pub async fn follow(node: &Node) -> Infallible {
+    let (mut announced, mut last_fault) = (node.groups.announced.subscribe(), None);
     loop {
-        node.groups.has_new_tables.notified().await;
-        let mut last_fault = None;
-        while let Some(origin) = &node.origin
-            && let Err(fault) = list(node, origin).await
-        {
-            if last_fault.as_ref() != Some(&fault) {
-                warn!("the groups of --tables stay as they are for now: {}", fault.as_log_line());
+        let text = announced.borrow_and_update().clone();
+        let is_done = match &node.origin {
+            Some(origin) if !text.is_empty() && text != announcement(node).await => {
+                list_or_warn(node, origin, Some(&text), &mut last_fault).await
             }
-            last_fault = Some(fault);
+            _ => true,
+        };
+        if !is_done || announced.changed().await.is_err() {
             tokio::time::sleep(INTERVAL).await;
         }
     }
 }
 
-async fn list(node: &Node, origin: &Origin) -> Result<(), Fault> {
+/// Returns false after a fault, which is logged unless it is `last_fault`.
+async fn list_or_warn(node: &Node, origin: &Origin, announced: Option<&str>, last_fault: &mut Option<Fault>) -> bool {
+    let fault = list(node, origin, announced).await.err().and_then(|faults| faults.into_iter().next());
+    if let Some(fault) = fault.as_ref().filter(|_| fault != *last_fault) {
+        warn!("the groups of --tables stay as they are for now: {}", fault.as_log_line());
+    }
+    *last_fault = fault;
+    last_fault.is_none()
+}
+
+async fn list(node: &Node, origin: &Origin, announced: Option<&str>) -> Result<(), Vec<Fault>> {
     let Some(selection) = &node.groups.tables else { return Ok(()) };
-    let first = |mut faults: Vec<Fault>| faults.swap_remove(0);
+    let mut selection = selection.lock().await;
     let own = node.groups.sources.lock().await.own.clone();
-    let served = origin.serve_tables(&selection.lenient(), &own).await.map_err(|error| first(error.into_faults()))?;
+    let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
+    *selection = selection.after(&served);
     let mut sources = node.groups.sources.lock().await;
-    if log_differences(&sources.tables, &served.groups) {
-        let changed = super::Sources { tables: served.groups.clone(), ..sources.clone() };
-        replace(node, origin, &changed).await.map_err(first)?;
+    let tables = usable(&served.groups, &sources.tables, announced);
+    if log_differences(&sources.tables, &tables) {
+        let changed = super::Sources { tables, ..sources.clone() };
+        replace(node, origin, &changed).await?;
         *sources = changed;
     }
     report(&served, &mut node.groups.reported.lock());
     Ok(())
+}
+
+/// The `listed` groups. One that was not announced yet keeps its `former` definition, if it has one.
+fn usable(listed: &[GroupConfig], former: &[GroupConfig], announced: Option<&str>) -> Vec<GroupConfig> {
+    let announced: Option<HashSet<&str>> = announced.map(|text| text.split(' ').collect());
+    let usable = listed.iter().filter_map(|group| match &announced {
+        Some(hashes) if !hashes.contains(&*hash(group)) => former.iter().find(|former| former.name == group.name),
+        _ => Some(group),
+    });
+    usable.cloned().collect()
 }
 
 /// Returns true if there are any.

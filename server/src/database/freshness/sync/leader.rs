@@ -24,7 +24,13 @@ pub(super) async fn wait_as_leader(node: &Node, scope: Scope) -> Result<(), Sync
         return Err(SyncError::NoFeed);
     }
     let barrier = async |feed| if user_of(feed).is_some() { await_barriers(node, feed).await } else { Ok(()) };
-    try_join(barrier(Feed::Wal), barrier(Feed::Notify)).await.map(drop)
+    try_join(barrier(Feed::Wal), barrier(Feed::Notify)).await?;
+    let unfollowed =
+        groups.iter().filter(|group| scope == Scope::AllFeeds && group.is_of_table && group.change_feed().is_none());
+    let groups: Vec<String> = unfollowed.map(|group| group.name.clone()).collect();
+    let reason = "the role may use neither the write-ahead log nor triggers there; `forebay check` says why, and a `-` in \
+                  --tables leaves a table out";
+    if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
 }
 
 /// Other nodes may already load the keys of a new group. So its feed must know it, too.
