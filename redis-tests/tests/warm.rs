@@ -25,7 +25,7 @@ pub(crate) fn group(more: &str) -> String {
 #[test]
 fn named_keys_are_loaded_after_the_start_after_an_invalidation_and_on_demand() {
     let database = Database::start(PRODUCTS);
-    let server = Forebay::with_database(&database, &group(PRELOAD), &[]);
+    let mut server = Forebay::with_database(&database, &group(PRELOAD), &[]);
     let mut client = server.connect();
     for (sql, key) in [
         ("SELECT", 701),
@@ -40,6 +40,9 @@ fn named_keys_are_loaded_after_the_start_after_an_invalidation_and_on_demand() {
     let done = server.administer(&["groups", "warm", "product"]);
     assert_eq!(done.as_deref(), Ok("done: 300 keys of group \"product\" are loaded\n"));
     assert_eq!(client.command("DBSIZE"), Reply::Integer(300));
+    server.apply_groups(&group("preload = 'SELECT id + 990 FROM products WHERE id < 20'"));
+    let done = server.administer(&["groups", "warm", "product"]).expect("keys");
+    assert!(done.contains("19 keys") && done.contains("but 10 of them have no row"), "{done}");
     assert!(server.administer(&["groups", "warm", "other"]).is_err_and(|error| error.contains("there is no group")));
 }
 

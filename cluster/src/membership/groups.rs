@@ -84,6 +84,8 @@ pub struct Warming {
     /// The number of keys. 0 until the database has listed them.
     pub keys: usize,
     pub loaded: usize,
+    /// The loaded keys that have no row.
+    pub absent: usize,
     pub is_over: bool,
     /// True if the node has stopped because its memory is nearly full.
     pub is_full: bool,

@@ -35,8 +35,7 @@ pub(crate) async fn keys(url: &str, group: &GroupConfig, limit: usize) -> Result
     }
     let late = |_| Err(SessionError::TooSlow);
     let rows = tokio::time::timeout(2 * TIME_LIMIT, rows(url, group, preload, limit)).await.unwrap_or_else(late);
-    let rows =
-        rows.map_err(|error| group.fault("preload", error.to_string(), "select one column for each {…} in `key`"))?;
+    let rows = rows.map_err(|error| group.fault("preload", error.to_string(), ""))?;
     Ok(rows.iter().filter_map(|row| key(group, row)).collect())
 }
 
@@ -52,7 +51,7 @@ async fn rows(url: &str, group: &GroupConfig, preload: &str, limit: usize) -> Re
     session.close().await;
     match rows {
         Ok(rows) if rows.first().is_some_and(|first| first.len() != captures) => Err(SessionError::unfit(
-            format!("it returns {} columns, but `{}` needs {captures}", rows[0].len(), group.key),
+            format!("it returns {} columns, but `{}` needs {captures}, one for each {{…}}", rows[0].len(), group.key),
             "",
         )),
         rows => rows.map(|mut rows| rows.split_off(1)),

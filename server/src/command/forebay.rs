@@ -189,7 +189,7 @@ impl Facts {
         remarks.extend(warnings.iter().map(|fault| format!("{}; {}", fault.problem, fault.hint)));
         for (name, lines) in [("rules", sentences), ("warnings", remarks)] {
             if !lines.is_empty() {
-                self.text(name, lines.join("; "));
+                self.text(name, lines.iter().map(|line| line.trim_end_matches(';')).collect::<Vec<_>>().join("; "));
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::session::SessionError;
 const NO_PRIVILEGE: &str = "42501";
 const LOCKED: &str = "55P03";
 
-const BLIND: &str = "no feed reports changes of";
+const BLIND: &str = "the result can change without a change of its tables, because of";
 const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
 
 /// The latest rules of each group.
@@ -166,5 +166,5 @@ pub(crate) fn is_blind_spot(advice: &Fault) -> bool {
 
 fn blind_spots(analysis: &Analysis) -> String {
     let spots: Vec<&str> = analysis.blind_spots.iter().map(String::as_str).collect();
-    format!("{BLIND} {}, on which the query depends", spots.join(" and "))
+    format!("{BLIND} {}", spots.join(" and "))
 }

@@ -42,7 +42,8 @@ impl Analysis {
         let forms = analysis.forms.iter();
         let forms =
             forms.map(|(index, form)| format!("a key is cached only with {{{}}} {}", names[*index], form.words()));
-        let blind = analysis.blind_spots.iter().map(|spot| format!("changes of {spot} are not followed"));
+        let blind =
+            analysis.blind_spots.iter().map(|spot| format!("the result also depends on {spot}, which no feed follows"));
         let more: Vec<String> = forms.chain(blind).collect();
         analysis.sentences.extend(more);
         analysis

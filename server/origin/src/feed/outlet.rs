@@ -249,7 +249,7 @@ impl Outlet {
     pub(super) fn report_faults(&self, faults: Vec<Fault>) {
         let mut logged = self.logged.lock();
         for fault in faults.iter().filter(|fault| logged.is_new("fault", fault)) {
-            tracing::warn!(%fault, "the change feed has found a problem with the groups' tables");
+            tracing::warn!(fault = fault.as_log_line(), "the change feed has found a problem with the groups' tables");
         }
         self.health.update(|status| status.faults = faults);
     }

@@ -41,7 +41,11 @@ impl Exclusion {
         let fault = |hint: String| Fault::unplaced(PLACE, format!("`{self}` leaves nothing out"), hint);
         let Some((Some(column), table @ [.., Some(_)])) = self.0.split_last() else { return Ok(fault(String::new())) };
         let Some(table) = relations.iter().find(|relation| names(table, relation)) else {
-            return Ok(fault(String::new()));
+            let known: Vec<&str> = relations.iter().map(|relation| relation.name.as_str()).collect();
+            let meant = table.last().and_then(|name| nearest(name.as_deref()?, &known));
+            return Ok(fault(
+                meant.map(|meant| format!("did you mean the table {}?", Name(meant))).unwrap_or_default(),
+            ));
         };
         let columns: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
         Err(fault(match nearest(column, &columns) {

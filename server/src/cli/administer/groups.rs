@@ -124,10 +124,11 @@ async fn list(admin: &Admin, node: &str) -> Result<(), AdministerError> {
         let width =
             |of: fn(&_) -> &String| groups.iter().map(|group| of(group).chars().count()).max().unwrap_or(0).max(4);
         let (name_width, key_width) = (width(|group| &group.name), width(|group| &group.key));
-        writeln!(out, "\n{:<name_width$}  {:<key_width$}  {:<6}  ttl", "name", "key", "as")?;
+        let shape_width = width(|group| &group.shape).max("string".len());
+        writeln!(out, "\n{:<name_width$}  {:<key_width$}  {:<shape_width$}  ttl", "name", "key", "as")?;
         for group in &groups {
             let (name, key, shape, ttl) = (&group.name, &group.key, &group.shape, &group.ttl);
-            writeln!(out, "{name:<name_width$}  {key:<key_width$}  {shape:<6}  {ttl}")?;
+            writeln!(out, "{name:<name_width$}  {key:<key_width$}  {shape:<shape_width$}  {ttl}")?;
         }
     }
     Ok(())

@@ -32,9 +32,11 @@ pub(super) async fn warm(admin: &Admin, name: &str) -> Result<(), AdministerErro
         begins = false;
         tokio::time::sleep(POLL_INTERVAL).await;
     };
-    let Warming { loaded, keys, is_full, error, .. } = warming;
+    let Warming { loaded, absent, keys, is_full, error, .. } = warming;
+    let absent = if absent > 0 { format!(", but {absent} of them have no row") } else { String::new() };
     match error.or(is_full.then(|| "the node's memory is nine tenths full".to_owned())) {
-        None => Ok(writeln!(io::stdout(), "done: {loaded} keys of group \"{name}\" are loaded")?),
+        None => Ok(writeln!(io::stdout(), "done: {loaded} keys of group \"{name}\" are loaded{absent}")?),
+        Some(error) if keys == 0 => Err(AdministerError::Refused(error)),
         Some(error) => Err(AdministerError::Refused(format!("{loaded} of {keys} keys are loaded: {error}"))),
     }
 }

@@ -31,11 +31,11 @@ pub async fn refresh(engine: Arc<Engine>) -> Infallible {
     }
 }
 
-/// Lets the owners load the missing ones of these keys.
+/// Lets the owners load the missing ones of these keys. Returns how many of the keys exist.
 ///
 /// # Errors
 /// The first error of a load. The other keys are still loaded.
-async fn load(engine: &Engine, keys: &[Bytes]) -> Result<(), String> {
+async fn load(engine: &Engine, keys: &[Bytes]) -> Result<usize, String> {
     let (node, args) =
         (engine.node(), [&b"EXISTS"[..]].into_iter().chain(keys.iter().map(Bytes::as_ref)).collect::<Vec<_>>());
     let now = node.clock.unix_millis();
@@ -45,6 +45,6 @@ async fn load(engine: &Engine, keys: &[Bytes]) -> Result<(), String> {
     let _step = engine.execute(&mut session, Args::from(&args[..]), &mut reply).await;
     match reply.chunk().split_first() {
         Some((b'-', line)) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
-        _ => Ok(()),
+        line => Ok(line.and_then(|(_, count)| str::from_utf8(count).ok()?.trim_end().parse().ok()).unwrap_or_default()),
     }
 }

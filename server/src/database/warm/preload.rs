@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::Warming;
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_origin::Rules;
+use forebay_origin::{Fault, Rules};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -73,14 +73,14 @@ pub async fn preload(engine: Arc<Engine>) -> Infallible {
             }
             let progress = watch::Sender::default();
             warm(&engine, rules, |key| node.roles.get(slot_of(key)).serves(), &progress).await;
-            let Warming { loaded, error, .. } = progress.borrow().clone();
+            let Warming { loaded, absent, error, .. } = progress.borrow().clone();
             let group = &rules.group.name;
             let next = match error {
                 None => (mark, Instant::now() + RETRY_PAUSE / 10),
                 Some(_) => (None, Instant::now() + RETRY_PAUSE),
             };
             match error {
-                None => info!(group, keys = loaded, "keys were loaded in advance"),
+                None => info!(group, keys = loaded, absent, "keys were loaded in advance"),
                 Some(error) => warn!(group, keys = loaded, error, "not all keys were loaded in advance"),
             }
             runs.insert(group.clone(), next);
@@ -104,7 +104,10 @@ async fn load_keys(
 ) -> Result<(), String> {
     let node = engine.node();
     let Some(origin) = &node.origin else { return Ok(()) };
-    let mut keys = origin.preloaded_keys(&rules.group).await.map_err(|fault| fault.as_log_line())?;
+    let mut keys = origin
+        .preloaded_keys(&rules.group)
+        .await
+        .map_err(|fault| Fault { file: String::new(), ..fault }.as_log_line())?;
     keys.retain(|key| is_wanted(key));
     progress.send_modify(|warming| warming.keys = keys.len());
     for some in keys.chunks(KEYS_OF_REQUEST) {
@@ -113,7 +116,10 @@ async fn load_keys(
             break;
         }
         match load(engine, some).await {
-            Ok(()) => progress.send_modify(|warming| warming.loaded += some.len()),
+            Ok(found) => progress.send_modify(|warming| {
+                warming.loaded += some.len();
+                warming.absent += some.len().saturating_sub(found);
+            }),
             // A single key can fail, for example because its value is too large.
             Err(error) if error.starts_with("ORIGINERR") => progress.send_modify(|warming| warming.error = Some(error)),
             Err(error) => return Err(error),
