@@ -162,6 +162,35 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     database.await_sql("SELECT count(*) FROM pg_replication_slots", "1");
 }
 
+/// The downgrade shows that the rules which `--tables` derives for a policy do not finish the upgrade.
+#[test]
+#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
+    if old_release() < FIRST_WITH_PLACEMENTS {
+        return println!("skipped: the test is for release 0.4");
+    }
+    let database = Database::start(
+        "CREATE ROLE app LOGIN REPLICATION; GRANT ALL ON DATABASE postgres TO app; GRANT ALL ON SCHEMA public TO app; \
+         SET ROLE app; CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE counters (id int PRIMARY KEY, count int); \
+         INSERT INTO owners SELECT generate_series(1, 50); INSERT INTO counters SELECT id, 0 FROM owners; \
+         ALTER TABLE counters ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY owned ON counters USING (id IN (SELECT id FROM owners))",
+    );
+    let url = database.url().replace("postgres@", "app@");
+    let mut cluster = prepare(ClusterOptions::with(&format!("--origin {url} --tables all")));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.await_settled();
+    let values = "SELECT 'counters:' || id, row_to_json(counters) FROM counters";
+    for program in [forebay_binary(), old_forebay_binary()] {
+        for node in 0..cluster.nodes.len() {
+            replace(&mut cluster.nodes[node], &program);
+            cluster.await_settled();
+            database.sql("UPDATE counters SET count = count + 1");
+            database.await_same_values(&mut cluster.nodes[node].connect(), values);
+        }
+    }
+}
+
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not
 /// have yet.
 #[test]

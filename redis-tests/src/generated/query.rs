@@ -142,10 +142,12 @@ impl<'w> Writer<'w> {
                 let (column, inner, rows) = (self.column(), self.column(), self.relation(depth.saturating_sub(1)));
                 format!("{one}.{column} {not}IN (SELECT z.{inner} FROM {rows} z WHERE {})", self.with_capture("z"))
             }
+            // The subquery is correlated. Otherwise Postgres 15 can push it into a UNION, and then
+            // returns the rows of an earlier key in a lateral join.
             5 => {
                 let (column, inner, rows) = (self.column(), self.column(), self.table());
                 format!(
-                    "{one}.{column} = (SELECT z.{inner} FROM {rows} z WHERE {} ORDER BY z.id, 1 LIMIT 1)",
+                    "{one}.{column} = (SELECT z.{inner} FROM {rows} z WHERE {} AND {one}.v IS NOT NULL ORDER BY z.id, 1 LIMIT 1)",
                     self.with_capture("z")
                 )
             }

@@ -17,7 +17,7 @@ mod feed_safety;
 mod feed_server;
 mod groups;
 mod isolation;
-mod key_columns;
+mod lists;
 mod logins;
 mod many;
 mod notify;
