@@ -207,7 +207,7 @@ fn check_explain_and_show_print_the_rules() {
     let checked = check(&store.database.url(), &films("wal"));
     assert!(checked.is_right, "{}", checked.complaints);
     let through = "a change of public.actor removes the keys film:{film_id} found through public.film_actor";
-    let index = "CREATE INDEX ON public.film_actor (actor_id);";
+    let index = "CREATE INDEX ON public.film_actor (actor_id)";
     for words in [
         through,
         "a change of public.film removes the key film:{film_id}",
