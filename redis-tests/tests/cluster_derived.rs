@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
@@ -17,6 +17,8 @@ use forebay_redis_tests::sizes;
 use crate::derived::{FILMS, films, page};
 use crate::sync::SYNC;
 use crate::warm;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The rounds of writes in one world. One of them also has a migration.
 const STEPS: usize = 8;
@@ -74,15 +76,21 @@ impl Bench {
     /// Loads are under way while the changes arrive.
     fn write_beside_reads(&mut self, sql: &str, keys: &[String]) {
         let (is_done, mut reader) = (AtomicBool::new(false), self.cluster.nodes[0].connect());
+        let began = Instant::now();
         let synced = thread::scope(|scope| {
             scope.spawn(|| {
-                for key in keys.iter().cycle().step_by(11).take_while(|_| !is_done.load(Relaxed)) {
+                for key in keys
+                    .iter()
+                    .cycle()
+                    .step_by(11)
+                    .take_while(|_| !is_done.load(Relaxed) && began.elapsed() < 2 * TIMEOUT)
+                {
                     reader.pipeline(&["FOREBAY.INVALIDATE", "GET"].map(|name| vec![name.to_owned(), key.clone()])).ok();
                 }
             });
             self.admin.run(sql);
             // The feed may still wait to try again, after the last world has lost its tables.
-            let is_synced = eventually(Duration::from_secs(60), || self.clients[1].command(SYNC) == Reply::ok());
+            let is_synced = eventually(TIMEOUT, || self.clients[1].command(SYNC) == Reply::ok());
             is_done.store(true, Relaxed);
             is_synced
         });
@@ -161,7 +169,7 @@ fn a_new_owner_finds_the_keys_of_a_part_that_it_has_not_loaded() {
     cluster.nodes[0].kill();
     database.sql("INSERT INTO payment SELECT 100000 + i, 1, i FROM generate_series(1, 400) i");
     let mut control = cluster.nodes[1].connect();
-    assert!(eventually(Duration::from_secs(60), || control.command(SYNC) == Reply::ok()));
+    assert!(eventually(TIMEOUT, || control.command(SYNC) == Reply::ok()));
     assert!(pages(1).iter().zip(&first).all(|(new, old)| new != old && !new.is_nil()), "an old page has stayed");
     assert_eq!(pages(2), other);
 }

@@ -228,6 +228,21 @@ fn check_explain_and_show_print_the_rules() {
 }
 
 #[test]
+#[ignore = "applies thousands of groups: run it by make show-derived"]
+fn the_feed_goes_on_after_more_groups_than_the_cluster_counts() {
+    let load = "SELECT title FROM film WHERE film_id = $1";
+    let one = |name: String| group(&name, &format!("{name}:{{id}}"), load, "invalidated_by = ['film(film_id)']");
+    let mut store = Store::start(&one("first".to_owned()));
+    for round in 0..42 {
+        store.server.apply_groups(&(0..100).map(|number| one(format!("g{round}_{number}"))).collect::<String>());
+        store.commit("SELECT");
+    }
+    assert_eq!(store.get("g41_0:1"), Reply::bulk("film 1"));
+    store.commit("TRUNCATE film");
+    assert_eq!(store.get("g41_0:1"), Reply::NilBulk);
+}
+
+#[test]
 fn a_query_with_a_blind_spot_needs_a_ttl() {
     let database = Database::start(&format!(
         "{FILMS} CREATE MATERIALIZED VIEW top AS SELECT film_id FROM film LIMIT 9;

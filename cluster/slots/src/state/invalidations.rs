@@ -3,7 +3,7 @@
 //! It is invalidated when changes of the database may have been missed, or when a change can
 //! concern any key of the group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,10 @@ const MAX_FEEDS: usize = 16;
 
 /// The largest size of a checkpoint in bytes.
 const MAX_CHECKPOINT: usize = 1 << 20;
+
+/// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with zero
+/// bytes between them. Nodes before release 0.5 would store it.
+const FORGOTTEN: &str = "forgotten groups";
 
 /// How often each group was invalidated, and the checkpoints of the change feeds. The nodes'
 /// reports on their journals of pending writes are stored as checkpoints, too.
@@ -42,10 +46,24 @@ impl Invalidations {
         self.checkpoints.iter().map(|(name, checkpoint)| (name.as_str(), checkpoint.as_str()))
     }
 
+    /// If the counters of `groups` do not fit, returns a checkpoint that makes room for them. It
+    /// removes the counters of the groups for which `is_used` is false. It needs the level 0.5.
+    pub fn room_for(&self, groups: &[String], is_used: impl Fn(&str) -> bool) -> Option<(String, String)> {
+        let unused = || self.generations.keys().map(String::as_str).filter(|group| !is_used(group)).collect::<Vec<_>>();
+        (self.count_with(groups) > MAX_GROUPS).then(|| (FORGOTTEN.to_owned(), unused().join("\0")))
+    }
+
+    fn count_with(&self, groups: &[String]) -> usize {
+        self.generations.len() + groups.iter().filter(|group| !self.generations.contains_key(*group)).count()
+    }
+
     /// Invalidates groups and stores checkpoints of feeds, or does neither.
-    pub(super) fn add(&mut self, groups: Vec<String>, checkpoints: Vec<(String, String)>) -> Result<(), Refusal> {
-        let is_new = |group: &&String| !self.generations.contains_key(*group);
-        if self.generations.len() + groups.iter().filter(is_new).count() > MAX_GROUPS {
+    pub(super) fn add(&mut self, groups: Vec<String>, mut checkpoints: Vec<(String, String)>) -> Result<(), Refusal> {
+        let lists = checkpoints.extract_if(.., |(name, _)| name == FORGOTTEN);
+        let mut forgotten: BTreeSet<String> =
+            lists.flat_map(|(_, list)| list.split('\0').map(str::to_owned).collect::<Vec<_>>()).collect();
+        forgotten.retain(|group| self.generations.contains_key(group) && !groups.contains(group));
+        if self.count_with(&groups) - forgotten.len() > MAX_GROUPS {
             return Err(Refusal::Other(format!(
                 "the cluster can count the invalidations of {MAX_GROUPS} groups at most"
             )));
@@ -56,6 +74,7 @@ impl Invalidations {
                 "a change stores at most {MAX_FEEDS} checkpoints of change feeds, each of at most {MAX_CHECKPOINT} bytes"
             )));
         }
+        self.generations.retain(|group, _| !forgotten.contains(group));
         for group in groups {
             *self.generations.entry(group).or_default() += 1;
         }
@@ -89,7 +108,16 @@ mod tests {
         assert!(invalidate(&mut invalidations, &["c"], &[("wal", &"x".repeat(MAX_CHECKPOINT + 1))]).is_err());
         assert_eq!(invalidations, before);
         let many: Vec<String> = (0..MAX_GROUPS).map(|n| n.to_string()).collect();
-        assert!(invalidations.add(many, Vec::new()).is_err());
+        assert!(invalidations.add(many.clone(), Vec::new()).is_err());
         assert_eq!(invalidations, before);
+
+        assert_eq!(invalidations.room_for(&many[2..], |_| false), None);
+        let room = invalidations.room_for(&many[1..], |group| group == "b");
+        invalidations.add(many[1..].to_vec(), Vec::from_iter(room)).expect("the counter of a is removed");
+        assert_eq!(
+            invalidations.generations().filter(|(group, _)| ["a", "b"].contains(group)).collect::<Vec<_>>(),
+            [("b", 2)]
+        );
+        assert_eq!(invalidations.checkpoints, before.checkpoints);
     }
 }

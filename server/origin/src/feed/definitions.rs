@@ -15,7 +15,7 @@ use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
 
 /// Computes the sums of definitions.
-const SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
+pub(super) const SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 
 /// The oid of `pg_class`, the catalog of tables and views.
 const RELATIONS: i64 = 1259;

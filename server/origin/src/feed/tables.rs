@@ -10,7 +10,7 @@ use std::sync::Arc;
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
-use super::definitions::{Definitions, Object, Uses, words_of};
+use super::definitions::{Definitions, Object, SUM, Uses, words_of};
 use super::mapping::{ColumnFact, Facts, Mapping};
 use crate::derived::{Derived, DerivedGroups, Deriver, is_passing};
 use crate::fault::{Fault, nearest};
@@ -219,7 +219,10 @@ impl Survey {
                     let lookup = named.lookup.as_ref().map_or("", |lookup| &lookup.sql);
                     format!("{named} {}{full}{lookup}", group.key)
                 };
-                survey.covered.insert(group.name.clone(), group.invalidated_by.iter().map(of).collect());
+                let description: Vec<String> = group.invalidated_by.iter().map(of).collect();
+                // Derived rules are long, and the checkpoint must hold those of thousands of groups.
+                let sum = || vec![format!("{:x}", SUM.checksum(description.join("\0").as_bytes()))];
+                survey.covered.insert(group.name.clone(), if group.is_auto { sum() } else { description });
             }
         }
         survey

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use forebay_cluster::state::ClusterState;
 use forebay_origin::{Derived, DerivedGroups, Feed};
 
+/// The most bytes of the rules in words. A checkpoint has at most 1 MiB.
+const MAX_WORDS: usize = 400 << 10;
+
 /// The name under which the cluster stores the rules of a feed.
 fn name(feed: Feed) -> String {
     format!("rules of {}", feed.as_str())
@@ -30,6 +33,18 @@ pub fn read(text: &str) -> DerivedGroups {
 pub(super) fn checkpoint(feed: Feed, groups: &DerivedGroups) -> (String, String) {
     let groups: BTreeMap<&String, &Derived> = groups.iter().map(|(group, derived)| (group, &**derived)).collect();
     (name(feed), serde_json::to_string(&groups).unwrap_or_default())
+}
+
+/// The rules without the words of the last groups, if there are too many for a checkpoint.
+pub(super) fn fitting(mut groups: Arc<DerivedGroups>) -> Arc<DerivedGroups> {
+    let mut bytes = 0;
+    for derived in Arc::make_mut(&mut groups).values_mut() {
+        bytes += derived.sentences.iter().chain(&derived.remarks).map(String::len).sum::<usize>();
+        if bytes > MAX_WORDS {
+            *derived = Arc::new(Derived { keying: derived.keying.clone(), ..Derived::default() });
+        }
+    }
+    groups
 }
 
 /// The groups whose keying differs.

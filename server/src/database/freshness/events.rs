@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use super::sync::SYNC_SINCE;
 use super::{Guard, derived, unfollowed};
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
@@ -160,7 +161,7 @@ impl EventHandler {
     /// Makes all nodes use the latest rules of a feed.
     pub(super) async fn agree_on_rules(&self, feed: Feed, latest: watch::Receiver<Arc<DerivedGroups>>) -> Handled {
         let mut own = self.rules.lock().await;
-        let after = Arc::clone(&latest.borrow());
+        let after = derived::fitting(Arc::clone(&latest.borrow()));
         let before = match self.engine.node().member() {
             Some(member) => derived::read(derived::agreed(&member.membership.state().borrow(), feed)),
             None => std::mem::replace(&mut own[feed as usize], DerivedGroups::clone(&after)),
@@ -237,11 +238,12 @@ impl EventHandler {
         let groups: Vec<String> = batch.groups.into_iter().collect();
         let memories = batch.memories.iter().map(|(feed, memory)| (feed.as_str().to_owned(), memory.to_text()));
         let rules = batch.derived.iter().map(|(feed, groups)| derived::checkpoint(*feed, groups));
-        let memories = memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).chain(rules).collect();
+        let memories: Vec<_> =
+            memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).chain(rules).collect();
         let concerns_entries = !groups.is_empty();
-        let change = Agreed::CallIn { groups, memories };
         let epoch = until_done(|| async {
-            match membership.propose(change.clone()).await {
+            let memories = memories.iter().cloned().chain(self.room_for(membership, &groups)).collect();
+            match membership.propose(Agreed::CallIn { groups: groups.clone(), memories }).await {
                 Ok(Applied::Done { epoch } | Applied::Joined { epoch, .. }) => Ok(epoch),
                 Ok(Applied::Unchanged) => Ok(membership.state().borrow().epoch()),
                 Ok(Applied::Refused(refusal)) => Err(refusal.to_string()),
@@ -252,6 +254,15 @@ impl EventHandler {
         if concerns_entries {
             self.await_members(epoch).await;
         }
+    }
+
+    /// The cluster counts the invalidations of a limited number of groups, and the groups of `--tables`
+    /// come and go. Returns the checkpoint that removes the counters of former groups, if necessary.
+    fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<(String, String)> {
+        let state = Arc::clone(&membership.state().borrow());
+        let served = self.engine.node().origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();
+        let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
+        state.invalidations().room_for(groups, |group| names.contains(group))
     }
 
     /// Waits until all members use the groups and generations of this epoch, and until the cached
