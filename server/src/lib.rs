@@ -2,17 +2,30 @@
 //!
 //! docs/internals/architecture.md follows a request through these modules.
 
+pub mod call;
+pub mod changes;
 pub mod cli;
 pub mod client;
 pub mod cluster;
 pub mod command;
 pub mod config;
-pub mod database;
 pub mod engine;
+pub mod error;
+pub mod feed;
+pub mod freshness;
 pub mod front;
+pub mod groups;
+pub mod guards;
 pub mod hot;
+pub mod journal;
+pub mod member;
 pub mod node;
+pub mod program;
 pub mod replication;
+pub mod report;
 pub mod start;
+pub mod system;
 pub mod telemetry;
+pub mod tracking;
 pub mod upkeep;
+pub mod writes;

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use forebay::node::memory::CountingAllocator;
+use forebay::system::memory::CountingAllocator;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    forebay::node::memory::begin_with_small_pages();
-    forebay::start::program::main()
+    forebay::system::memory::begin_with_small_pages();
+    forebay::program::main()
 }

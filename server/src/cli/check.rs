@@ -6,8 +6,8 @@ use forebay_cluster::discovery::Seeds;
 use forebay_origin::{Checked, DerivedGroups, Fault, GroupConfig, ServedTables, serve_tables};
 
 use crate::config::{ClusterRole, Config};
+use crate::front::tls;
 use crate::start::tables;
-use crate::start::tls;
 
 /// The result of a check.
 pub struct Findings {

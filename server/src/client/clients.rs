@@ -5,10 +5,8 @@ pub mod id;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering::Acquire,
-    Ordering::Relaxed, Ordering::Release,
-};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize};
 use std::task::Waker;
 
 use dashmap::DashMap;
@@ -17,8 +15,8 @@ use forebay_store::UnixMillis;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
+use super::mailbox::{self, Mailbox, Push};
 use crate::client::output_limits::Unsent;
-use crate::client::tracking::mailbox::{self, Mailbox, Push};
 use crate::client::tracking::terms::Terms;
 use crate::replication::Reader;
 use id::ClientId;
@@ -50,7 +48,7 @@ pub struct Client {
     pub last_active_at: AtomicI64,
     pub db: AtomicU16,
     pub protocol: AtomicU8,
-    /// [`Command::id`](crate::command::table::Command::id) of the last command; `u32::MAX` before
+    /// [`Command::id`](crate::call::command::Command::id) of the last command; `u32::MAX` before
     /// the first.
     pub last_command: AtomicU32,
     /// The number of commands since MULTI, or [`NOT_QUEUEING`].

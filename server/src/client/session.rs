@@ -8,14 +8,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::state::Incarnation;
-use forebay_store::UnixMillis;
+use forebay_store::{Key, UnixMillis};
 use smallvec::SmallVec;
 
+use crate::changes::Changes;
 use crate::client::clients::{Client, NOT_QUEUEING};
-use crate::client::tracking::Tracks;
+use crate::client::tracking::{Mode, Tracks};
 use crate::client::transaction::Transaction;
-use crate::cluster::Member;
 use crate::hot::{Asker, Revocation};
+use crate::member::Member;
 use crate::replication::Recorded;
 use ahead::Ahead;
 use commits::AwaitedCommits;
@@ -55,6 +56,8 @@ pub struct Session {
     /// Data that replicas must have before replies are sent or WAIT returns. `None` if there is
     /// none, and always on a node without a cluster.
     pub(crate) replicated: Option<Box<ReplicatedWork>>,
+    /// The changes of the run under way. `None` between runs, and for most runs.
+    pub(crate) changes: Option<Box<Changes>>,
     /// The node that has forwarded the next request, if it can cache the reply ([`crate::hot`]).
     /// Only on the peer port.
     pub(crate) asker: Option<Asker>,
@@ -78,18 +81,6 @@ pub(crate) struct ReplicatedWork {
     pub(crate) written: Recorded,
     /// Other nodes that have written for the session. An [`Incarnation`] is one run of a node.
     pub(crate) elsewhere: SmallVec<[Incarnation; 2]>,
-    /// The commands that replicas run in place of the present one.
-    pub(crate) replayed: Vec<ReplayedCommand>,
-}
-
-/// The command that replicas run for one key, in place of the client's command.
-#[derive(Debug, Clone)]
-pub struct ReplayedCommand {
-    /// The index of the key among those that the client's command declares.
-    pub key: usize,
-    pub db: u16,
-    /// The command and its arguments. Empty if the whole value must be sent.
-    pub args: Vec<Vec<u8>>,
 }
 
 /// The conditions for sending the next replies.
@@ -173,6 +164,7 @@ impl Session {
             ahead: None,
             by_lease: false,
             replicated: None,
+            changes: None,
             asker: None,
             lease: None,
             tracks: None,
@@ -193,6 +185,14 @@ impl Session {
         let revocations = &mut self.replicated.get_or_insert_default().unacknowledged.revocations;
         if !revocations.iter().any(|known| Arc::ptr_eq(known, &revocation)) {
             revocations.push(revocation);
+        }
+    }
+
+    /// Makes the next replies wait until no other node answers from an older copy of the key.
+    #[inline]
+    pub(crate) fn await_revocation(&mut self, member: &Member, key: &Key<'_>) {
+        if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
+            self.wait_for(revocation);
         }
     }
 
@@ -270,6 +270,17 @@ impl Session {
     pub(crate) fn stop_queueing(&mut self) {
         self.is_queueing = false;
         self.client.queued.store(NOT_QUEUEING, Relaxed);
+    }
+
+    /// True if requests may be sent to their owners before their turn, in bundles
+    /// ([`crate::engine`]). In a transaction, requests are queued instead. With OPTIN or OPTOUT,
+    /// they may not be sent, because a bundle has one tracking flag for all of its requests. In the
+    /// other tracking modes, a bundle is sent only when no earlier one is under way. Otherwise an
+    /// endless pipeline would delay invalidations for ever, because they are written only while no
+    /// bundle is under way.
+    pub(crate) fn sends_ahead(&self) -> bool {
+        let allows = |tracks: &Tracks| self.ahead.is_none() && !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);
+        !self.is_queueing && self.tracks.as_deref().is_none_or(allows)
     }
 
     /// How the session's reads are tracked.

@@ -11,7 +11,7 @@ use forebay_cluster::state::{Applied, Change, ClusterState, Position, SlotSet};
 use tracing::{debug, warn};
 
 use super::follow::role;
-use crate::database::groups;
+use crate::freshness::sweep;
 use crate::node::Node;
 use crate::node::roles::Role;
 
@@ -269,7 +269,7 @@ fn thaw(node: &Node, state: &ClusterState, number: NodeNumber, slots: &SlotSet) 
             node.roles.set(&mut keyspace, slot, role);
             if role.serves() {
                 // For a while the slot may have belonged to another node with other groups.
-                groups::mark_for_revalidation(node, &mut keyspace, slot);
+                sweep::mark_for_revalidation(node, &mut keyspace, slot);
             }
         }
     }

@@ -12,12 +12,14 @@ use forebay_cluster::{Node as Member, NodeNumber, SLOT_COUNT, Standing, Topology
 use forebay_store::Keyspace;
 use tracing::debug;
 
-use super::replication::ReplicationHost;
-use crate::database::groups::{self, Follower};
-use crate::database::writes::behind;
+use crate::engine::replica_host::ReplicationHost;
+use crate::freshness::sweep;
+use crate::groups::Follower;
 use crate::node::Node;
 use crate::node::roles::Role;
 use crate::replication::{Duty, Host, Replication};
+use crate::tracking;
+use crate::writes::behind;
 
 /// Applies each new state, for ever.
 pub async fn follow(node: Arc<Node>, membership: Arc<Membership>, replication: Arc<Replication>) -> Infallible {
@@ -96,7 +98,7 @@ fn apply_roles(
             // changes that clients have made at the former owner.
             keyspace.void_slot_loads(slot);
             // The former owner may have had other groups.
-            groups::mark_for_revalidation(node, keyspace, slot);
+            sweep::mark_for_revalidation(node, keyspace, slot);
             node.freshness.memory.forget(slot, Instant::now());
             behind::inherit(node, keyspace, slot);
         }
@@ -127,7 +129,7 @@ fn clear_roles(node: &Node) {
 }
 
 /// Publishes a new topology, and wakes the tasks that wait for it.
-pub(super) fn publish(node: &Node, topology: Topology) {
+pub(crate) fn publish(node: &Node, topology: Topology) {
     let (epoch, before) = (topology.epoch(), node.topology.load().epoch());
     if epoch != before {
         let owned = (0..SLOT_COUNT).filter(|slot| topology.is_here(*slot)).count();
@@ -149,7 +151,7 @@ pub(super) fn publish(node: &Node, topology: Topology) {
         let is_gone = |node: &&Member| others.iter().all(|other| other.peer_address != node.peer_address);
         down.into_iter().filter(is_gone).for_each(|node| cluster.peers.give_up(&node.peer_address));
     }
-    node.tracking.moved(node, &former);
+    tracking::moved(node, &former);
     node.changes.send_replace(epoch);
 }
 

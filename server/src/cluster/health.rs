@@ -3,14 +3,14 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::state::Standing;
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
-use super::Member;
+use crate::member::Member;
 use crate::node::Node;
 
 /// The warning for a cluster of two members.
@@ -22,26 +22,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number of members is logged as a risk after this time, because a new cluster grows one by one.
 const LASTING: Duration = Duration::from_secs(3);
-
-/// The results of [`watch`].
-#[derive(Default)]
-pub struct Health {
-    has_settled: AtomicBool,
-    stalled_seconds: AtomicU64,
-}
-
-impl Health {
-    /// True once all slots were in place with this process as a member. It stays true, so that the
-    /// failure of another node does not make this one look unhealthy.
-    pub fn has_settled(&self) -> bool {
-        self.has_settled.load(Relaxed)
-    }
-
-    /// The time for which replicas of this node's slots have waited without any progress.
-    pub fn stalled_seconds(&self) -> u64 {
-        self.stalled_seconds.load(Relaxed)
-    }
-}
 
 /// A value, and the time since which it is the same.
 struct Unchanged<T> {

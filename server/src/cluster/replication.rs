@@ -5,85 +5,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::peer;
 use forebay_cluster::state::Change;
-use forebay_resp::{Args, Reply};
-use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
+use forebay_cluster::{NodeNumber, peer};
 use tracing::debug;
 
-use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
-use crate::command::call::Call;
-use crate::command::spec::Run;
-use crate::command::table::Table;
 use crate::node::Node;
-use crate::replication::{Feed, Host, Opener, Replication, Shortage};
-use crate::upkeep::eviction;
+use crate::replication::{Feed, Opener, Replication};
 
 /// The owner proposes that the cluster counts complete replicas as in sync. This is the pause
 /// between two proposals. All replicas on a node that become complete during the pause share one
 /// proposal.
 const PROPOSAL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Gives replication access to the node's store and commands.
-pub struct ReplicationHost {
-    node: Arc<Node>,
-    client: Arc<Client>,
-}
-
-impl ReplicationHost {
-    /// Creates the host of `node`.
-    pub fn new(node: Arc<Node>) -> ReplicationHost {
-        let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
-        ReplicationHost { node, client }
-    }
-}
-
-impl Host for ReplicationHost {
-    fn store(&self) -> &Store {
-        &self.node.store
-    }
-
-    fn now(&self) -> UnixMillis {
-        self.node.clock.unix_millis()
-    }
-
-    fn run(&self, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'_>) {
-        let Ok(command) = Table::get().resolve(args) else { return };
-        let (Run::Keys(_), Ok(positions)) = (command.spec.run, command.spec.key_positions(args)) else { return };
-        let key = |at: &u32| {
-            let bytes = args.get(*at as usize)?;
-            Some(self.node.store.key(db, forebay_cluster::slot_of(bytes), bytes))
-        };
-        let Some(keys) = positions.iter().map(key).collect::<Option<Vec<_>>>() else { return };
-        let mut session = Session::new(Arc::clone(&self.client), 0, true, EntryPort::Peer);
-        session.db = db;
-        session.now = keyspace.now();
-        let (now, mut reply) = (keyspace.now(), Reply::new());
-        let mut call =
-            Call { command, args, keys: &keys, session: &mut session, reply: &mut reply, node: &self.node, now };
-        // The command succeeded at the owner, so it can fail here only if the replica has diverged.
-        // To detect that, the caller compares the value's size with its size at the owner.
-        if let Err(error) = call.run(keyspace) {
-            debug!(command = command.full_name, %error, "a replica has diverged from its owner");
-        }
-    }
-
-    fn reclaim(&self, garbage: Garbage) {
-        let mut garbage = garbage;
-        self.node.reclaimer.take_over(&mut garbage);
-    }
-
-    fn shortage(&self, owner: NodeNumber) -> Option<Shortage> {
-        eviction::shortage(&self.node, owner)
-    }
-
-    fn relieve(&self, peer: NodeNumber, shortage: Shortage) {
-        eviction::relieve(&self.node, peer, shortage);
-    }
-}
 
 /// Opens the streams of effects (the changes that replicas apply) to other members.
 pub struct FeedOpener {

@@ -12,10 +12,10 @@ use forebay_cluster::{ClusterState, SLOT_COUNT};
 use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
 use tracing::{error, info, warn};
 
-use crate::command::config::copy_parameters;
-use crate::database::writes::behind;
-use crate::database::writes::behind::record::Record;
+use crate::command::server::config::copy_parameters;
+use crate::journal::record::Record;
 use crate::node::Node;
+use crate::writes::behind;
 
 /// A node that has given up its cluster.
 pub struct Survivor {

@@ -10,14 +10,18 @@ use std::time::Duration;
 use forebay_resp::Args;
 use forebay_store::{Keyspace, ObjectType, parse_integer};
 
-use super::call::{Call, Flow};
-use super::error::CommandError;
-use super::keys::look_to_write;
-use super::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use super::{list_transfer, lists, scores, sorted_set_pop};
+use super::argument::scores;
+use super::key::look_to_write;
+use super::list as lists;
+use super::list::transfer as list_transfer;
+use super::sorted_set::pop as sorted_set_pop;
+use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::call::{Call, Flow};
 use crate::client::waiting::{Awaited, Ticket};
+use crate::error::CommandError;
+use crate::member::level::COLLECTIONS;
 
-const WRITE: Flags = Flags::WRITE.union(Flags::COLLECTION).union(Flags::BLOCKING);
+const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
 const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
 const INSERTED: KeyUse = KeyUse::RW.union(KeyUse::INSERT);
 const ALL: &[KeySpec] = &[KeySpec::range(TAKEN, 1, -2, 1)];
@@ -89,7 +93,7 @@ pub(super) const TABLE: &[Spec] = &[
          `timeout` seconds for one. 0 for no limit.",
         "key [key ...] timeout",
     ),
-    Spec::new("forebay.take", -6, WRITE.union(Flags::INTERNAL).union(Flags::ONCE), Categories::empty())
+    Spec::new("forebay.take", -6, WRITE.union(Flags::INTERNAL).union(Flags::ONCE), Categories::empty()).level(COLLECTIONS)
         .keys(&[KeySpec::counted(TAKEN, 1)])
         .load(Load::AllBefore)
         .on_keys(take)
@@ -103,7 +107,7 @@ pub(super) const TABLE: &[Spec] = &[
 ];
 
 const fn row(name: &'static str, arity: i16, flags: Flags, of: Categories, keys: &'static [KeySpec]) -> Spec {
-    Spec::new(name, arity, flags, of).keys(keys).on_node(wait)
+    Spec::new(name, arity, flags, of).level(COLLECTIONS).keys(keys).on_node(wait)
 }
 
 fn wait(_: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -7,11 +7,12 @@ mod tracking;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::call::{Call, Flow};
-use super::error::CommandError;
-use super::help;
-use super::spec::{Categories, Flags, Spec};
+use super::table::help;
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow};
 use crate::client::session::Replies;
+use crate::error::CommandError;
+
 pub(super) use tracking::end as end_tracking;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);

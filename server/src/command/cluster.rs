@@ -16,11 +16,11 @@ mod slots;
 
 use forebay_cluster::{Node, slot_of};
 
-use super::call::{Call, Flow};
-use super::error::CommandError;
-use super::help;
-use super::spec::{Categories, Flags, Spec};
+use super::table::help;
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow};
 use crate::client::session::EntryPort;
+use crate::error::CommandError;
 use layout::{Layout, Replicas};
 
 pub(super) use role::Role;

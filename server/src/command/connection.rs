@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::{Args, Protocol};
 
-use super::call::{Call, Flow};
 use super::cluster::Role;
-use super::error::CommandError;
-use super::spec::{Categories, Flags, Positions, Spec};
+use crate::call::options::OptionParser;
+use crate::call::spec::{Categories, Flags, Positions, Spec};
+use crate::call::{Call, Flow};
 use crate::client::session::Replies;
+use crate::error::CommandError;
 use crate::node::identity::REDIS_VERSION;
 
 /// Flags of commands that may always run, even before the connection has authenticated, and while
@@ -201,18 +202,16 @@ impl<'c> HelloOptions<'c> {
             Some(3) => Protocol::Resp3,
             Some(_) => return Err(CommandError::text("NOPROTO unsupported protocol version")),
         });
-        let mut at = 2;
-        while at < call.args.len() {
-            let left = call.args.len() - at - 1;
-            if call.is(at, "AUTH") && left >= 2 {
-                options.user = Some((call.arg(at + 1), call.arg(at + 2)));
-                at += 3;
-            } else if call.is(at, "SETNAME") && left >= 1 {
-                super::client::check_name(call.arg(at + 1))?;
-                options.name = Some(call.arg(at + 1));
-                at += 2;
+        let mut parser = OptionParser::new(call.args, 2);
+        while parser.has_more() {
+            if let Some(at) = parser.values("AUTH", 2) {
+                options.user = Some((call.arg(at), call.arg(at + 1)));
+            } else if let Some(at) = parser.value("SETNAME") {
+                super::client::check_name(call.arg(at))?;
+                options.name = Some(call.arg(at));
             } else {
-                return Err(CommandError::from(format!("ERR Syntax error in HELLO option '{}'", call.text(at))));
+                let option = call.text(parser.at());
+                return Err(CommandError::from(format!("ERR Syntax error in HELLO option '{option}'")));
             }
         }
         Ok(options)

@@ -7,11 +7,12 @@ use forebay_origin::{Derived, Fault, Groups, Rules, Xid};
 use forebay_resp::Reply;
 use forebay_store::{Access, Key, Keyspace, Presence};
 
-use super::call::{Call, Flow};
-use super::error::CommandError;
-use super::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
-use crate::database::freshness::{self, KeyHistory, ReportedChange};
-use crate::database::writes::behind;
+use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
+use crate::call::{Call, Flow};
+use crate::error::CommandError;
+use crate::freshness::{self, ReportedChange};
+use crate::node::freshness::memory::KeyHistory;
+use crate::writes::behind;
 
 /// The flags of commands that nodes send to each other. Clients cannot call these commands.
 const OF_NODES: Flags = Flags::FAST.union(Flags::INTERNAL);

@@ -3,10 +3,10 @@
 
 use forebay_resp::Protocol;
 
-use super::call::{Call, Flow};
-use super::error::CommandError;
-use super::spec::{Categories, Flags, Spec};
-use crate::client::tracking::mailbox::CHANNEL;
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow};
+use crate::client::mailbox::CHANNEL;
+use crate::error::CommandError;
 
 const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 

@@ -7,8 +7,8 @@ use forebay_resp::Protocol;
 use forebay_store::{Encoding, HashRef, Keyspace, Member, SetRef, SortedSetRef};
 use rand::seq::SliceRandom;
 
-use super::call::Call;
-use super::error::CommandError;
+use crate::call::Call;
+use crate::error::CommandError;
 
 /// The longest reply with elements that may repeat, in bytes. Without this limit, a client could
 /// ask for any number of elements, and the part of the store that holds the collection would stay

@@ -1,11 +1,20 @@
 //! Commands about the server as a whole.
 
+pub(crate) mod config;
+pub(crate) mod debug;
+pub(crate) mod function;
+pub(crate) mod info;
+pub(crate) mod introspection;
+pub(crate) mod latency;
 mod lolwut;
+pub(crate) mod memory;
+pub(crate) mod replicas;
+pub(crate) mod slowlog;
 
-use super::call::{Call, Flow};
 use super::cluster::Role;
-use super::error::CommandError;
-use super::spec::{Categories, Flags, Spec};
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow};
+use crate::error::CommandError;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
 

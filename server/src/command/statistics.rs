@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use forebay_resp::{Args, Reply};
 
-use super::error::CommandError;
-use super::spec::Flags;
-use super::table::Command;
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::Session;
+use crate::error::CommandError;
 use crate::node::Node;
-use crate::node::clock::Instant;
+use crate::system::clock::Instant;
 use crate::telemetry::slowlog::Slow;
 
 /// Counts a command that began at `clock`, and sets `clock` to its end.

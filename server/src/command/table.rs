@@ -1,35 +1,25 @@
 //! The command table. Its rows are the [`Spec`]s of all command families (`strings.rs`, `hashes.rs`
 //! …).
 
+pub(crate) mod help;
+#[cfg(test)]
+mod manual;
+pub(crate) mod names;
+pub(crate) mod syntax;
+
 use std::sync::LazyLock;
 
 use forebay_resp::Args;
 
 use super::FAMILIES;
-use super::error::CommandError;
-use super::names::NameIndex;
-use super::spec::{Flags, Run, Spec};
+use crate::call::command::Command;
+use crate::call::spec::{Flags, Run, Spec};
+use crate::error::CommandError;
+use names::NameIndex;
 
 /// The error for an unknown command quotes at most this many bytes of the name, and as many of all
 /// arguments together. Redis has the same limits.
 const SHOWN_OF_UNKNOWN: usize = 128;
-
-/// A command or subcommand: its row, its id and its subcommands.
-pub struct Command {
-    pub spec: &'static Spec,
-    /// Commands and subcommands are numbered from 0 on. The id is the index into the statistics.
-    pub id: usize,
-    /// `get`, `client|kill`.
-    pub full_name: &'static str,
-    /// True if there is exactly one key, right after the name, as for most commands.
-    pub has_one_key: bool,
-    /// See [`Spec::is_repeatable`].
-    pub is_repeatable: bool,
-    /// True if the command or its container has [`Flags::KEEPS_CACHING`].
-    pub keeps_caching: bool,
-    pub subcommands: Vec<Command>,
-    is_container: bool,
-}
 
 /// All commands.
 pub struct Table {
@@ -126,7 +116,7 @@ impl Table {
         let command = self.by_name(&args[0]).ok_or_else(|| nameless(unknown(args)))?;
         match command.subcommands.is_empty() || args.len() == 1 {
             true => Ok(command),
-            false => command.subcommand(&args[1]).map_err(nameless),
+            false => subcommand(command, &args[1]).map_err(nameless),
         }
     }
 
@@ -136,7 +126,7 @@ impl Table {
         let command = self.by_name(words.next()?)?;
         match (words.next(), words.next()) {
             (None, _) => Some(command),
-            (Some(word), None) => command.subcommand(word).ok(),
+            (Some(word), None) => subcommand(command, word).ok(),
             (Some(_), Some(_)) => None,
         }
     }
@@ -179,36 +169,12 @@ pub struct Unresolved<'t> {
     pub command: Option<&'t Command>,
 }
 
-impl std::fmt::Debug for Command {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.full_name)
-    }
-}
-
-impl Command {
-    /// True if this is a subcommand of a container.
-    pub fn is_subcommand(&self) -> bool {
-        self.full_name.len() != self.spec.name.len()
-    }
-
-    /// True if only other nodes may call it.
-    pub fn is_internal(&self) -> bool {
-        self.spec.flags.contains(Flags::INTERNAL)
-    }
-
-    /// True if a second run does no harm: for reads, and for most commands that nodes send each
-    /// other.
-    pub fn can_repeat(&self) -> bool {
-        let flags = self.spec.flags;
-        flags.intersects(Flags::READONLY.union(Flags::INTERNAL)) && !flags.contains(Flags::ONCE)
-    }
-
-    fn subcommand(&self, name: &[u8]) -> Result<&Command, CommandError> {
-        self.subcommands
-            .iter()
-            .find(|sub| sub.spec.name.as_bytes().eq_ignore_ascii_case(name))
-            .ok_or_else(|| CommandError::UnknownSubcommand { container: self.spec.name, subcommand: shown(name) })
-    }
+fn subcommand<'c>(container: &'c Command, name: &[u8]) -> Result<&'c Command, CommandError> {
+    container
+        .subcommands
+        .iter()
+        .find(|sub| sub.spec.name.as_bytes().eq_ignore_ascii_case(name))
+        .ok_or_else(|| CommandError::UnknownSubcommand { container: container.spec.name, subcommand: shown(name) })
 }
 
 /// The start of a text, up to the first zero byte, because Redis does not show more.
@@ -239,7 +205,7 @@ fn unknown(args: Args<'_>) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::spec::{Find, Load};
+    use crate::call::spec::{Find, Load};
 
     #[test]
     fn names_are_lower_case_and_can_be_found() {

@@ -14,9 +14,9 @@ use forebay_store::EvictionPolicy;
 use super::LogFormat;
 use super::origin_url::has_raw_password;
 use super::reader::Complaint;
-use crate::config::size::parse_size;
-use crate::database::freshness::meter::MOST_SAMPLES;
+use crate::node::freshness::meter::MOST_SAMPLES;
 use crate::node::identity::DebugCommands;
+use crate::system::size::parse_size;
 
 /// The largest value of `--databases`. A node's store is divided into shards, and each shard has a
 /// pointer for each database. So even unused databases take memory.

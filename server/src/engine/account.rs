@@ -3,12 +3,13 @@
 use forebay_resp::{Args, Reply};
 
 use super::Engine;
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
-use crate::command::error::CommandError;
-use crate::command::spec::Flags;
 use crate::command::statistics;
-use crate::command::table::{Command, Unresolved};
-use crate::node::clock::Instant;
+use crate::command::table::Unresolved;
+use crate::error::CommandError;
+use crate::system::clock::Instant;
 
 impl Engine {
     /// Counts a command that began at `clock`, and sets `clock` to its end.

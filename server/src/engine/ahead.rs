@@ -10,8 +10,8 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 
 use super::forward::{self, ForwardOutcome};
+use crate::call::command::Command;
 use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState};
-use crate::command::table::Command;
 use crate::hot::Grant;
 
 /// The engine's next step for a request.
@@ -29,34 +29,32 @@ pub(super) enum Next {
     Ended(ForwardOutcome, Option<Grant>, Option<Incarnation>),
 }
 
-impl Ahead {
-    /// Returns the engine's next step for the next request. Removes the request, unless it has to
-    /// wait.
-    pub(super) fn next(&mut self, command: &Command, epoch: impl Fn() -> u64, reply: &mut Reply) -> Next {
-        let bundle = match self.order.pop_front() {
-            None | Some(RequestState::Local) => return Next::Run,
-            Some(RequestState::Cached(reply)) => return Next::Ended(ForwardOutcome::Replied(reply), None, None),
-            Some(RequestState::Sent(bundle)) => bundle,
-        };
-        let Bundle { sent, state } = &mut self.bundles[bundle];
-        let by = sent.to;
-        match state {
-            BundleState::Waiting(_) => {
-                self.order.push_front(RequestState::Sent(bundle));
-                Next::Wait
+/// Returns the engine's next step for the next request. Removes the request, unless it has to
+/// wait.
+pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64, reply: &mut Reply) -> Next {
+    let bundle = match ahead.order.pop_front() {
+        None | Some(RequestState::Local) => return Next::Run,
+        Some(RequestState::Cached(reply)) => return Next::Ended(ForwardOutcome::Replied(reply), None, None),
+        Some(RequestState::Sent(bundle)) => bundle,
+    };
+    let Bundle { sent, state } = &mut ahead.bundles[bundle];
+    let by = sent.to;
+    match state {
+        BundleState::Waiting(_) => {
+            ahead.order.push_front(RequestState::Sent(bundle));
+            Next::Wait
+        }
+        BundleState::Failed(error) => Next::Ended(forward::unanswered(error, command, epoch()), None, Some(by)),
+        BundleState::Answered(answers) => {
+            if let Some(failed) = forward::take_plain(answers, reply) {
+                return Next::Replied { by, failed };
             }
-            BundleState::Failed(error) => Next::Ended(forward::unanswered(error, command, epoch()), None, Some(by)),
-            BundleState::Answered(answers) => {
-                if let Some(failed) = forward::take_plain(answers, reply) {
-                    return Next::Replied { by, failed };
+            match forward::take_with_lease(answers) {
+                Some((outcome, lasts)) => {
+                    Next::Ended(outcome, lasts.map(|lasts| Grant { sent: sent.at, lasts }), Some(by))
                 }
-                match forward::take_with_lease(answers) {
-                    Some((outcome, lasts)) => {
-                        Next::Ended(outcome, lasts.map(|lasts| Grant { sent: sent.at, lasts }), Some(by))
-                    }
-                    // An unreadable answer does not show which requests were run.
-                    None => Next::Ended(forward::unanswered(&CallError::Broken, command, epoch()), None, Some(by)),
-                }
+                // An unreadable answer does not show which requests were run.
+                None => Next::Ended(forward::unanswered(&CallError::Broken, command, epoch()), None, Some(by)),
             }
         }
     }

@@ -13,18 +13,15 @@ use arrayvec::ArrayVec;
 use forebay_cluster::{Node as Member, Topology};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::{Key, MAX_PREFETCHED};
-
 use smallvec::SmallVec;
 
-use super::forward;
-use super::gates;
-use super::{Engine, Request, Step};
+use super::{Engine, Request, Step, forward, gates};
+use crate::call::command::Command;
+use crate::call::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::client::session::ahead::{Ahead, Sent};
 use crate::client::session::{EntryPort, Session};
-use crate::command::spec::{Categories, Flags, InvalidKeyCount, Run};
-use crate::command::table::Command;
 use crate::hot::Found;
-use crate::node::clock::Instant;
+use crate::system::clock::Instant;
 
 /// The most requests in one batch.
 pub const BATCH_REQUESTS: usize = 64;

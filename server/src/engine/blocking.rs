@@ -24,7 +24,7 @@ use crate::client::clients::{Client, Order, Unblocked};
 use crate::client::session::Session;
 use crate::client::waiting::{Ticket, WaitingRequest};
 use crate::command::blocking::{BlockingRequest, Phase};
-use crate::command::error::CommandError;
+use crate::error::CommandError;
 
 /// The longest time that an owner holds an attempt. After that, the client's node sends the next
 /// one to the present owner of the keys.

@@ -15,10 +15,10 @@ use forebay_store::Key;
 use super::transaction::content_of;
 use super::{Engine, Request};
 use crate::client::session::{EntryPort, Replies, Session};
-use crate::client::tracking;
-use crate::command::error::CommandError;
-use crate::database::freshness::sync::{Scope, SyncError, sync};
+use crate::error::CommandError;
+use crate::freshness::sync::{Scope, SyncError, sync};
 use crate::node::Node;
+use crate::tracking;
 
 impl Engine {
     /// Runs `FOREBAY.SYNC`.

@@ -6,15 +6,13 @@ use bytes::Bytes;
 use forebay_cluster::{Node as Member, SLOT_COUNT, Standing, Topology};
 use forebay_resp::{Args, Protocol, Reply};
 
-use super::Engine;
 use super::forward::{self, ForwardOutcome};
 use super::merge::Merged;
-use super::part;
 use super::patience::Patience;
-use super::unsure;
+use super::{Engine, part, unsure};
+use crate::call::spec::{Flags, Merge};
 use crate::client::session::Session;
-use crate::command::error::CommandError;
-use crate::command::spec::{Flags, Merge};
+use crate::error::CommandError;
 
 impl Engine {
     /// Runs a request on every member, this node included. RANDOMKEY asks one member after the

@@ -8,20 +8,20 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use super::fill::{self, LoadResult};
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
 use super::{Engine, Request, Step, ahead, gates};
+use crate::call::ReplicaWait;
+use crate::call::command::Command;
+use crate::call::spec::{Flags, Merge};
 use crate::client::session::ahead::Sent;
 use crate::client::session::{EntryPort, Session};
 use crate::client::waiting::WaitingRequest;
-use crate::command::call::ReplicaWait;
-use crate::command::error::CommandError;
-use crate::command::spec::{Flags, Merge};
-use crate::command::table::Command;
+use crate::error::CommandError;
+use crate::freshness::fill::{self, LoadResult};
 use crate::hot::Grant;
-use crate::node::clock::Instant;
+use crate::system::clock::Instant;
 
 /// Begins as Redis' reply does.
 const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer than --min-acks nodes have the key's slot; nothing was changed";
@@ -362,7 +362,7 @@ impl Engine {
         clock: &mut Instant,
     ) -> Option<Step> {
         let ahead = session.ahead.as_mut()?;
-        let next = ahead.next(command, || self.node.topology.load().epoch(), reply);
+        let next = super::ahead::next(ahead, command, || self.node.topology.load().epoch(), reply);
         if ahead.is_empty() {
             session.ahead = None;
         }

@@ -31,7 +31,7 @@
 //!   the origin answers. So if the owner dies afterwards, its successor has no older value.
 //! - *No value that a replaced group has loaded is stored or returned.* A change of the groups
 //!   first replaces all of them at once. Then it marks each slot as needing revalidation, under its
-//!   shard's lock, and checks the slot's entries ([`crate::database::groups`]). Before a flight
+//!   shard's lock, and checks the slot's entries ([`crate::groups`]). Before a flight
 //!   stores its value, it looks under that lock whether its group still serves the key. If it does,
 //!   the slot can be marked only after the value is stored, so the check of the entries finds the
 //!   value. If it does not, the key's present group repeats the load. A value that is used once is
@@ -56,10 +56,11 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use super::fill::{self, LoadOutcome, LoadResult};
-use crate::command::error::CommandError;
+use crate::error::CommandError;
+use crate::freshness::fill::{self, LoadOutcome, LoadResult};
 use crate::node::Node;
 use crate::replication::Recorded;
+use crate::writes::behind;
 use admission::Admission;
 
 /// The most flights at the same time. A request that needs another one is refused.
@@ -286,7 +287,7 @@ impl Inner {
     /// write-behind entry, which is put back into the store.
     fn begin_load(&self, key: &Key<'_>, reason: LoadReason, now: UnixMillis) -> Option<LoadStart> {
         let mut keyspace = self.node.store.lock(key.slot(), now);
-        if self.node.writes.behind.recall(&mut keyspace, key) {
+        if behind::recall(&self.node, &mut keyspace, key) {
             if let Some(member) = self.node.member() {
                 member.replication.record_fill(&mut keyspace, key);
             }

@@ -15,10 +15,10 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
 use super::unsure;
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::Session;
-use crate::command::error::CommandError;
-use crate::command::spec::Flags;
-use crate::command::table::Command;
+use crate::error::CommandError;
 use crate::node::Node;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do

@@ -10,38 +10,21 @@ use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Keyspace;
 
 use super::{Engine, Request, commits};
+use crate::call::command::Command;
 use crate::client::session::{EntryPort, Session};
-use crate::cluster::Member;
-use crate::command::table::Command;
 use crate::hot::{Asker, Found, Grant, LONGEST, MAX_REPLY, Wanted};
 use crate::node::Node;
 
-/// Called each time that a request has run on keys of this node, while the keys are still locked.
-/// If a key has changed, the revocation of its leases has already begun. Makes the session's reply
-/// wait until revoked leases of the request's keys have ended. If `reply` is given and the request
-/// came from another node, this may grant that node a lease to cache the reply.
-pub(super) fn after_run(
+/// Called after a successful run, while its keys are still locked. If the request came from another
+/// node, this may grant that node a lease to cache the reply.
+pub(super) fn offer_lease(
     node: &Node,
-    member: &Member,
     session: &mut Session,
     request: &Request<'_>,
     keyspace: &mut Keyspace<'_>,
-    reply: Option<&Reply>,
+    reply: &Reply,
 ) {
-    let keys = request.keys.unwrap_or_default();
-    if keyspace.has_changed() {
-        // Wait for the revoked leases of all keys in these slots, because MOVE and COPY also change
-        // a key in another database.
-        for revocation in keys.iter().flat_map(|key| member.hot.grants.under_way_in(key.slot())) {
-            session.wait_for(revocation);
-        }
-    }
-    for key in keys {
-        if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
-            session.wait_for(revocation);
-        }
-    }
-    let ([key], Some(asker), Some(reply)) = (keys, session.asker, reply) else { return };
+    let (Some(member), Some(key), Some(asker)) = (node.member(), request.only_key(), session.asker) else { return };
     let threshold = node.settings.hot_key_reads.load(Relaxed);
     if threshold == 0 || !request.command.is_repeatable || reply.len() > MAX_REPLY || commits::is_current(node, key) {
         return;

@@ -5,9 +5,9 @@ use forebay_store::{Access, Key, Keyspace, Presence};
 use smallvec::SmallVec;
 
 use super::{Engine, Request};
+use crate::call::command::Command;
+use crate::call::spec::{InvalidKeyCount, Load};
 use crate::client::session::Session;
-use crate::command::spec::{InvalidKeyCount, Load};
-use crate::command::table::Command;
 
 /// The keys of one request; most have one.
 pub(super) type Keys<'a> = SmallVec<[Key<'a>; 8]>;

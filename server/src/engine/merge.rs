@@ -4,8 +4,8 @@ use bytes::{Buf, Bytes};
 use forebay_resp::Reply;
 
 use super::forward;
-use crate::command::error::CommandError;
-use crate::command::spec::Merge;
+use crate::call::spec::Merge;
+use crate::error::CommandError;
 
 /// The replies of the parts so far.
 pub(super) enum Merged {

@@ -8,9 +8,9 @@ use forebay_resp::{Args, Protocol, Reply};
 
 use super::forward::{self, ForwardOutcome, PackedRequests};
 use super::{Engine, Step};
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
-use crate::command::spec::Flags;
-use crate::command::table::Command;
 
 impl Engine {
     /// Sends a part to another member. `None` if the member is this node.

@@ -12,17 +12,18 @@ use tokio::runtime::Handle;
 
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
+use super::replica_host::ReplicationHost;
 use super::{Engine, Step};
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::client::tracking::message::LISTEN;
-use crate::client::tracking::{Mode, Tracks, answer_listener};
-use crate::cluster::replication::ReplicationHost;
-use crate::command::spec::Flags;
-use crate::command::table::Command;
-use crate::database::freshness::meter::{self, LOOK};
-use crate::database::freshness::sync::{self, SYNC};
+use crate::client::tracking::{Mode, Tracks};
+use crate::freshness::meter::{self, LOOK};
+use crate::freshness::sync::{self, SYNC};
 use crate::hot::{self, Asker, REVOKE};
+use crate::tracking::answer::answer_listener;
 
 /// Handles the calls of other nodes.
 pub struct PeerRequests {

@@ -6,10 +6,10 @@ use forebay_cluster::{Node as Member, Topology};
 use forebay_store::Key;
 
 use super::{Step, Wait, forward};
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
-use crate::command::error::CommandError;
-use crate::command::spec::Flags;
-use crate::command::table::Command;
+use crate::error::CommandError;
 use crate::node::Node;
 use crate::node::roles::Role;
 

@@ -3,27 +3,33 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::{Node, SLOT_COUNT, Topology};
+use forebay_cluster::SLOT_COUNT;
 use forebay_resp::Reply;
 use forebay_store::{Access, Key, Keyspace};
 
-use super::fill::{self, LoadResult};
 use super::keys::Keys;
-use super::route::{self, Route};
-use super::{Engine, Loads, Request, SleepTime, Step, Wait, forward, hot};
-use crate::client::session::ahead::Sent;
+use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
+use crate::call::spec::{Flags, Load, Run};
+use crate::call::{Call, Flow, KeyedRequest};
 use crate::client::session::{EntryPort, Session};
-use crate::client::tracking::{Burst, Tracks, Writing};
-use crate::cluster::Member;
+use crate::client::tracking::{Tracks, Writing};
+use crate::client::waiting::WaitingRequest;
 use crate::command::blocking::ticket_of;
-use crate::command::call::{Call, Flow};
-use crate::command::error::CommandError;
-use crate::command::spec::{Flags, Load, Run};
-use crate::command::table::Command;
-use crate::database::groups;
-use crate::hot::Found;
-use crate::node::clock::Instant;
-use crate::replication::Write;
+use crate::error::CommandError;
+use crate::freshness::fill::{self, LoadResult};
+use crate::system::clock::Instant;
+use crate::tracking::notify::Burst;
+
+/// The end of a run on keys. Only `Answered` and `Failed` can follow a change.
+enum Ran<'r> {
+    /// The reply is written.
+    Answered,
+    Failed(CommandError),
+    /// These keys must be loaded first.
+    Missed(Box<Keys<'r>>),
+    /// The request waits for an element.
+    Waits(Box<WaitingRequest>),
+}
 
 impl Engine {
     /// Runs a request once. `clock` holds its start time, and afterwards its end time.
@@ -70,11 +76,11 @@ impl Engine {
             }
             Err(error) => {
                 reply.rewind(mark);
-                match command.is_internal() {
-                    // Do not count the error here. The client's node counts it for the client's
-                    // command.
-                    true => reply.error(error.line()),
-                    false => self.answer_error(&error, reply),
+                if command.is_internal() {
+                    // The client's node counts the error, for the client's command.
+                    reply.error(error.line());
+                } else {
+                    self.answer_error(&error, reply);
                 }
                 self.account(session, command, request.args, clock, true);
                 Step::Done
@@ -144,114 +150,104 @@ impl Engine {
         reply: &mut Reply,
         load_results: &[LoadResult],
     ) -> Result<Step, CommandError> {
-        // If the number of keys is invalid, the handler returns the error.
-        let keys = request.keys.unwrap_or_default();
         let is_loadable = |key: &Key<'_>| self.node.is_in_group(key.bytes());
-        let flags = request.command.spec.flags;
-        let mut keyspace = match flags.contains(Flags::OTHER_KEYS) {
-            false => self.lock(keys, session),
-            true => self.node.store.lock_all(session.now),
-        };
-        let writes = flags.contains(Flags::WRITE);
-        let is_owned_alone = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()));
-        if (!is_owned_alone
-            || (writes && (self.node.writes_to_origin() || self.node.has_parts()))
-            || self.node.has_current_reads())
-            && let Some(step) = self.check_place(session, request, keys, &mut keyspace, reply)?
-        {
-            return Ok(step);
+        let mut keyspace = self.lock_for(request, session);
+        if let Some(elsewhere) = self.place(session, request, &mut keyspace, reply)? {
+            return Ok(elsewhere);
         }
-        if flags.contains(Flags::OTHER_KEYS) && !self.owns_other_keys(request.topology) {
-            // All slots are about to have the same owner.
-            return Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 }));
-        }
-        let used_once = match load_results {
-            [] => None,
-            load_results => Some(self.use_once(&mut keyspace, request, keys, load_results)),
-        };
         if self.must_load_first(session, request) {
             keyspace.load_first(&is_loadable);
         }
-        let mut missing = None;
-        let result = self.run_locked(session, request, keys, (&mut keyspace, &mut missing), reply);
-        if writes && keyspace.has_changed() && self.node.waiting.is_any() {
-            self.node.waiting.changed(&mut keyspace, keys);
+        self.begin_changes(request, &mut keyspace);
+        let ran = self.run_locked(session, request, &mut keyspace, reply, load_results);
+        self.commit(session, request, &mut keyspace);
+        if session.asker.is_some() && load_results.is_empty() && matches!(ran, Ran::Answered) {
+            hot::offer_lease(&self.node, session, request, &mut keyspace, reply);
         }
-        let waiting = match result {
-            Err(CommandError::NoElement) if missing.is_none() => {
-                ticket_of(request.args).map(|(ticket, sources)| self.node.waiting.enter(ticket, &keys[..sources]))
+        self.unlock(keyspace, request, session);
+        match ran {
+            Ran::Answered => Ok(Step::Done),
+            Ran::Failed(error) => Err(error),
+            Ran::Waits(waiting) => Ok(Step::Wait(Wait::Attempt(waiting))),
+            Ran::Missed(missing) => {
+                let flights = self.flights.join(&missing, load_results, session.now)?;
+                Ok(Step::Wait(Wait::Loads(Loads { flights })))
             }
-            _ => None,
-        };
-        let refresh = keyspace.refresh_due();
-        if session.tracks.is_some() && missing.is_none() {
+        }
+    }
+
+    /// Runs the handler, with the values that were loaded for this request.
+    #[inline]
+    fn run_locked<'r>(
+        &self,
+        session: &mut Session,
+        request: &Request<'r>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply,
+        load_results: &[LoadResult],
+    ) -> Ran<'r> {
+        let keys = request.keys.unwrap_or_default();
+        let used_once = (!load_results.is_empty()).then(|| self.use_once(keyspace, request, keys, load_results));
+        let ran = self.call_handler(session, request, keyspace, reply);
+        if session.tracks.is_some() && !matches!(ran, Ran::Missed(_)) {
             self.remember(session, request.command, keys);
         }
-        // After `remember`: the removal counts as a change, so a client that has just read the
-        // value is sent an invalidation.
+        // After `remember`, so that a client that has just read the value is sent an invalidation.
         if let Some(used_once) = used_once {
-            used_once.remove(&mut keyspace);
+            used_once.remove(keyspace);
         }
-        if let Some(member) = self.node.member() {
-            record(member, session, request, keys, &mut keyspace);
-            let is_final = missing.is_none() && load_results.is_empty() && result.is_ok();
-            hot::after_run(&self.node, member, session, request, &mut keyspace, is_final.then_some(&*reply));
+        ran
+    }
+
+    #[inline]
+    fn call_handler<'r>(
+        &self,
+        session: &mut Session,
+        request: &Request<'r>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply,
+    ) -> Ran<'r> {
+        let (command, args, keys) = (request.command, request.args, request.keys.unwrap_or_default());
+        let loads_all_before = matches!(command.spec.load, Load::AllBefore);
+        if loads_all_before && let Some(missing) = self.missing(keyspace, session, request, keys) {
+            return Ran::Missed(Box::new(missing));
         }
-        let mut garbage = std::mem::take(keyspace.garbage());
+        let _writing = session.tracks.as_deref().and_then(Tracks::writer).map(Writing::by);
+        let _burst = (keys.len() > 1 && self.node.store.is_watched()).then(Burst::begin);
+        let result = KeyedRequest { command, args, keys }.run(&self.node, session, keyspace, reply);
+        // If all keys were loaded above, the command itself has removed the missing one.
+        if keyspace.missed()
+            && !loads_all_before
+            && let Some(missing) = self.missing(keyspace, session, request, keys)
+        {
+            debug_assert!(keyspace.changes() == 0, "{command:?} has changed something in a run that is discarded");
+            return Ran::Missed(Box::new(missing));
+        }
+        match result {
+            Ok(()) => Ran::Answered,
+            Err(error) => self.after_error(error, request),
+        }
+    }
+
+    /// An attempt that has found no element gets its places in the queues, while its keys are locked.
+    #[cold]
+    fn after_error<'r>(&self, error: CommandError, request: &Request<'r>) -> Ran<'r> {
+        let attempt = matches!(error, CommandError::NoElement).then(|| ticket_of(request.args)).flatten();
+        let Some((ticket, sources)) = attempt else { return Ran::Failed(error) };
+        Ran::Waits(Box::new(self.node.waiting.enter(ticket, &request.keys.unwrap_or_default()[..sources])))
+    }
+
+    /// Releases the locks, and starts the work that must not happen under them.
+    #[inline(always)]
+    fn unlock(&self, mut keyspace: Keyspace<'_>, request: &Request<'_>, session: &Session) {
+        let (refresh, mut garbage) = (keyspace.refresh_due(), std::mem::take(keyspace.garbage()));
         drop(keyspace);
         if garbage.is_heavy() {
             self.node.reclaimer.take_over(&mut garbage);
         }
         if refresh {
-            self.flights.refresh(keys, session.now);
+            self.flights.refresh(request.keys.unwrap_or_default(), session.now);
         }
-        if let Some(waiting) = waiting {
-            return Ok(Step::Wait(Wait::Attempt(Box::new(waiting))));
-        }
-        match missing {
-            Some(missing) => {
-                let flights = self.flights.join(&missing, load_results, session.now)?;
-                Ok(Step::Wait(Wait::Loads(Loads { flights })))
-            }
-            None => result.map(|()| Step::Done),
-        }
-    }
-
-    /// True if a command may use keys that it does not declare. Call it while all slots are locked.
-    /// With the placement `spread`, the command itself refuses to use such keys.
-    #[cold]
-    fn owns_other_keys(&self, topology: &Topology) -> bool {
-        !topology.is_together() || (0..SLOT_COUNT).all(|slot| self.node.roles.get(slot).serves())
-    }
-
-    /// Decides whether a request may run on this node's entries now. Returns `None` if it may.
-    /// Otherwise another node has to run it, or it has to wait for the origin first.
-    fn check_place(
-        &self,
-        session: &mut Session,
-        request: &Request<'_>,
-        keys: &[Key<'_>],
-        keyspace: &mut Keyspace<'_>,
-        reply: &mut Reply,
-    ) -> Result<Option<Step>, CommandError> {
-        let writes = request.command.spec.flags.contains(Flags::WRITE);
-        if !keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot())) {
-            if let Some(step) = self.route_request(session, request, keys, keyspace, reply)? {
-                return Ok(Some(step));
-            }
-            groups::look_through_keys(&self.node, keyspace, keys, writes);
-        }
-        if self.node.has_current_reads() && self.must_await_commits(session, request, keys) {
-            return Ok(Some(Step::Wait(Wait::Commits)));
-        }
-        if writes && self.node.has_parts() && !request.command.spec.flags.contains(Flags::CACHE_ONLY) {
-            crate::database::freshness::parts::enter_written(&self.node, keys);
-        }
-        if writes && self.node.writes_to_origin() {
-            let wait = self.wait_for_origin(session, request, keys)?;
-            return Ok(wait.map(Step::Wait));
-        }
-        Ok(None)
     }
 
     /// True if the command builds on the current value of its key, which must be loaded if the
@@ -260,111 +256,6 @@ impl Engine {
     fn must_load_first(&self, session: &Session, request: &Request<'_>) -> bool {
         let Request { command, args, .. } = *request;
         matches!(command.spec.load, Load::Before | Load::BeforeWhen(_)) && self.loads(session, command, args)
-    }
-
-    /// Runs the command's handler. Sets `missing` to the keys that must be loaded first, if there
-    /// are any. Then the run has changed nothing, and its result does not count.
-    #[inline]
-    fn run_locked<'k>(
-        &self,
-        session: &mut Session,
-        request: &Request<'_>,
-        keys: &[Key<'k>],
-        (keyspace, missing): (&mut Keyspace<'_>, &mut Option<Keys<'k>>),
-        reply: &mut Reply,
-    ) -> Result<(), CommandError> {
-        let Request { command, args, .. } = *request;
-        if matches!(command.spec.load, Load::AllBefore) {
-            *missing = self.missing(keyspace, session, request, keys);
-            if missing.is_some() {
-                return Ok(());
-            }
-        }
-        let _writing = session.tracks.as_deref().and_then(Tracks::writer).map(Writing::by);
-        let _burst = (keys.len() > 1 && self.node.store.is_watched()).then(Burst::begin);
-        let now = session.now;
-        let result = Call { command, args, keys, session, reply, node: &self.node, now }.run(keyspace);
-        // With `AllBefore`, all keys were loaded above. The command itself may have removed one
-        // since.
-        if keyspace.missed() && !matches!(command.spec.load, Load::AllBefore) {
-            *missing = self.missing(keyspace, session, request, keys);
-            debug_assert!(
-                missing.is_none() || keyspace.changes() == 0,
-                "{} has changed something in a run that is discarded",
-                command.full_name
-            );
-        }
-        result
-    }
-
-    /// Decides where a request runs if another node may own its keys. If one other node owns them,
-    /// forwards the request, or answers it from a cached reply. `None` if the request runs here.
-    /// Call it while the keys are locked: then this node's role in their slots cannot change.
-    #[inline(never)]
-    pub(super) fn route_request(
-        &self,
-        session: &mut Session,
-        request: &Request<'_>,
-        keys: &[Key<'_>],
-        keyspace: &mut Keyspace<'_>,
-        reply: &mut Reply,
-    ) -> Result<Option<Step>, CommandError> {
-        let Request { command, topology, .. } = *request;
-        // Only owners query the database. So a read is forwarded to the owner if this node's
-        // replica lacks the key, or if a replaced group may have loaded the entry.
-        let from_replicas = session.readonly
-            && !command.spec.flags.contains(Flags::OTHER_KEYS)
-            && self.missing(keyspace, session, request, keys).is_none()
-            && !groups::may_be_former(&self.node, keyspace, keys);
-        match route::choose(&self.node, topology, session, command, keys, from_replicas)? {
-            Route::Here if self.lacks_replicas(command, keys) => {
-                Ok(Some(Step::Wait(Wait::NoReplicas { epoch: topology.epoch() + 1 })))
-            }
-            Route::Here => {
-                session.by_lease = true;
-                Ok(None)
-            }
-            Route::Nowhere(step) => Ok(Some(step)),
-            Route::To(owner) => self.forward(session, request, keys, owner, reply).map(Some),
-        }
-    }
-
-    /// True if the command writes, and fewer than `--min-acks` nodes would get the write.
-    /// Invalidations run even so, because stale values must not stay.
-    fn lacks_replicas(&self, command: &Command, keys: &[Key<'_>]) -> bool {
-        let flags = command.spec.flags;
-        let must_be_replicated =
-            flags.contains(Flags::WRITE) && !flags.intersects(Flags::ON_ALL_REPLICAS | Flags::INVALIDATES);
-        let lacks = |member: &Member| keys.iter().any(|key| member.replication.lacks_replicas(key.slot()));
-        must_be_replicated && self.node.member().is_some_and(lacks)
-    }
-
-    /// Forwards a request to the owner of its keys, or answers it from a cached reply.
-    fn forward(
-        &self,
-        session: &mut Session,
-        request: &Request<'_>,
-        keys: &[Key<'_>],
-        owner: &Node,
-        reply: &mut Reply,
-    ) -> Result<Step, CommandError> {
-        let Request { command, args, topology, .. } = *request;
-        let mut requests = forward::PackedRequests::of(session, reply.protocol()).allowing_cache();
-        requests.add_args(command, args);
-        self.remember_elsewhere(session, command, keys, Some(&owner.peer_address));
-        match self.find_cached_reply(session, command, args, reply.protocol()) {
-            // A cached reply is used only if no other request of this client was sent ahead of its
-            // turn.
-            Found::Reply(copied) if session.ahead.is_none() => {
-                forward::conclude(reply, copied);
-                return Ok(Step::Done);
-            }
-            Found::Ended { served } => drop(requests.report_served(served)),
-            Found::Reply(_) | Found::Nothing => {}
-        }
-        let sent = Sent::now_to(owner);
-        let call = requests.send(&self.node, topology, &owner.peer_address).ok_or(CommandError::Down)?;
-        Ok(Step::Wait(Wait::Forward { call, sent }))
     }
 
     /// Puts the loaded values into the store for this run only, if the store lacks them. The reads
@@ -391,37 +282,5 @@ impl Engine {
         };
         let reads = request.command.spec.flags.contains(Flags::READONLY);
         fill::use_once(keyspace, keys, load_results, reads, is_served, is_latest)
-    }
-}
-
-/// Sends the changes of a run to the replicas, while its keys are still locked, and notes which
-/// acknowledgements the reply has to wait for.
-pub(super) fn record(
-    member: &Member,
-    session: &mut Session,
-    request: &Request<'_>,
-    keys: &[Key<'_>],
-    keyspace: &mut Keyspace<'_>,
-) {
-    let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
-    if by_all {
-        session.replicated.get_or_insert_default().unacknowledged.by_all = true;
-    }
-    if keyspace.has_changed() {
-        let replayed = session.replicated.as_mut().map(|work| std::mem::take(&mut work.replayed)).unwrap_or_default();
-        let write = Write { spec: request.command.spec, args: request.args, keys, replayed: &replayed };
-        let recorded = member.replication.record(keyspace, &write);
-        if recorded.is_empty() {
-            return;
-        }
-        session.wrote_here(member, &recorded, by_all);
-    } else if member.min_acks > 1 || by_all {
-        // Reads wait, too. If too few replicas held the value, it could be lost with its owner
-        // after a client has read it. But a slot that lacks replicas accepts no writes, so reads
-        // need not wait until a new replica is filled.
-        let replicated = session.replicated.get_or_insert_default();
-        for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
-            member.replication.seen(key.slot(), &mut replicated.unacknowledged.recorded);
-        }
     }
 }

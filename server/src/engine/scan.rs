@@ -18,14 +18,13 @@ use forebay_cluster::{Node as Member, SLOT_COUNT, Topology, slot_of};
 use forebay_resp::{Args, Reply};
 use forebay_store::CURSOR_BITS;
 
-use super::Engine;
 use super::everywhere::{Parts, may_own};
-use super::forward;
 use super::merge::{number, unexpected_reply};
 use super::patience::Patience;
+use super::{Engine, forward};
 use crate::client::session::Session;
-use crate::command::error::CommandError;
-use crate::command::scan::{PROCESS_BITS, parse_cursor};
+use crate::command::key::scan::{PROCESS_BITS, parse_cursor};
+use crate::error::CommandError;
 
 /// The point that a scan has reached. Encoded as a number it has 53 bits, because JavaScript's
 /// numbers hold no more.

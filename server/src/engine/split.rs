@@ -5,16 +5,14 @@ use forebay_cluster::{NodeNumber, Topology};
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use super::Engine;
 use super::forward::{self, ForwardOutcome};
 use super::merge::Merged;
-use super::part;
 use super::patience::Patience;
-use super::unsure;
+use super::{Engine, part, unsure};
+use crate::call::command::Command;
+use crate::call::spec::{Find, Flags, Merge};
 use crate::client::session::Session;
-use crate::command::error::CommandError;
-use crate::command::spec::{Find, Flags, Merge};
-use crate::command::table::Command;
+use crate::error::CommandError;
 
 /// The keys of a request that one node owns, as indexes among all keys of the request.
 struct OwnerPart {

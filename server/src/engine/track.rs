@@ -5,10 +5,11 @@ use forebay_resp::Args;
 use forebay_store::Key;
 
 use super::Engine;
+use crate::call::command::Command;
+use crate::call::spec::Flags;
 use crate::client::session::Session;
-use crate::client::tracking::{Mode, Tracks};
-use crate::command::spec::Flags;
-use crate::command::table::Command;
+use crate::client::tracking::Tracks;
+use crate::tracking;
 
 impl Engine {
     /// Remembers that the session has read the keys. Called after the command, while the keys are
@@ -17,7 +18,7 @@ impl Engine {
     pub(super) fn remember(&self, session: &mut Session, command: &Command, keys: &[Key<'_>]) {
         if let Some(tracks) = session.tracks().filter(|tracks| is_remembered(tracks, command)) {
             for key in keys {
-                self.node.tracking.remember(&self.node, key.slot(), key.bytes(), tracks.reader);
+                tracking::remember(&self.node, key.slot(), key.bytes(), tracks.reader);
             }
         }
         session.end_caching();
@@ -35,8 +36,7 @@ impl Engine {
     ) {
         if let Some(tracks) = session.tracks().filter(|tracks| is_remembered(tracks, command)) {
             for key in keys {
-                let tracking = &self.node.tracking;
-                tracking.remember_elsewhere(&self.node, key.slot(), key.bytes(), tracks.reader, owner);
+                tracking::remember_elsewhere(&self.node, key.slot(), key.bytes(), tracks.reader, owner);
             }
         }
     }
@@ -59,17 +59,4 @@ impl Engine {
 
 fn is_remembered(tracks: &Tracks, command: &Command) -> bool {
     tracks.remembers() && command.spec.flags.intersects(Flags::READONLY.union(Flags::READS))
-}
-
-impl Session {
-    /// True if requests may be sent to their owners before their turn, in bundles
-    /// ([`super::forward`]). In a transaction, requests are queued instead. With OPTIN or OPTOUT,
-    /// they may not be sent, because a bundle has one tracking flag for all of its requests. In the
-    /// other tracking modes, a bundle is sent only when no earlier one is under way. Otherwise an
-    /// endless pipeline would delay invalidations for ever, because they are written only while no
-    /// bundle is under way.
-    pub(super) fn sends_ahead(&self) -> bool {
-        let allows = |tracks: &Tracks| self.ahead.is_none() && !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);
-        !self.is_queueing && self.tracks.as_deref().is_none_or(allows)
-    }
 }

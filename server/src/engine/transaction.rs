@@ -14,18 +14,18 @@ use bytes::{Buf, Bytes};
 use forebay_cluster::{Topology, slot_of};
 use forebay_resp::{Args, Reply};
 
-use super::fill::LoadResult;
 use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
 use super::merge::{number, take_reply, unexpected_reply};
 use super::{Engine, Request, Step, Wait, gates, route};
+use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
-use crate::command::error::CommandError;
-use crate::command::packed_transaction::{PackedTransaction, QueuedCommand, QueuedCommands};
-use crate::command::spec::Flags;
-use crate::node::clock::Instant;
+use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
+use crate::error::CommandError;
+use crate::freshness::fill::LoadResult;
+use crate::system::clock::Instant;
 
 impl Engine {
     /// Queues a request of a transaction, or runs it if it is about the transaction itself.

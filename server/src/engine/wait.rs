@@ -8,8 +8,8 @@ use super::Engine;
 use super::everywhere::may_own;
 use super::forward::{self, ForwardOutcome};
 use super::merge::number;
+use crate::call::ReplicaWait;
 use crate::client::session::{EntryPort, Session};
-use crate::command::call::ReplicaWait;
 
 impl Engine {
     /// Waits until `goal.wanted` replicas hold the session's writes, or until the time limit, and

@@ -1,5 +1,5 @@
 //! Runs the writes that must also reach the origin, because the key's group has a write strategy
-//! ([`crate::database::writes`]).
+//! ([`crate::writes`]).
 
 use std::sync::Arc;
 
@@ -11,23 +11,21 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
-use super::fill::LoadResult;
 use super::finish::Wait;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::merge::Merged;
-use super::run::record;
 use super::split::{KeyArgs, units};
-use super::unsure;
-use super::{Engine, MAX_RUNS, Request, Step, hot};
+use super::{Engine, MAX_RUNS, Request, Step, unsure};
+use crate::call::command::Command;
+use crate::call::spec::{Flags, KeyUse, Merge};
 use crate::client::session::{EntryPort, Session};
-use crate::command::error::CommandError;
-use crate::command::spec::{Flags, KeyUse, Merge};
-use crate::command::table::Command;
-use crate::database::groups;
-use crate::database::writes::scratch::{self, Copied};
-use crate::database::writes::store::{After, Change, Settled, settle};
-use crate::database::writes::{behind, change};
+use crate::error::CommandError;
+use crate::freshness::fill::LoadResult;
+use crate::freshness::sweep;
+use crate::writes::scratch::{self, Copied};
+use crate::writes::store::{After, Change, Settled, settle};
+use crate::writes::{behind, change};
 
 /// The most keys of one request that are written at the same time.
 const MAX_AT_ONCE: usize = 16;
@@ -68,7 +66,7 @@ impl Engine {
         }
         let has_origin_writes = |key: &Key<'_>| origin.writes_of(key.bytes()).is_some();
         // A transaction, or an attempt to take an element, cannot run on a copy of the entry.
-        let runs_in_place = command.spec.other_database.is_some() || command.is_internal();
+        let runs_in_place = command.spec.flags.contains(Flags::OTHER_DATABASE) || command.is_internal();
         if let ([key], false) = (keys, runs_in_place) {
             return Ok(has_origin_writes(key).then_some(Wait::Origin));
         }
@@ -167,11 +165,12 @@ impl Engine {
         let keys = std::slice::from_ref(key);
         let request = Request { command, args, keys: Ok(keys), topology };
         let mut keyspace = self.lock(keys, session);
+        self.begin_changes(&request, &mut keyspace);
         if !self.node.roles.is_owned_alone(key.slot()) {
             match self.route_request(session, &request, keys, &mut keyspace, reply)? {
                 Some(Step::Done) => return Ok(Prepared::Nothing),
                 Some(step) => return Ok(Prepared::Elsewhere(step)),
-                None => groups::look_through_keys(&self.node, &mut keyspace, keys, true),
+                None => sweep::look_through_keys(&self.node, &mut keyspace, keys, true),
             }
         }
         let written = self.node.origin.as_ref().and_then(|origin| origin.writes_of(key.bytes()));
@@ -197,10 +196,7 @@ impl Engine {
             drop(keyspace);
             return self.flights.join(keys, load_results, session.now).map(Prepared::Load);
         }
-        if let Some(member) = self.node.member() {
-            record(member, session, &request, keys, &mut keyspace);
-            hot::after_run(&self.node, member, session, &request, &mut keyspace, None);
-        }
+        self.commit(session, &request, &mut keyspace);
         let ran = scratch::run(&self.node, session, (command, args), key, copied.as_ref(), reply)?;
         let Some(change) = change::of(command.spec, args, &rules.group, &ran)? else { return Ok(Prepared::Nothing) };
         let change = Box::new(Change {
@@ -321,3 +317,6 @@ impl Engine {
 /// The error for a write that the database may have made, or that it has made while the new owner
 /// of the key could not be notified.
 const UNSURE: &str = "ORIGINUNSURE the write may have been made, and the cache may have the old value for a while";
+
+#[cfg(test)]
+mod tests;

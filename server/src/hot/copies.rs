@@ -183,7 +183,7 @@ impl CachedReplies {
     /// Drops replies whose leases ended at least [`LONGEST`] ago and were not renewed. A reply
     /// stays until then, because the same request may come again. The node then forwards that
     /// request, and reports to the owner how many requests the cached reply has answered.
-    pub(super) fn clear_up(&self, now: Instant) {
+    pub(crate) fn clear_up(&self, now: Instant) {
         if self.keys.load(Relaxed) != 0 {
             let mut cache = self.cache.write();
             if let Some(before) = now.checked_sub(LONGEST) {

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{
-    AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering::Acquire, Ordering::Relaxed, Ordering::Release,
-};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
@@ -90,8 +89,8 @@ pub struct Revocation {
 
 /// A request to one node to drop its cached replies of one key.
 #[derive(Clone, Debug)]
-pub(super) struct DueRevocation {
-    pub(super) holder: NodeNumber,
+pub(crate) struct DueRevocation {
+    pub(crate) holder: NodeNumber,
     pub(super) number: u64,
     pub(super) hash: u64,
     pub(super) db: u16,
@@ -245,21 +244,10 @@ impl Grants {
         table.keys.get(&self.hash(db, name))?.running.as_ref().map(|running| Arc::clone(&running.shared))
     }
 
-    /// The revocations of all keys of a slot; see [`Self::under_way`].
-    #[inline]
-    pub fn under_way_in(&self, slot: u16) -> Vec<Arc<Revocation>> {
-        if self.has_keys_of(slot) { self.find_under_way(|leased| leased.slot == slot) } else { Vec::new() }
-    }
-
     /// All revocations under way.
     pub fn all_under_way(&self) -> Vec<Arc<Revocation>> {
-        self.find_under_way(|_| true)
-    }
-
-    fn find_under_way(&self, selects: impl Fn(&LeasedKey) -> bool) -> Vec<Arc<Revocation>> {
         let table = self.table.lock();
-        let selected = table.keys.values().filter(|leased| selects(leased));
-        selected.filter_map(|leased| Some(Arc::clone(&leased.running.as_ref()?.shared))).collect()
+        table.keys.values().filter_map(|leased| Some(Arc::clone(&leased.running.as_ref()?.shared))).collect()
     }
 
     /// True if the table has a key of the slot. Without the lock of the slot's shard, the result
@@ -276,12 +264,12 @@ impl Grants {
     // ---- revocations, for `revoking.rs` ----
 
     /// Waits until there are leases to revoke.
-    pub(super) async fn due(&self) {
+    pub(crate) async fn due(&self) {
         self.due.notified().await;
     }
 
     /// Returns the requests that are still to be sent to other nodes, and marks them as sent.
-    pub(super) fn take_due(&self) -> Vec<DueRevocation> {
+    pub(crate) fn take_due(&self) -> Vec<DueRevocation> {
         let mut due = Vec::new();
         for (hash, leased) in &mut self.table.lock().keys {
             let Some(running) = leased.running.as_mut().filter(|running| !running.is_sent) else { continue };
@@ -296,7 +284,7 @@ impl Grants {
 
     /// Notes that a node has dropped its cached replies of a key, which had answered `served`
     /// requests. The number in `due` prevents a late answer from ending a later revocation.
-    pub(super) fn confirm(&self, due: &DueRevocation, served: u32) {
+    pub(crate) fn confirm(&self, due: &DueRevocation, served: u32) {
         self.sketch.count(due.hash, served);
         let mut table = self.table.lock();
         let Some(leased) = table.keys.get_mut(&due.hash) else { return };
@@ -307,7 +295,7 @@ impl Grants {
     }
 
     /// Removes leases and pauses that have ended, and returns the time at which the next one ends.
-    pub(super) fn end_expired(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn end_expired(&self, now: Instant) -> Option<Instant> {
         let mut table = self.table.lock();
         let mut next: Option<Instant> = None;
         table.keys.retain(|_, leased| {

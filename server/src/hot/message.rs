@@ -9,7 +9,7 @@ use super::grants::DueRevocation;
 /// The first byte of the message. Forwarded requests begin with another one.
 pub const REVOKE: u8 = 0x80;
 
-pub(super) fn revocation_message<'d>(keys: impl Iterator<Item = &'d DueRevocation>) -> BytesMut {
+pub(crate) fn revocation_message<'d>(keys: impl Iterator<Item = &'d DueRevocation>) -> BytesMut {
     let mut message = BytesMut::with_capacity(128);
     message.put_u8(REVOKE);
     for key in keys {
@@ -37,7 +37,7 @@ pub fn answer_revocation(copies: &CachedReplies, message: &Bytes) -> Vec<u8> {
 }
 
 /// Reads the answer for this many keys. `None` if it does not have the format of this version.
-pub(super) fn read_confirmation(mut answer: Bytes, keys: usize) -> Option<Vec<u32>> {
+pub(crate) fn read_confirmation(mut answer: Bytes, keys: usize) -> Option<Vec<u32>> {
     (answer.len() == keys * size_of::<u32>()).then(|| (0..keys).map(|_| answer.get_u32_le()).collect())
 }
 

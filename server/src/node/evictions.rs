@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
-use crate::telemetry::log_limit::LogLimit;
+use crate::system::log_limit::LogLimit;
 
 /// The state of a node's evictions.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering::Relaxed};
 use forebay_store::UnixMillis;
 use tokio::sync::Notify;
 
-use crate::node::clock::Clock;
+use crate::system::clock::Clock;
 
 /// The node's shutdown and `CLIENT PAUSE`, which affect all connections.
 #[derive(Default)]

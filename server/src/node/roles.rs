@@ -1,5 +1,5 @@
 //! This node's role in each slot, and the slots whose entries need revalidation, because the groups
-//! ([`crate::database::groups`]) have changed.
+//! ([`crate::groups`]) have changed.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 
@@ -29,7 +29,7 @@ pub enum Role {
 /// was handed over. A role that is read without the lock only hints at where to send a request.
 ///
 /// A slot may also *need revalidation*: it may have entries that were loaded by groups which have
-/// been replaced since ([`crate::database::groups`]). The invariant holds for this flag, too. The
+/// been replaced since ([`crate::groups`]). The invariant holds for this flag, too. The
 /// flag is in the same byte as the role, so an ordinary slot costs requests nothing more.
 pub struct Roles {
     by_slot: Box<[AtomicU8]>,

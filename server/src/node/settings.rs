@@ -58,7 +58,7 @@ pub struct Settings {
     /// ever hot.
     pub hot_key_reads: AtomicU64,
     /// How many database changes a second are sampled to measure freshness
-    /// ([`crate::database::freshness::meter`]). 0 for none.
+    /// ([`crate::freshness::meter`]). 0 for none.
     pub freshness_samples: AtomicU64,
     /// The highest number of keys whose readers are remembered for client tracking. 0 for no limit.
     pub tracking_table_max_keys: AtomicUsize,

@@ -8,7 +8,7 @@ use forebay_store::{DigestLimits, UnixMillis};
 
 use super::effect::Record;
 use super::{Host, Replication};
-use crate::upkeep::beat;
+use crate::system::beat;
 
 /// Every slot is compared once in this time.
 const ROUND: Duration = Duration::from_secs(60);

@@ -23,13 +23,13 @@ use parking_lot::MutexGuard;
 use super::effect::{LENGTH, MAX_RECORD, Writer};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::recording::{Change, write_changes, write_removals};
+use super::recording::{ChangedKey, write_changes, write_removals};
 use super::slot_log::{Replica, SlotLog};
 use super::{Recorded, Replication};
 
 /// The changes of one slot, as a record of its own.
 struct SlotRecord<'r, 'w> {
-    changes: &'r [Change<'w>],
+    changes: &'r [ChangedKey<'w>],
     log: MutexGuard<'r, SlotLog>,
     record: Vec<u8>,
 }
@@ -50,15 +50,14 @@ impl PeerRecord {
 }
 
 impl Replication {
-    /// Sends changes of several slots.
+    /// Sends changes of several slots. They are sorted by slot, because all threads must lock the
+    /// slots in ascending order.
     pub(super) fn record_joint(
         &self,
         keyspace: &mut Keyspace<'_>,
-        mut changes: Vec<Change<'_>>,
+        changes: &[ChangedKey<'_>],
         recorded: &mut Recorded,
     ) {
-        // All threads lock the slots in ascending order.
-        changes.sort_by_key(|change| change.key.slot());
         let of_slots = changes.chunk_by(|one, next| one.key.slot() == next.key.slot());
         let mut slots: Vec<_> = of_slots.filter_map(|changes| self.slot_record(keyspace, changes)).collect();
         if slots.iter().map(|slot| slot.record.len()).sum::<usize>() > MAX_RECORD {
@@ -99,7 +98,7 @@ impl Replication {
     fn slot_record<'r, 'w>(
         &'r self,
         keyspace: &mut Keyspace<'_>,
-        changes: &'r [Change<'w>],
+        changes: &'r [ChangedKey<'w>],
     ) -> Option<SlotRecord<'r, 'w>> {
         let slot = changes[0].key.slot();
         let mut log = self.log(slot).lock();

@@ -1,13 +1,6 @@
 //! The owner's side of a change: chooses the effect that describes it, and sends the effect to the
 //! replicas.
 //!
-//! A command does not note which keys it changes, because that would cost time on every node, even
-//! without replicas. Instead, the owner sends every key that the command's [`Spec`] marks as
-//! written. For a command with one key this is exact, because a command that has changed nothing is
-//! not recorded. A command with several keys changes nearly all keys that are marked as written.
-//! Sending an unchanged key is unnecessary, but not wrong. Commands that change few of their keys,
-//! or large values, name the changed keys themselves ([`ReplayedCommand`]).
-//!
 //! If a command has changed several keys of one slot, all changes are sent in one record. So they
 //! become visible together on the replicas, even if the owner dies.
 
@@ -16,8 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
-use forebay_resp::Args;
-use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef, parse_integer};
+use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef};
 use smallvec::SmallVec;
 
 use super::Replication;
@@ -25,8 +17,7 @@ use super::ack::Recorded;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
 use super::slot_log::SlotLog;
-use crate::client::session::ReplayedCommand;
-use crate::command::spec::{KeyUse, Spec};
+use crate::changes::{KeyChange, Replay};
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is
 /// sent and replicas run it, if the command has one key and is less than half as long as the value.
@@ -44,82 +35,44 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A command that has changed something.
+/// A changed key, with the changes that the commands of one run have made to it.
 #[derive(Clone, Copy)]
-pub struct Write<'w> {
-    pub spec: &'static Spec,
-    pub args: Args<'w>,
-    /// The declared keys, in the order of the arguments.
-    pub keys: &'w [Key<'w>],
-    /// The commands that replicas run in place of this one. If there are any, only their keys have
-    /// changed.
-    pub replayed: &'w [ReplayedCommand],
-}
-
-/// A key that a command has changed.
-pub(super) struct Change<'w> {
-    pub(super) key: Key<'w>,
-    /// The command that makes this change on a replica. `None` if the whole value must be sent.
-    command: Option<ReplicaCommand<'w>>,
-}
-
-/// A command that replicas can run to make a change.
-#[derive(Clone, Copy)]
-enum ReplicaCommand<'w> {
-    /// The client's own command.
-    Same(&'w Write<'w>),
-    Replayed(&'w ReplayedCommand),
-}
-
-impl<'w> ReplicaCommand<'w> {
-    fn bytes(self) -> usize {
-        match self {
-            ReplicaCommand::Same(write) => write.args.iter().map(<[u8]>::len).sum(),
-            ReplicaCommand::Replayed(command) => command.args.iter().map(Vec::len).sum(),
-        }
-    }
-
-    /// The arguments, and the position of the key among them.
-    fn args(self) -> Option<(SmallVec<[&'w [u8]; 8]>, u64)> {
-        match self {
-            ReplicaCommand::Same(write) => {
-                let key_at = *write.spec.key_positions(write.args).ok()?.first()?;
-                Some((write.args.iter().collect(), u64::from(key_at)))
-            }
-            ReplicaCommand::Replayed(command) => Some((command.args.iter().map(Vec::as_slice).collect(), 1)),
-        }
-    }
+pub(super) struct ChangedKey<'c> {
+    pub(super) key: Key<'c>,
+    /// If this is empty, the whole value is sent.
+    changes: &'c [KeyChange<'c>],
 }
 
 impl Replication {
-    /// Sends the changes of a command to the replicas. Call it if [`Keyspace::has_changed`] is
-    /// true, under the same locks as the command. Before the call, remove loaded values that the
-    /// store must not keep (`engine/fill.rs`). Returns the records that replicas must
-    /// process before the reply, if the reply waits for replicas.
-    pub fn record(&self, keyspace: &mut Keyspace<'_>, write: &Write<'_>) -> Recorded {
+    /// Sends the changes of a run to the replicas, and sorts them by key. Call it under the same
+    /// locks as the run. Before the call, remove loaded values that the store must not keep
+    /// ([`crate::freshness::fill`]). Returns the records that replicas must process before the
+    /// reply, if the reply waits for replicas.
+    pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();
-        if let ([key], []) = (write.keys, write.replayed) {
-            let change = Change { key: *key, command: Some(ReplicaCommand::Same(write)) };
-            self.record_change(keyspace, &change, &mut recorded);
-            if let Some(db) = other_database(write) {
-                self.record_key(keyspace, &key.in_database(db), &mut recorded);
-            }
-            return recorded;
-        }
-        let changes = changes(write);
-        let slot = changes.first().map(|change| change.key.slot());
-        let share_slot = changes.iter().all(|change| Some(change.key.slot()) == slot);
-        let is_split = self.splits_records.load(Relaxed);
-        match share_slot {
-            true if changes.len() > 1 && self.sends_together.load(Relaxed) && !is_split => {
-                self.record_together(keyspace, &changes, &mut recorded);
-            }
-            false if self.sends_joint.load(Relaxed) && !is_split => {
-                self.record_joint(keyspace, changes.into_vec(), &mut recorded);
-            }
-            _ => changes.iter().for_each(|change| self.record_change(keyspace, change, &mut recorded)),
+        match &*changes {
+            [change] => self.record_change(keyspace, &ChangedKey { key: change.key, changes }, &mut recorded),
+            _ => self.record_several(keyspace, changes, &mut recorded),
         }
         recorded
+    }
+
+    fn record_several(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>], recorded: &mut Recorded) {
+        // The sort is stable, so the changes of a key keep their order.
+        changes.sort_by_key(|KeyChange { key, .. }| (key.slot(), key.hash(), key.db(), key.bytes()));
+        let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
+        let keys: SmallVec<[_; 4]> = by_key.map(|changes| ChangedKey { key: changes[0].key, changes }).collect();
+        let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
+        let may_join = keys.len() > 1 && !self.splits_records.load(Relaxed);
+        if may_join && share_slot && self.sends_together.load(Relaxed) {
+            self.record_together(keyspace, &keys, recorded);
+        } else if may_join && !share_slot && self.sends_joint.load(Relaxed) {
+            self.record_joint(keyspace, &keys, recorded);
+        } else {
+            for changed in &keys {
+                self.record_change(keyspace, changed, recorded);
+            }
+        }
     }
 
     /// Sends a loaded value to the replicas. Call it under the lock under which the value was
@@ -188,10 +141,10 @@ impl Replication {
     }
 
     fn record_key(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, recorded: &mut Recorded) {
-        self.record_change(keyspace, &Change { key: *key, command: None }, recorded);
+        self.record_change(keyspace, &ChangedKey { key: *key, changes: &[] }, recorded);
     }
 
-    fn record_change(&self, keyspace: &mut Keyspace<'_>, change: &Change<'_>, recorded: &mut Recorded) {
+    fn record_change(&self, keyspace: &mut Keyspace<'_>, change: &ChangedKey<'_>, recorded: &mut Recorded) {
         let key = &change.key;
         let mut log = self.log(key.slot()).lock();
         if !log.is_owner() {
@@ -210,7 +163,7 @@ impl Replication {
     }
 
     /// Sends several changes of one slot in one record.
-    fn record_together(&self, keyspace: &mut Keyspace<'_>, changes: &[Change<'_>], recorded: &mut Recorded) {
+    fn record_together(&self, keyspace: &mut Keyspace<'_>, changes: &[ChangedKey<'_>], recorded: &mut Recorded) {
         let slot = changes[0].key.slot();
         let mut log = self.log(slot).lock();
         if !log.is_owner() {
@@ -229,7 +182,12 @@ impl Replication {
 }
 
 /// Writes the changes of one slot as one record.
-pub(super) fn write_changes(keyspace: &mut Keyspace<'_>, changes: &[Change<'_>], sequence: u64, record: &mut Vec<u8>) {
+pub(super) fn write_changes(
+    keyspace: &mut Keyspace<'_>,
+    changes: &[ChangedKey<'_>],
+    sequence: u64,
+    record: &mut Vec<u8>,
+) {
     Writer::together(record, (changes[0].key.slot(), sequence), |out| {
         let mut effect = Vec::new();
         for change in changes {
@@ -247,7 +205,7 @@ pub(super) fn write_changes(keyspace: &mut Keyspace<'_>, changes: &[Change<'_>],
 
 /// Writes the removal of the changed keys of one slot. As for a single key, changes that are too
 /// long for a record remove their keys from the replicas.
-pub(super) fn write_removals(changes: &[Change<'_>], sequence: u64, record: &mut Vec<u8>) {
+pub(super) fn write_removals(changes: &[ChangedKey<'_>], sequence: u64, record: &mut Vec<u8>) {
     let keys = changes.iter().map(|change| change.key);
     let effects = keys.map(|key| Effect::Remove { db: key.db(), key: key.bytes() }).collect();
     let slot = changes[0].key.slot();
@@ -265,13 +223,12 @@ fn send(log: &SlotLog, slot: u16, (record, large): (&mut Vec<u8>, Option<Bytes>)
 /// returns. The caller must send these bytes after `record`.
 fn write_effect(
     keyspace: &mut Keyspace<'_>,
-    Change { key, command }: &Change<'_>,
+    ChangedKey { key, changes }: &ChangedKey<'_>,
     sequence: u64,
     record: &mut Vec<u8>,
 ) -> Option<Bytes> {
     let (slot, db, name) = (key.slot(), key.db(), key.bytes());
-    if let Some(effect) = command.and_then(|command| as_run(keyspace, key, command)) {
-        Record::Effect { slot, sequence, effect }.write(record);
+    if write_as_run(keyspace, key, changes, sequence, record) {
         return None;
     }
     let mut is_there = false;
@@ -288,18 +245,52 @@ fn write_effect(
     None
 }
 
-/// The command as an effect, if the resulting value is large ([`LARGE`]). Otherwise `None`, and the
-/// value is sent. A replica runs the command with the owner's time. If the key has expired there
-/// before the command arrives, the replica notices that, and requests a full sync.
-fn as_run<'w>(keyspace: &mut Keyspace<'_>, key: &Key<'_>, command: ReplicaCommand<'w>) -> Option<Effect<'w>> {
+/// Writes the commands that have changed a key as its effect, if the resulting value is large
+/// ([`LARGE`]). False if the value must be sent instead. A replica runs the commands with the owner's
+/// time. If the key has expired there before they arrive, the replica notices that, and requests a
+/// full sync.
+fn write_as_run(
+    keyspace: &mut Keyspace<'_>,
+    key: &Key<'_>,
+    changes: &[KeyChange<'_>],
+    sequence: u64,
+    record: &mut Vec<u8>,
+) -> bool {
     let now = keyspace.now();
-    let entry = keyspace.peek(key)?;
-    if !is_larger_than(entry.value(), LARGE.max(2 * command.bytes())) {
-        return None;
+    let bytes: Option<usize> = changes.iter().map(|change| bytes_of(change.replay)).sum();
+    let Some(bytes) = bytes.filter(|_| !changes.is_empty()) else { return false };
+    let Some(entry) = keyspace.peek(key).filter(|entry| is_larger_than(entry.value(), LARGE.max(2 * bytes))) else {
+        return false;
+    };
+    let counts: Vec<String>;
+    let mut commands: SmallVec<[_; 1]> = changes.iter().map(|change| args_of(change.replay)).collect();
+    let args = if commands.len() == 1 {
+        commands.remove(0)
+    } else {
+        counts = commands.iter().map(|args| args.len().to_string()).collect();
+        let counted = counts.iter().zip(commands).flat_map(|(count, args)| [count.as_bytes()].into_iter().chain(args));
+        [b"forebay.run", key.bytes()].into_iter().chain(counted).collect()
+    };
+    let effect = Effect::Run { db: key.db(), now, key_at: 1, size: entry.value().size() as u64, args };
+    Record::Effect { slot: key.slot(), sequence, effect }.write(record);
+    true
+}
+
+/// The length of a replay's command. `None` if it has none.
+fn bytes_of(replay: Replay<'_>) -> Option<usize> {
+    match replay {
+        Replay::Value => None,
+        Replay::Request(args) => Some(args.iter().map(<[u8]>::len).sum()),
+        Replay::Command(args) => Some(args.iter().map(Vec::len).sum()),
     }
-    let size = entry.value().size() as u64;
-    let (args, key_at) = command.args()?;
-    Some(Effect::Run { db: key.db(), now, key_at, size, args })
+}
+
+fn args_of(replay: Replay<'_>) -> SmallVec<[&[u8]; 8]> {
+    match replay {
+        Replay::Value => SmallVec::new(),
+        Replay::Request(args) => args.iter().collect(),
+        Replay::Command(args) => args.iter().map(Vec::as_slice).collect(),
+    }
 }
 
 /// True if the value is larger than `limit` bytes. A collection with more than `limit` elements
@@ -307,54 +298,6 @@ fn as_run<'w>(keyspace: &mut Keyspace<'_>, key: &Key<'_>, command: ReplicaComman
 /// the result can be false for a larger collection whose first elements are short.
 fn is_larger_than(value: ValueRef<'_>, limit: usize) -> bool {
     value.size() > MANY_ELEMENTS.max(limit) || value.content_bytes(MANY_ELEMENTS) > limit
-}
-
-/// The changes of a command with several keys.
-fn changes<'w>(write: &'w Write<'w>) -> SmallVec<[Change<'w>; 4]> {
-    if !write.replayed.is_empty() {
-        let change = |command: &'w ReplayedCommand| Change {
-            key: write.keys[command.key].in_database(command.db),
-            command: Some(ReplicaCommand::Replayed(command)).filter(|_| !command.args.is_empty()),
-        };
-        return write.replayed.iter().map(change).collect();
-    }
-    let other = other_database(write).and_then(|db| Some(write.keys.last()?.in_database(db)));
-    written(write).copied().chain(other).map(|key| Change { key, command: None }).collect()
-}
-
-/// The keys that a command has changed, each with the command that makes the change on a replica.
-/// `None` in its place if the whole value must be sent.
-pub fn changes_of<'w>(write: &'w Write<'w>) -> Vec<(Key<'w>, Option<Vec<Vec<u8>>>)> {
-    let owned = |args: &[&[u8]]| args.iter().map(|arg| arg.to_vec()).collect();
-    let with_args = |change: Change<'w>| {
-        let args = change.command.and_then(ReplicaCommand::args);
-        (change.key, args.map(|(args, _)| owned(&args)))
-    };
-    match (write.keys, write.replayed) {
-        ([key], []) => {
-            let other = other_database(write).map(|db| (key.in_database(db), None));
-            let same = Change { key: *key, command: Some(ReplicaCommand::Same(write)) };
-            std::iter::once(with_args(same)).chain(other).collect()
-        }
-        _ => changes(write).into_iter().map(with_args).collect(),
-    }
-}
-
-/// The keys that the command may have written.
-fn written<'w>(write: &'w Write<'w>) -> impl Iterator<Item = &'w Key<'w>> {
-    const WRITTEN: KeyUse = KeyUse::RW.union(KeyUse::OW).union(KeyUse::RM);
-    let uses = write.spec.key_uses(write.args).unwrap_or_default();
-    write.keys.iter().enumerate().filter_map(move |(at, key)| {
-        let is_written = uses.get(at).is_none_or(|(_, uses)| uses.intersects(WRITTEN));
-        is_written.then_some(key)
-    })
-}
-
-/// The other database in which MOVE or COPY has written the last key. `None` if the command names
-/// no other database.
-fn other_database(write: &Write<'_>) -> Option<u16> {
-    let number = write.args.get(write.spec.other_database?(write.args)?)?;
-    u16::try_from(parse_integer(number)?).ok()
 }
 
 fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
@@ -365,29 +308,4 @@ fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
         SCRATCH.set(scratch);
     }
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::table::Table;
-
-    #[test]
-    fn the_last_database_of_a_copy_counts() {
-        for (args, db) in [
-            (&["COPY", "db", "DB"][..], None),
-            (&["COPY", "a", "b", "REPLACE"], None),
-            (&["COPY", "a", "b", "db", "2", "REPLACE"], Some(2)),
-            (&["COPY", "a", "b", "DB", "1", "REPLACE", "DB", "2"], Some(2)),
-        ] {
-            let bytes: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
-            let write = Write {
-                spec: Table::get().by_name(b"copy").unwrap().spec,
-                args: Args::from(&bytes[..]),
-                keys: &[],
-                replayed: &[],
-            };
-            assert_eq!(other_database(&write), db, "{args:?}");
-        }
-    }
 }

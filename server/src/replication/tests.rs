@@ -14,7 +14,7 @@ use forebay_store::{DigestLimits, Expiry, Fill, FillValue, Store, StoreConfig};
 use proptest::prelude::*;
 
 use super::*;
-use cluster::{APPEND, DEL, EXPIRE, HSET, Node, SET, START, TestCluster, yield_times};
+use cluster::{Node, START, TestCluster, yield_times};
 
 /// The hash tags of the test keys. There are only a few, so that each slot gets many changes.
 const TAGS: [&str; 5] = ["{a}", "{b}", "{c}", "{d}", "{e}"];
@@ -50,17 +50,17 @@ fn change_something(node: &Arc<Node>, tag: &str, random: &mut Random) {
     let (key, other, db) = (name(random.below(60)), name(random.below(60)), random.below(2) as u16);
     let value = vec![random.below(256) as u8; random.below(40)];
     match random.below(20) {
-        0..6 => drop(node.execute(&SET, db, &[b"set", &key, &value])),
-        6 => drop(node.execute(&SET, db, &[b"set", &key, &vec![7; 500 + random.below(60_000)]])),
-        7..10 => drop(node.execute(&APPEND, db, &[b"append", &key, &value])),
+        0..6 => drop(node.execute(db, &[b"set", &key, &value])),
+        6 => drop(node.execute(db, &[b"set", &key, &vec![7; 500 + random.below(60_000)]])),
+        7..10 => drop(node.execute(db, &[b"append", &key, &value])),
         10..13 => {
             for _ in 0..random.below(40) {
                 let field = random.below(300).to_string();
-                node.execute(&HSET, db, &[b"hset", &key, field.as_bytes(), &value]);
+                node.execute(db, &[b"hset", &key, field.as_bytes(), &value]);
             }
         }
-        13 => drop(node.execute(&DEL, db, &[b"del", &key, &other])),
-        14 => drop(node.execute(&EXPIRE, db, &[b"pexpire", &key, b"500000"])),
+        13 => drop(node.execute(db, &[b"del", &key, &other])),
+        14 => drop(node.execute(db, &[b"pexpire", &key, b"500000"])),
         15..18 => {
             let key = node.store.key(0, slot, &key);
             let mut keyspace = node.store.lock(slot, node.now());
@@ -185,7 +185,7 @@ fn a_digest_finds_a_diverged_replica_and_repairs_it() {
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
         let replica = cluster.other(slot);
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"right"]);
+        owner.execute(0, &[b"set", b"{a}1", b"right"]);
         cluster.settle(&slots()).await;
         let key = replica.store.key(0, slot, b"{a}1");
         replica.store.lock(slot, START).set_string(&key, b"wrong", Expiry::None);
@@ -204,21 +204,21 @@ fn a_write_is_acknowledged_by_each_replica_that_has_it() {
         let (mut cluster, slot) = (TestCluster::new(3, 3), slot_of(b"{a}"));
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
-        let recorded = owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        let recorded = owner.execute(0, &[b"set", b"{a}1", b"v"]);
         assert_eq!(owner.replication.replicas_with(&recorded), 0, "a replica counts before it has replied");
         owner.replication.acknowledged(&recorded, 2).await;
         assert_eq!(owner.replication.replicas_with(&recorded), 2);
         let one = cluster.linked().into_iter().find(|(from, _)| *from == owner.number).unwrap();
         cluster.cut(one);
         yield_times(3_000).await;
-        let later = owner.execute(&SET, 0, &[b"set", b"{a}1", b"w"]);
+        let later = owner.execute(0, &[b"set", b"{a}1", b"w"]);
         let mut both = recorded.clone();
         both.absorb(&later);
         owner.replication.acknowledged(&later, 1).await;
         assert_eq!((owner.replication.replicas_with(&later), owner.replication.replicas_with(&both)), (1, 1));
         cluster.link();
         owner.replication.acknowledged(&both, 2).await;
-        assert!(owner.execute(&DEL, 0, &[b"del", b"{a}none"]).is_empty(), "a DEL that changes nothing was recorded");
+        assert!(owner.execute(0, &[b"del", b"{a}none"]).is_empty(), "a DEL that changes nothing was recorded");
     });
 }
 
@@ -231,7 +231,7 @@ fn a_write_waits_for_promotable_replicas_only() {
         let ill = cluster.other(slot);
         cluster.cut((owner.number, ill.number));
         yield_times(3_000).await;
-        let recorded = owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        let recorded = owner.execute(0, &[b"set", b"{a}1", b"v"]);
         let waits = tokio::select! {
             _ = owner.replication.held_by_all(&recorded) => false,
             () = yield_times(20_000) => true,
@@ -268,7 +268,7 @@ fn a_replica_proposed_as_complete_is_waited_for_but_does_not_count() {
         let (mut cluster, slot) = (TestCluster::new(1, 2), slot_of(b"{a}"));
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
         cluster.start(1);
         let replica = loop {
             cluster.nodes.iter().for_each(|node| node.apply_state(&cluster.state));
@@ -278,7 +278,7 @@ fn a_replica_proposed_as_complete_is_waited_for_but_does_not_count() {
                 break cluster.other(slot);
             }
         };
-        let written = owner.execute(&SET, 0, &[b"set", b"{a}1", b"w"]);
+        let written = owner.execute(0, &[b"set", b"{a}1", b"w"]);
         yield_times(3_000).await;
         let woken = Arc::<Woken>::default();
         let mut acknowledged = std::pin::pin!(owner.replication.acknowledged(&written, 1));
@@ -287,7 +287,7 @@ fn a_replica_proposed_as_complete_is_waited_for_but_does_not_count() {
         assert!(!woken.0.load(Relaxed), "the waiting task must not spin");
         cluster.cut((owner.number, replica.number));
         yield_times(3_000).await;
-        let removed = owner.execute(&DEL, 0, &[b"del", b"{a}1"]);
+        let removed = owner.execute(0, &[b"del", b"{a}1"]);
         let waits = tokio::select! {
             _ = owner.replication.held_by_all(&removed) => false,
             () = yield_times(20_000) => true,
@@ -310,7 +310,7 @@ fn a_flush_waits_for_replicas() {
         let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(b"{a}"));
         cluster.settle(&slots()).await;
         let (owner, replica) = (cluster.owner(slot), cluster.other(slot));
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
         cluster.settle(&slots()).await;
         cluster.cut((owner.number, replica.number));
         yield_times(3_000).await;
@@ -360,7 +360,7 @@ fn a_write_from_before_a_change_of_owner_stays_unacknowledged() {
         let (other, link) = (cluster.other(slot), cluster.linked());
         link.into_iter().filter(|(from, _)| *from == owner.number).for_each(|pair| cluster.cut(pair));
         yield_times(3_000).await;
-        let lost = owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        let lost = owner.execute(0, &[b"set", b"{a}1", b"v"]);
         cluster.go_down_and_join(&owner);
         cluster.settle(&slots()).await;
         let (from, to) = (other.number, owner.number);
@@ -373,8 +373,8 @@ fn a_write_from_before_a_change_of_owner_stays_unacknowledged() {
         let mut both = lost.clone();
         // After so many writes, new records have higher numbers than the lost write's record. So
         // the numbers alone would make the lost write seem acknowledged.
-        (0..50_000).for_each(|_| drop(owner.execute(&SET, 0, &[b"set", b"{a}2", b"v"])));
-        both.absorb(&owner.execute(&SET, 0, &[b"set", b"{a}2", b"v"]));
+        (0..50_000).for_each(|_| drop(owner.execute(0, &[b"set", b"{a}2", b"v"])));
+        both.absorb(&owner.execute(0, &[b"set", b"{a}2", b"v"]));
         cluster.settle(&slots()).await;
         assert_eq!((owner.replication.replicas_with(&lost), owner.replication.replicas_with(&both)), (0, 0));
         assert!(!owner.replication.held_by_all(&lost).await && !owner.replication.held_by_all(&both).await);
@@ -398,7 +398,7 @@ fn a_session_forgets_writes_that_replicas_have() {
                         break name;
                     }
                 };
-                node.replication.remember(written, &node.execute(&SET, 0, &[b"set", &name, b"v"]));
+                node.replication.remember(written, &node.execute(0, &[b"set", &name, b"v"]));
             }
         };
         let mut most = 0;
@@ -504,15 +504,15 @@ fn late_records_of_a_former_feed_are_ignored() {
         yield_times(3_000).await;
 
         let late = cluster.open_lagging_feed(pair).await;
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"one"]);
+        owner.execute(0, &[b"set", b"{a}1", b"one"]);
         yield_times(3_000).await;
         let held_up = late.give_up().await;
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"two"]);
+        owner.execute(0, &[b"set", b"{a}1", b"two"]);
         cluster.settle(&slots()).await;
         held_up.arrive().await;
         yield_times(3_000).await;
 
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"three"]);
+        owner.execute(0, &[b"set", b"{a}1", b"three"]);
         yield_times(3_000).await;
         cluster.settle(&slots()).await;
         let key = replica.store.key(0, slot, b"{a}1");
@@ -576,7 +576,7 @@ fn a_connection_to_a_removed_peer_takes_no_records() {
         opener.allowed.add_permits(100);
         let completion = async {
             while owner.replication.complete().iter().all(|(_, slots)| slots.len() < usize::from(SLOT_COUNT)) {
-                owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+                owner.execute(0, &[b"set", b"{a}1", b"v"]);
                 yield_times(1_000).await;
             }
         };
@@ -611,7 +611,7 @@ fn records_of_a_node_that_is_not_the_owner_are_refused() {
         replica.replication.follow(&*replica, stranger.number, Feed { outgoing, incoming }).await;
         assert!(replies.recv().await.is_some(), "the sender gets no refusal");
 
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
         cluster.settle(&slots()).await;
     });
 }
@@ -625,7 +625,7 @@ fn a_replica_that_refused_a_slot_is_offered_it_again() {
         let owner = cluster.owner(slot);
         let replica = cluster.other(slot);
         owner.replication.log(slot).lock().replica(replica.number).unwrap().refuse(u64::MAX);
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
         yield_times(3_000).await;
         assert_ne!(owner.digest(slot), replica.digest(slot), "the write was sent to a replica that refused the slot");
         owner.replication.audit_slot(&*owner, slot);
@@ -641,7 +641,7 @@ fn a_replica_that_was_down_for_a_moment_gets_its_data_again() {
         let (mut cluster, slot) = (TestCluster::new(3, 3), slot_of(b"{a}"));
         cluster.settle(&slots()).await;
         let owner = cluster.owner(slot);
-        owner.execute(&SET, 0, &[b"set", b"{a}1", b"v"]);
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
         cluster.settle(&slots()).await;
         let replica = cluster.other(slot);
         cluster.go_down_and_join(&replica);
@@ -662,7 +662,7 @@ fn a_deposed_owner_gets_no_acknowledgement() {
         later.apply(forebay_cluster::state::Change::Down { number, incarnation });
         cluster.nodes.iter().filter(|node| !Arc::ptr_eq(node, &owner)).for_each(|node| node.apply_state(&later));
         let before = cluster.nodes.iter().map(|node| node.replication.standing(slot).1).max();
-        let recorded = owner.execute(&SET, 0, &[b"set", b"{a}1", b"late"]);
+        let recorded = owner.execute(0, &[b"set", b"{a}1", b"late"]);
         let is_acknowledged = tokio::select! {
             is_acknowledged = owner.replication.acknowledged(&recorded, 1) => is_acknowledged,
             () = yield_times(20_000) => false,
@@ -686,7 +686,7 @@ fn large_strings_reach_replicas_by_effects_and_by_full_syncs() {
         let value = |number: usize| vec![number as u8; sizes[number]];
         let write = |owner: &Arc<Node>, round: &str| {
             for number in 0..sizes.len() {
-                owner.execute(&SET, 0, &[b"set", format!("{{a}}{round}{number}").as_bytes(), &value(number)]);
+                owner.execute(0, &[b"set", format!("{{a}}{round}{number}").as_bytes(), &value(number)]);
             }
         };
         write(&owner, "effect");
@@ -716,7 +716,7 @@ fn a_large_hash_is_replicated_by_commands() {
         let owner = cluster.owner(slot);
         let peer = Arc::clone(owner.replication.peers.read().values().next().unwrap());
         for field in 0..1_000 {
-            owner.execute(&HSET, 0, &[b"hset", b"{a}h", field.to_string().as_bytes(), &[b'v'; 50]]);
+            owner.execute(0, &[b"hset", b"{a}h", field.to_string().as_bytes(), &[b'v'; 50]]);
         }
         let queued = peer.outbox.queued();
         assert!(queued < 1_000 * 200, "{queued} bytes for a thousand fields");

@@ -1,16 +1,13 @@
 //! Builds a running node from a configuration.
 
-use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
-use forebay_cluster::discovery::DiscoveryError;
-use forebay_cluster::membership::MembershipError;
 use forebay_cluster::state::Incarnation;
 use forebay_cluster::topology::address;
-use forebay_cluster::{Access, Listener, NodeId, NodeNumber, PeerTlsError, Standing, Topology};
+use forebay_cluster::{Access, Listener, NodeId, NodeNumber, Standing, Topology};
 use forebay_origin::{Fault, Origin};
 use forebay_store::{Store, StoreConfig};
 use futures_util::FutureExt;
@@ -21,30 +18,37 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::error::StartError;
+use super::frontend::{as_frontend, follow_as_frontend};
+use super::join::{JoiningMember, join};
 use crate::client::session::EntryPort;
-use crate::client::tracking;
+use crate::cluster::claims::claim;
 use crate::cluster::survivor::Survivor;
-use crate::cluster::{Cluster, JoiningMember, as_frontend, follow_as_frontend, join};
 use crate::command::table::Table;
 use crate::config::{ClusterRole, Config};
-use crate::database::writes::{Behind, Writes, behind};
-use crate::database::{freshness, groups, warm};
 use crate::engine::Engine;
+use crate::feed::run_feed_leader;
+use crate::front::tls::{self, TlsAcceptor};
 use crate::front::{http, peer, resp};
+use crate::groups::{self, warm};
+use crate::member::Cluster;
 use crate::node::Node;
-use crate::node::clock::Clock;
+use crate::node::groups::Agreement;
 use crate::node::identity::{HttpHosts, Identity};
 use crate::node::roles::{Role, Roles};
 use crate::node::settings::Settings;
-use crate::start::data_dir::DataDirError;
+use crate::node::writes::Writes;
+use crate::node::writes::behind::Behind;
 use crate::start::listeners::Listeners;
 use crate::start::node_address::NodeAddress;
-use crate::start::tls::{self, TlsAcceptor};
 use crate::start::{data_files, descriptors};
+use crate::system::clock::Clock;
+use crate::system::reclaim::Reclaimer;
 use crate::telemetry::Telemetry;
 use crate::telemetry::logins::Logins;
+use crate::tracking;
 use crate::upkeep::housekeeping;
-use crate::upkeep::reclaim::Reclaimer;
+use crate::writes::behind;
 
 /// A running node. [`App::drain`] shuts it down.
 pub struct App {
@@ -69,25 +73,6 @@ pub struct Ports {
     pub metrics: Option<u16>,
     /// The gRPC port for other nodes.
     pub peer: Option<u16>,
-}
-
-/// The reason why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error("{}", lines(.0))]
-    Faults(Vec<Fault>),
-    #[error("error: {0}")]
-    DataDir(#[from] DataDirError),
-    #[error("error: {0}")]
-    Journal(#[from] behind::JournalError),
-    #[error("error: {0}")]
-    Membership(#[from] MembershipError),
-    #[error("error: {0}")]
-    PeerTls(#[from] PeerTlsError),
-    #[error("error: {0}")]
-    Discovery(#[from] DiscoveryError),
-    #[error("error: the system cannot create a thread or socket: {0}")]
-    System(#[from] io::Error),
 }
 
 impl App {
@@ -164,16 +149,14 @@ impl App {
                 // No other node can own the keys, so the records of this node's write-behind
                 // journal go straight into its store.
                 None => behind::put_back(&node),
-                Some(_) => {
-                    drop(housekeeping.spawn_on(async move { match behind::claim(claiming).await {} }, background))
-                }
+                Some(_) => drop(housekeeping.spawn_on(async move { match claim(claiming).await {} }, background)),
             }
             let (preloading, refreshing, listing) = (Arc::clone(&engine), Arc::clone(&engine), Arc::clone(&node));
             housekeeping.spawn_on(async move { match warm::preload(preloading).await {} }, background);
             housekeeping.spawn_on(async move { match warm::refresh(refreshing).await {} }, background);
             housekeeping.spawn_on(async move { match groups::tables::follow(&listing).await {} }, background);
             housekeeping.spawn_on(async move { match behind::flush(node).await {} }, background);
-            housekeeping.spawn_on(async move { match freshness::run_feed_leader(engine).await {} }, background);
+            housekeeping.spawn_on(async move { match run_feed_leader(engine).await {} }, background);
         }
         let (mut accepting, closing) = (JoinSet::new(), CancellationToken::new());
         let direct = listeners.direct.map(|listener| (listener, EntryPort::Direct));
@@ -290,7 +273,7 @@ fn build(
         clock,
         store,
         origin,
-        groups: groups::Agreement::new(&config.groups, config.tables.clone(), config.tables_log.clone()),
+        groups: Agreement::new(&config.groups, config.tables.clone(), config.tables_log.clone()),
         freshness: Default::default(),
         writes: Writes::new(behind),
         topology: ArcSwap::from_pointee(topology),
@@ -355,6 +338,6 @@ fn http_hosts(config: &Config) -> HttpHosts {
     }
 }
 
-fn lines(faults: &[Fault]) -> String {
+pub(crate) fn lines(faults: &[Fault]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }

@@ -10,7 +10,8 @@ use forebay_cluster::files::{DAMAGED, DIRECTORY_MODE, FILE_MODE};
 use forebay_cluster::membership::{LOG_FILE, SAVED_GROUPS};
 use tracing::warn;
 
-use crate::database::writes::behind::{CLUSTER_SUFFIX, dead_letters, journal};
+use crate::journal::{self, dead_letters};
+use crate::writes::behind::CLUSTER_SUFFIX;
 
 /// The file with the node id: 40 hexadecimal digits and a line end.
 pub const NODE_ID_FILE: &str = "node-id";

@@ -23,10 +23,10 @@ use futures_util::future::BoxFuture;
 use tracing::{info, warn};
 
 use crate::client::clients::Order;
-use crate::database::freshness;
-use crate::database::writes::behind;
+use crate::feed::footprint::remove_at_the_end;
 use crate::node::Node;
 use crate::start::app::App;
+use crate::writes::behind;
 
 /// Time between two checks whether the last connection has ended. Polling is enough, because it
 /// happens only during a shutdown.
@@ -103,7 +103,7 @@ impl App {
         behind::flush_before_the_end(&node).await;
         self.housekeeping.shutdown().await;
         node.writes.behind.close();
-        freshness::remove_at_the_end(&node).await;
+        remove_at_the_end(&node).await;
         if let Some(member) = node.member() {
             // From here on, this node acknowledges no writes to slots of which it has replicas.
             // Without this report, the slots' owners would still wait for its acknowledgements.

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, IdentityConfig};
 use crate::start::data_dir::{self, DataDirError};
-use crate::start::ecs;
+use crate::system::ecs;
 
 /// A node's identity, address and zone.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ const ARG_START: usize = 45;
 ///
 /// # Safety
 /// No other thread may read the arguments, for example by [`std::env::args`], during the call.
-pub(super) unsafe fn hide_secrets() {
+pub(crate) unsafe fn hide_secrets() {
     let Some(place) = place_of_arguments() else { return };
     let start = std::ptr::with_exposed_provenance_mut(place.start);
     // SAFETY: The kernel has put the arguments at this place, which is writable and stays mapped.

@@ -5,7 +5,7 @@ use std::time::Instant;
 use forebay_origin::{Fault, GroupConfig, examine, try_feeds};
 use tracing::warn;
 
-use super::app::StartError;
+use super::error::StartError;
 use super::tables::{DATABASE_WAIT, PAUSE};
 use crate::config::Config;
 
@@ -14,7 +14,7 @@ use crate::config::Config;
 ///
 /// # Errors
 /// When the database does not answer in time, or when the check finds faults.
-pub(super) async fn check(config: &Config) -> Result<(), StartError> {
+pub(crate) async fn check(config: &Config) -> Result<(), StartError> {
     let groups: Vec<GroupConfig> =
         config.groups.iter().filter(|group| group.change_feed().is_some()).cloned().collect();
     let Some(origin) = config.origin.as_ref().filter(|origin| origin.is_feed_required && !groups.is_empty()) else {

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use forebay_origin::{Fault, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables};
 use tracing::warn;
 
+use super::error::StartError;
 use crate::config::Config;
-use crate::database::groups::tables::report;
-use crate::start::app::StartError;
+use crate::groups::tables::report;
 
 /// How long a node waits at its start for a database that does not answer. Containers start
 /// together, and a database that recovers from a crash takes a while. After this time, the node

@@ -13,7 +13,7 @@ use std::time::Duration;
 use forebay_store::{Compaction, UnixMillis};
 
 use crate::node::Node;
-use crate::node::memory::{self, Resident};
+use crate::system::memory::{self, Resident};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
 
 /// Entries that are visited between two checks of the clock.

@@ -21,8 +21,8 @@ use tracing::warn;
 
 use crate::node::Node;
 use crate::node::evictions::Shares;
-use crate::node::memory;
 use crate::replication::{Replication, Shortage};
+use crate::system::memory;
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
 
 /// Entries that are evicted between two checks of the clock.
@@ -113,7 +113,7 @@ pub fn shortage(node: &Node, owner: NodeNumber) -> Option<Shortage> {
     // The changes of other owners fill this node's memory even if it has no clients.
     notify_if_short(node);
     let shares = shares(node, now).filter(|shares| shares.peers.contains(&owner))?;
-    Some(Shortage { bytes: excess / shares.owners(), scope: scope(node) })
+    Some(Shortage { bytes: excess / shares::owners(&shares), scope: scope(node) })
 }
 
 /// Evicts entries of this node's slots of which `peer` has replicas, to end the peer's shortage.
@@ -141,8 +141,8 @@ fn scope(node: &Node) -> EvictionScope {
 fn shares(node: &Node, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
     let member = node.member().filter(|_| !node.topology.load().is_alone())?;
     let mut shares = node.evictions.shares.lock();
-    if shares.is_outdated(now) {
-        *shares = Shares::count(node, scope(node), node.clock.unix_millis());
+    if shares::is_outdated(&shares, now) {
+        *shares = shares::count(node, scope(node), node.clock.unix_millis());
         if !shares.peers.is_empty() {
             member.replication.report_shortage();
         }

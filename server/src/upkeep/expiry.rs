@@ -7,7 +7,7 @@ use std::time::Duration;
 use forebay_store::{ExpiryShare, Garbage, UnixMillis};
 
 use crate::node::Node;
-use crate::node::clock::Instant;
+use crate::system::clock::Instant;
 use crate::upkeep::turns::{Pauses, TURN};
 
 /// Entries that are visited between two checks of the clock.

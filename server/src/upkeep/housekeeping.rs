@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::client::clients::Order;
-use crate::client::tracking::{self, listen};
 use crate::node::Node;
-use crate::node::memory;
+use crate::system::memory;
+use crate::tracking::{self, listen};
 use crate::upkeep::{eviction, expiry, resident};
 
 /// Time between two checks of memory and connections.
@@ -51,7 +51,7 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
             resident.run(node);
             expiry::notify_if_due(node, INTERVAL);
             eviction::notify_if_short(node);
-            node.tracking.shrink_table(node);
+            tracking::shrink_table(node);
             close_idle(node);
             close_stalled(node);
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use forebay_store::EvictionPolicy;
 
 use crate::node::Node;
-use crate::node::memory::{self, Resident};
+use crate::system::memory::{self, Resident};
 use crate::upkeep::compaction;
 use crate::upkeep::turns::TURN;
 

@@ -50,6 +50,18 @@ impl<'k> Key<'k> {
         Key { db: self.db, slot: self.slot, hash: self.hash, bytes: &[] }
     }
 
+    /// Reverses [`Self::without_name`].
+    pub(crate) fn with_name<'n>(self, bytes: &'n [u8]) -> Key<'n> {
+        Key { db: self.db, slot: self.slot, hash: self.hash, bytes }
+    }
+
+    /// True if both keys have the same name and database.
+    #[inline]
+    pub fn is_same(&self, other: &Key<'_>) -> bool {
+        (self.db, self.hash) == (other.db, other.hash)
+            && (std::ptr::eq(self.bytes, other.bytes) || self.bytes == other.bytes)
+    }
+
     /// The hash of the key's bytes. It is the same for one store only.
     #[inline]
     pub fn hash(&self) -> u64 {

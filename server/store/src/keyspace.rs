@@ -1,5 +1,6 @@
 //! A locked view of some slots, through which a command reads and changes keys.
 
+mod changed_keys;
 mod collections;
 mod errors;
 mod fills;
@@ -24,6 +25,8 @@ use crate::shard::{Lookup, Shard};
 use crate::store::Store;
 use crate::table::RecordPlace;
 
+pub use changed_keys::ChangedKeys;
+use changed_keys::Listing;
 pub use errors::{AddError, NotLoaded, UpdateError, WrongType};
 pub use fills::{Fill, FillOutcome, FillValue};
 use load_first::Loadable;
@@ -44,6 +47,7 @@ pub struct Keyspace<'s> {
     /// See [`Self::load_first`].
     is_loadable: Option<&'s Loadable<'s>>,
     changes: u64,
+    listing: Listing,
     forgot: bool,
     missed: bool,
     refresh_due: bool,
@@ -101,6 +105,7 @@ impl<'s> Keyspace<'s> {
             access: Access::default(),
             is_loadable: None,
             changes: 0,
+            listing: Listing::default(),
             forgot: false,
             missed: false,
             refresh_due: false,
@@ -110,6 +115,12 @@ impl<'s> Keyspace<'s> {
     /// The time at which the view was created. All deadlines are compared with it.
     pub fn now(&self) -> UnixMillis {
         self.now
+    }
+
+    /// True if all slots are locked.
+    pub fn holds_all(&self) -> bool {
+        (0..usize::from(crate::SLOTS) / self.store.placement().slots_per_shard())
+            .all(|number| self.shards.get(number).is_some())
     }
 
     /// The settings for reads through this view.
@@ -220,6 +231,7 @@ impl<'s> Keyspace<'s> {
         self.forgot |= forgot;
         self.changed(key, u64::from(existed));
         if forgot {
+            self.listing.note(key);
             self.announce(key);
         }
         existed
@@ -340,6 +352,9 @@ impl<'s> Keyspace<'s> {
     /// `changes`, the key's loads in progress become invalid ([`Shard::changed`]).
     fn changed(&mut self, key: &Key<'_>, changes: u64) {
         self.changes += changes;
+        if changes > 0 {
+            self.listing.note(key);
+        }
         self.shard_mut(key).changed(key, changes);
     }
 

@@ -76,8 +76,8 @@ pub use hash::{HashMut, HashRef, Pairs};
 pub use integer::{LONGEST_INTEGER, parse_integer};
 pub use key::Key;
 pub use keyspace::{
-    Access, AddError, Expiry, Fill, FillOutcome, FillValue, Keyspace, NotLoaded, OwnedEntry, Presence, SlotCursor,
-    Stamp, UpdateError, VisitedEntry, WrongType,
+    Access, AddError, ChangedKeys, Expiry, Fill, FillOutcome, FillValue, Keyspace, NotLoaded, OwnedEntry, Presence,
+    SlotCursor, Stamp, UpdateError, VisitedEntry, WrongType,
 };
 pub use list::{Elements, ListMut, ListRef};
 pub use loads::Fence;

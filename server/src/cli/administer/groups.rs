@@ -12,7 +12,7 @@ use forebay_origin::{
 
 use super::AdministerError;
 use crate::config::{Config, GroupsAction, is_setting};
-use crate::database::groups::{MAX_TEXT, differences};
+use crate::groups::{MAX_TEXT, differences};
 use crate::start::tables;
 
 /// Runs an action of `forebay groups` and prints the result.

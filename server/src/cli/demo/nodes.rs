@@ -14,8 +14,9 @@ use tokio::runtime::Handle;
 
 use crate::config::{ClusterConfig, ClusterRole, Config, IdentityConfig, ListenerConfig};
 use crate::node::Node;
-use crate::start::app::{App, Ports, StartError};
-use crate::telemetry::figures::Figures;
+use crate::report::figures::Figures;
+use crate::start::app::{App, Ports};
+use crate::start::error::StartError;
 
 /// The number of nodes.
 const NODES: usize = 3;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use forebay_cluster::topology::address;
 
+use crate::report::figures::Figures;
 use crate::start::app::Ports;
-use crate::telemetry::figures::Figures;
 
 /// The width of the progress bar in characters.
 const BAR: usize = 30;

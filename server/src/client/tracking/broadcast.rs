@@ -7,17 +7,17 @@ use bytes::Bytes;
 use crate::client::clients::id::ClientId;
 
 #[derive(Default)]
-pub(super) struct Prefixes(BTreeMap<Bytes, Vec<ClientId>>);
+pub(crate) struct Prefixes(BTreeMap<Bytes, Vec<ClientId>>);
 
 impl Prefixes {
-    pub(super) fn add(&mut self, prefix: &Bytes, client: ClientId) {
+    pub(crate) fn add(&mut self, prefix: &Bytes, client: ClientId) {
         let clients = self.0.entry(prefix.clone()).or_default();
         if !clients.contains(&client) {
             clients.push(client);
         }
     }
 
-    pub(super) fn remove(&mut self, client: ClientId) {
+    pub(crate) fn remove(&mut self, client: ClientId) {
         self.0.retain(|_, clients| {
             clients.retain(|other| *other != client);
             !clients.is_empty()
@@ -26,7 +26,7 @@ impl Prefixes {
 
     /// The connections that get an invalidation for the key, each with its matching prefix. The
     /// prefixes of one connection do not overlap, so no connection is listed twice.
-    pub(super) fn of(&self, key: &[u8]) -> Vec<(Bytes, ClientId)> {
+    pub(crate) fn of(&self, key: &[u8]) -> Vec<(Bytes, ClientId)> {
         let named = self.0.iter().filter(|(prefix, _)| key.starts_with(prefix));
         named.flat_map(|(prefix, clients)| clients.iter().map(|client| (prefix.clone(), *client))).collect()
     }
@@ -39,7 +39,7 @@ impl Prefixes {
         self.0.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

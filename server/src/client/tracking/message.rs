@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use crate::client::clients::id::ClientId;
 
 /// The first byte of a listening node's message. Forwarded requests, [`REVOKE`](crate::hot::REVOKE)
-/// and [`LOOK`](crate::database::freshness::meter::LOOK) begin with other bytes.
+/// and [`LOOK`](crate::freshness::meter::LOOK) begin with other bytes.
 pub const LISTEN: u8 = 0x81;
 
 const BEGIN: u8 = 1;
@@ -25,7 +25,7 @@ const EVERYTHING: u8 = 3;
 
 /// A request of a listening node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum SubscriptionRequest {
+pub(crate) enum SubscriptionRequest {
     /// Asks for a token, which identifies the listening node in its later messages. Also subscribes
     /// to the changes of all keys with these prefixes.
     Begin { prefixes: Vec<Bytes> },
@@ -34,29 +34,29 @@ pub(super) enum SubscriptionRequest {
     /// Asks for changes. The owner answers as soon as there is a change, or after
     /// [`SIGN_OF_LIFE`](super::subscribers::SIGN_OF_LIFE) without changes.
     Change { token: u64 },
-    /// Asks for the owner's progress ([`super::drain`]).
+    /// Asks for the owner's progress ([`crate::tracking::drain`]).
     Drain { token: u64 },
 }
 
 /// The answer to [`SubscriptionRequest::Drain`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Drained {
+pub(crate) struct Drained {
     /// The number of changes that the owner has queued for the token since it began.
-    pub(super) queued: u64,
-    pub(super) epoch: u64,
+    pub(crate) queued: u64,
+    pub(crate) epoch: u64,
 }
 
 /// A change that an owner reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Change {
-    pub(super) what: ChangedKeys,
+pub(crate) struct Change {
+    pub(crate) what: ChangedKeys,
     /// The id of the client that has made the change, if it is connected to the listening node and
     /// uses NOLOOP. This client gets no invalidation for the change. 0 if there is no such client.
-    pub(super) quiet: ClientId,
+    pub(crate) quiet: ClientId,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ChangedKeys {
+pub(crate) enum ChangedKeys {
     /// A key that was read through the listening node.
     Key(Bytes),
     /// A key that begins with one of the prefixes that the listening node has sent.
@@ -65,7 +65,7 @@ pub(super) enum ChangedKeys {
 }
 
 impl SubscriptionRequest {
-    pub(super) fn write(&self) -> BytesMut {
+    pub(crate) fn write(&self) -> BytesMut {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(LISTEN);
         match self {
@@ -91,7 +91,7 @@ impl SubscriptionRequest {
     }
 
     /// `None` if the message does not have the format of this version.
-    pub(super) fn read(mut content: Bytes) -> Option<SubscriptionRequest> {
+    pub(crate) fn read(mut content: Bytes) -> Option<SubscriptionRequest> {
         if content.len() < 2 || content.get_u8() != LISTEN {
             return None;
         }
@@ -108,20 +108,20 @@ impl SubscriptionRequest {
 }
 
 impl Drained {
-    pub(super) fn write(self) -> BytesMut {
+    pub(crate) fn write(self) -> BytesMut {
         let mut out = known();
         out.put_u64_le(self.queued);
         out.put_u64_le(self.epoch);
         out
     }
 
-    pub(super) fn read(mut answer: Bytes) -> Option<Drained> {
+    pub(crate) fn read(mut answer: Bytes) -> Option<Drained> {
         Some(Drained { queued: take_u64(&mut answer)?, epoch: take_u64(&mut answer)? })
     }
 }
 
 /// The answer to [`SubscriptionRequest::Begin`].
-pub(super) fn begun(token: u64) -> BytesMut {
+pub(crate) fn begun(token: u64) -> BytesMut {
     let mut out = known();
     out.put_u64_le(token);
     out
@@ -129,13 +129,13 @@ pub(super) fn begun(token: u64) -> BytesMut {
 
 /// The answer to [`SubscriptionRequest::Prefixes`], and to [`SubscriptionRequest::Change`] if there
 /// are no changes.
-pub(super) fn known() -> BytesMut {
+pub(crate) fn known() -> BytesMut {
     BytesMut::from(&[KNOWN][..])
 }
 
 /// The answer to a message whose token is unknown or has ended. Also the answer to
 /// [`SubscriptionRequest::Begin`] if the owner has too many listening nodes.
-pub(super) fn unknown() -> BytesMut {
+pub(crate) fn unknown() -> BytesMut {
     BytesMut::from(&[UNKNOWN][..])
 }
 
@@ -152,15 +152,15 @@ pub(super) fn put_change(out: &mut BytesMut, change: &Change) {
 
 /// The content of an answer after its first byte. `None` if the listening node has no valid token.
 /// Also `None` if the answer is empty, because then the owner could not read the message.
-pub(super) fn of_known(mut answer: Bytes) -> Option<Bytes> {
+pub(crate) fn of_known(mut answer: Bytes) -> Option<Bytes> {
     (answer.has_remaining() && answer.get_u8() == KNOWN).then_some(answer)
 }
 
-pub(super) fn take_token(mut answer: Bytes) -> Option<u64> {
+pub(crate) fn take_token(mut answer: Bytes) -> Option<u64> {
     take_u64(&mut answer).filter(|_| answer.is_empty())
 }
 
-pub(super) fn take_changes(mut answer: Bytes) -> Option<Vec<Change>> {
+pub(crate) fn take_changes(mut answer: Bytes) -> Option<Vec<Change>> {
     let mut all = Vec::new();
     while answer.has_remaining() {
         let kind = answer.get_u8();

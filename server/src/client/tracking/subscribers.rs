@@ -19,7 +19,7 @@ use super::{Reader, Writer};
 
 /// The longest time that the owner waits for a change before it answers a request for changes. An
 /// answer without changes shows the listening node that the owner is alive.
-pub(super) const SIGN_OF_LIFE: Duration = Duration::from_millis(500);
+pub(crate) const SIGN_OF_LIFE: Duration = Duration::from_millis(500);
 
 /// The token of a node ends if the node has not asked for changes for this long.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ pub struct Subscribers {
     last: AtomicU64,
 }
 
-pub(super) struct Subscriber {
+pub(crate) struct Subscriber {
     /// Identifies the node in the tracking table. It is the upper half of the token. No other
     /// subscriber gets the same number.
     number: u64,
@@ -70,11 +70,11 @@ struct Queue {
 const RANDOM_BITS: u32 = 32;
 
 impl Subscribers {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count.load(Relaxed) == 0
     }
 
-    pub(super) fn have_prefixes(&self) -> bool {
+    pub(crate) fn have_prefixes(&self) -> bool {
         self.have_prefixes.load(Relaxed)
     }
 
@@ -85,14 +85,14 @@ impl Subscribers {
     }
 
     /// Queues the change of a key for one listening node.
-    pub(super) fn notify(&self, number: u64, key: &Bytes, writer: Option<Writer>) {
+    pub(crate) fn notify(&self, number: u64, key: &Bytes, writer: Option<Writer>) {
         if let Some(one) = self.all.read().get(&number) {
             one.put(ChangedKeys::Key(key.clone()), writer);
         }
     }
 
     /// Queues the change of a key for all listening nodes that have sent a matching prefix.
-    pub(super) fn broadcast(&self, key: &Bytes, writer: Option<Writer>) {
+    pub(crate) fn broadcast(&self, key: &Bytes, writer: Option<Writer>) {
         if self.have_prefixes() {
             for one in self.all.read().values().filter(|one| one.wants(key)) {
                 one.put(ChangedKeys::OfPrefix(key.clone()), writer);
@@ -101,13 +101,13 @@ impl Subscribers {
     }
 
     /// Queues an invalidation of everything for all listening nodes.
-    pub(super) fn flushed(&self) {
+    pub(crate) fn flushed(&self) {
         for one in self.all.read().values() {
             one.put(ChangedKeys::Everything, None);
         }
     }
 
-    pub(super) fn begin(&self, prefixes: Vec<Bytes>, now: Instant) -> Option<u64> {
+    pub(crate) fn begin(&self, prefixes: Vec<Bytes>, now: Instant) -> Option<u64> {
         let mut all = self.all.write();
         all.retain(|_, one| !one.has_gone(now));
         let number = self.last.fetch_add(1, Relaxed) + 1;
@@ -122,7 +122,7 @@ impl Subscribers {
         has_room.then_some(token)
     }
 
-    pub(super) fn set_prefixes(&self, token: u64, prefixes: Vec<Bytes>) -> bool {
+    pub(crate) fn set_prefixes(&self, token: u64, prefixes: Vec<Bytes>) -> bool {
         let all = self.all.write();
         let Some(one) = all.get(&(token >> RANDOM_BITS)).filter(|one| one.token == token) else { return false };
         *one.prefixes.write() = prefixes;
@@ -130,12 +130,12 @@ impl Subscribers {
         true
     }
 
-    pub(super) fn find(&self, token: u64) -> Option<Arc<Subscriber>> {
+    pub(crate) fn find(&self, token: u64) -> Option<Arc<Subscriber>> {
         self.all.read().get(&(token >> RANDOM_BITS)).filter(|one| one.token == token).map(Arc::clone)
     }
 
     /// Removes the subscribers whose tokens have ended. True if there were any.
-    pub(super) fn clear_up(&self, now: Instant) -> bool {
+    pub(crate) fn clear_up(&self, now: Instant) -> bool {
         let mut all = self.all.write();
         let before = all.len();
         all.retain(|_, one| !one.has_gone(now));
@@ -170,7 +170,7 @@ impl Subscriber {
     }
 
     /// The number of changes since the token began.
-    pub(super) fn queued(&self) -> u64 {
+    pub(crate) fn queued(&self) -> u64 {
         self.queue.lock().total
     }
 
@@ -181,7 +181,7 @@ impl Subscriber {
 
     /// The answer to a request for changes. If there are none, waits for up to [`SIGN_OF_LIFE`].
     /// `None` if the queue was too long.
-    pub(super) async fn fetch(&self) -> Option<BytesMut> {
+    pub(crate) async fn fetch(&self) -> Option<BytesMut> {
         if let Some(answer) = self.fetch_now()? {
             return Some(answer);
         }

@@ -21,25 +21,25 @@ const READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Subscriptions {
     /// The tokens that identify this node's requests for changes. Each owner gives one. The map's
     /// keys are the owners' peer addresses.
-    pub(super) tokens: RwLock<HashMap<String, Token>>,
+    pub(crate) tokens: RwLock<HashMap<String, Token>>,
     /// The version of the clients' prefixes. It rises when the first client begins to track, and
     /// when a client names prefixes.
-    pub(super) wanted: AtomicU64,
-    pub(super) wants_more: Notify,
+    pub(crate) wanted: AtomicU64,
+    pub(crate) wants_more: Notify,
     /// The latest version (`wanted`) that all owners know.
-    pub(super) ready: watch::Sender<u64>,
+    pub(crate) ready: watch::Sender<u64>,
     /// A client has got its reply to CLIENT TRACKING before all owners knew the prefixes.
-    pub(super) is_late: AtomicBool,
+    pub(crate) is_late: AtomicBool,
 }
 
-pub(super) struct Token {
+pub(crate) struct Token {
     value: u64,
     /// The number of the owner's changes that this node has passed on to its clients.
-    pub(super) applied: watch::Sender<u64>,
+    pub(crate) applied: watch::Sender<u64>,
 }
 
 impl Token {
-    pub(super) fn new(value: u64) -> Token {
+    pub(crate) fn new(value: u64) -> Token {
         Token { value, applied: watch::Sender::new(0) }
     }
 }
@@ -59,12 +59,12 @@ impl Subscriptions {
     }
 
     /// The owner's token, and the number of its applied changes. The channel ends with the token.
-    pub(super) fn progress(&self, owner: &str) -> Option<(u64, watch::Receiver<u64>)> {
+    pub(crate) fn progress(&self, owner: &str) -> Option<(u64, watch::Receiver<u64>)> {
         self.tokens.read().get(owner).map(|token| (token.value, token.applied.subscribe()))
     }
 
     /// Notes that the first client has begun to track, or that a client has named prefixes.
-    pub(super) fn want_more(&self) {
+    pub(crate) fn want_more(&self) {
         self.wanted.fetch_add(1, Relaxed);
         self.wants_more.notify_one();
     }

@@ -15,11 +15,11 @@ use super::Reader;
 const SLOTS_OF_PART: u16 = 64;
 
 /// The readers of one key. Most keys have one.
-pub(super) type Readers = SmallVec<[Reader; 2]>;
+pub(crate) type Readers = SmallVec<[Reader; 2]>;
 
 /// The readers of each key, for a limited number of keys. As in Redis, keys with the same name in
 /// different databases share one entry.
-pub(super) struct TrackingTable {
+pub(crate) struct TrackingTable {
     parts: Box<[Mutex<TablePart>]>,
     keys: AtomicUsize,
     /// The number of readers, summed over all keys.
@@ -38,7 +38,7 @@ impl Default for TrackingTable {
 }
 
 impl TrackingTable {
-    pub(super) fn enter(&self, slot: u16, key: &[u8], reader: Reader) {
+    pub(crate) fn enter(&self, slot: u16, key: &[u8], reader: Reader) {
         let mut part = self.part(slot).lock();
         match part.get_mut(key) {
             Some(readers) if readers.contains(&reader) => return,
@@ -52,7 +52,7 @@ impl TrackingTable {
     }
 
     /// Removes a key, and returns its readers.
-    pub(super) fn take(&self, slot: u16, key: &[u8]) -> Readers {
+    pub(crate) fn take(&self, slot: u16, key: &[u8]) -> Readers {
         let readers = self.part(slot).lock().remove(key).unwrap_or_default();
         if !readers.is_empty() {
             self.forget(1, readers.len());
@@ -63,12 +63,12 @@ impl TrackingTable {
     /// Removes all keys of one slot, and returns them with their readers. A new topology can empty
     /// many slots, and this function is called for each one. So it searches only one part of the
     /// table.
-    pub(super) fn take_slot(&self, slot: u16) -> Vec<(Bytes, Readers)> {
+    pub(crate) fn take_slot(&self, slot: u16) -> Vec<(Bytes, Readers)> {
         self.take_of(self.part(slot), |other| other == slot)
     }
 
     /// Removes all keys of the given slots, and returns them with their readers.
-    pub(super) fn take_slots(&self, selects: impl Fn(u16) -> bool) -> Vec<(Bytes, Readers)> {
+    pub(crate) fn take_slots(&self, selects: impl Fn(u16) -> bool) -> Vec<(Bytes, Readers)> {
         self.parts.iter().flat_map(|part| self.take_of(part, &selects)).collect()
     }
 
@@ -86,7 +86,7 @@ impl TrackingTable {
     }
 
     /// Removes and returns one key if the table has more than `limit` keys. 0 stands for no limit.
-    pub(super) fn take_surplus(&self, limit: usize) -> Option<(Bytes, Readers)> {
+    pub(crate) fn take_surplus(&self, limit: usize) -> Option<(Bytes, Readers)> {
         if limit == 0 || self.keys() <= limit {
             return None;
         }
@@ -101,7 +101,7 @@ impl TrackingTable {
         None
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.take_slots(|_| true);
     }
 

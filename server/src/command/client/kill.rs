@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::super::call::{Call, Flow};
-use super::super::error::CommandError;
 use super::list::ClientType;
+use crate::call::{Call, Flow};
 use crate::client::clients::Client;
 use crate::client::clients::id::ClientId;
+use crate::error::CommandError;
 
 /// Selects the connections that match every filter.
 #[derive(Default)]

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_store::UnixMillis;
 
-use super::super::call::{Call, Flow};
-use super::super::error::CommandError;
 use super::super::table::Table;
 use super::tracking::redirect_of;
+use crate::call::{Call, Flow};
 use crate::client::clients::{Client, Order};
+use crate::error::CommandError;
 
 /// The type of a connection. No client is a replica or a master, because Forebay does not use
 /// Redis' replication.

@@ -1,8 +1,8 @@
 //! CLIENT PAUSE, CLIENT UNPAUSE and CLIENT UNBLOCK.
 
-use super::super::call::{Call, Flow};
-use super::super::error::CommandError;
+use crate::call::{Call, Flow};
 use crate::client::clients::Unblocked;
+use crate::error::CommandError;
 use crate::node::gates::PauseMode;
 
 pub(super) fn pause(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -26,7 +26,7 @@ pub(super) fn unblock(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         4 if call.is(3, "timeout") => Unblocked::AsTimeout,
         4 if call.is(3, "error") => Unblocked::WithError,
         4 => return Err(CommandError::text("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
-        _ => return Err(CommandError::subcommand_syntax(call)),
+        _ => return Err(call.subcommand_syntax()),
     };
     let id = call.integer(2)?;
     let client = u64::try_from(id).ok().and_then(|id| call.node.clients.get(id));
@@ -40,7 +40,7 @@ fn parse_mode(call: &Call<'_>) -> Result<PauseMode, CommandError> {
         4 if call.is(3, "write") => Ok(PauseMode::Writes),
         4 if call.is(3, "all") => Ok(PauseMode::All),
         4 => Err(CommandError::text("ERR CLIENT PAUSE mode must be WRITE or ALL")),
-        _ => Err(CommandError::subcommand_syntax(call)),
+        _ => Err(call.subcommand_syntax()),
     }
 }
 

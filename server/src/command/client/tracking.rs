@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 
-use super::super::call::{Call, Flow};
-use super::super::error::CommandError;
+use crate::call::options::OptionParser;
+use crate::call::{Call, Flow};
 use crate::client::clients::id::ClientId;
 use crate::client::tracking::{Mode, Reader, Terms, Tracks};
+use crate::error::CommandError;
+use crate::tracking;
 
 /// The options of CLIENT TRACKING.
 #[derive(Default)]
@@ -38,7 +40,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// Ends the tracking of the connection.
 pub(in crate::command) fn end(call: &mut Call<'_>) {
     if call.session.tracks.take().is_some() {
-        call.node.tracking.end(call.node, &call.session.client);
+        tracking::end(call.node, &call.session.client);
     }
 }
 
@@ -62,34 +64,30 @@ fn begin(call: &mut Call<'_>, options: Options) {
     prefixes.dedup();
     let Options { redirect, is_broadcasting, .. } = options;
     let terms = Terms { redirect, is_broadcasting, is_broken: false, prefixes };
-    call.node.tracking.begin(call.node, client, terms);
+    tracking::begin(call.node, client, terms);
     call.session.tracks = Some(Box::new(Tracks { reader: Reader::client(client.id), mode, caching, quiet }));
 }
 
 impl Options {
     fn parse(call: &Call<'_>) -> Result<Options, CommandError> {
         let mut options = Options::default();
-        let mut at = 3;
-        while at < call.args.len() {
-            let has_value = at + 1 < call.args.len();
-            if call.is(at, "redirect") && has_value {
-                at += 1;
+        let mut parser = OptionParser::new(call.args, 3);
+        while parser.has_more() {
+            if let Some(at) = parser.value("REDIRECT") {
                 options.set_redirect(call, at)?;
-            } else if call.is(at, "bcast") {
+            } else if parser.flag("BCAST") {
                 options.is_broadcasting = true;
-            } else if call.is(at, "optin") {
+            } else if parser.flag("OPTIN") {
                 options.opt_in = true;
-            } else if call.is(at, "optout") {
+            } else if parser.flag("OPTOUT") {
                 options.opt_out = true;
-            } else if call.is(at, "noloop") {
+            } else if parser.flag("NOLOOP") {
                 options.no_loop = true;
-            } else if call.is(at, "prefix") && has_value {
-                at += 1;
+            } else if let Some(at) = parser.value("PREFIX") {
                 options.prefixes.push(Bytes::copy_from_slice(call.arg(at)));
             } else {
                 return Err(CommandError::Syntax);
             }
-            at += 1;
         }
         Ok(options)
     }

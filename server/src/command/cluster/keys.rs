@@ -4,8 +4,8 @@
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::{Presence, SlotCursor};
 
-use crate::command::call::{Call, Flow};
-use crate::command::error::CommandError;
+use crate::call::{Call, Flow};
+use crate::error::CommandError;
 
 pub(super) fn count(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let slot = slot(call)?.ok_or(CommandError::text("ERR Invalid slot"))?;

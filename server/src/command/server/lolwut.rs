@@ -1,7 +1,7 @@
 //! LOLWUT: draws a forebay, the pool in front of a dam's intake. Every drawing is different.
 
-use super::super::call::{Call, Flow};
-use super::super::error::CommandError;
+use crate::call::{Call, Flow};
+use crate::error::CommandError;
 
 /// The default and the maximum number of columns.
 const COLUMNS: (usize, usize) = (66, 160);

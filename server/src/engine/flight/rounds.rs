@@ -10,11 +10,15 @@ use forebay_store::{Fence, FillOutcome, Key, Keyspace, UnixMillis};
 
 use super::admission::Candidate;
 use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
-use crate::database::freshness::{Freshness, Guard, Load, parts};
-use crate::engine::fill::{self, LoadOutcome};
 use crate::engine::gates;
-use crate::node::memory;
+use crate::freshness::fill::{self, LoadOutcome};
+use crate::freshness::parts;
+use crate::guards::Guard;
+use crate::node::freshness::Freshness;
+use crate::node::freshness::memory::Load;
 use crate::replication::Recorded;
+use crate::system::memory;
+use crate::upkeep::room::make_room;
 
 /// The most rounds of one flight. After the last round, the waiting requests get the result even if
 /// it is void, and each request decides if it may use it.
@@ -177,7 +181,7 @@ impl Inner {
         let bytes = value.map_or(0, Value::bytes) as u64;
         let candidate = Candidate { key_hash: key.hash(), bytes, is_awaited: flight.is_awaited.load(Relaxed) };
         self.admission.admits(candidate, maxmemory, memory::used)
-            && gates::make_room(&self.node, now)
+            && make_room(&self.node, now)
             && gates::may_store(&self.node, value)
     }
 
@@ -247,7 +251,7 @@ impl Inner {
 
     /// True if a load has seen every change of its key that was reported to this node. The node
     /// forgets old changes, so the load must also be new enough to have seen those
-    /// ([`crate::database::freshness`]). Call it under the lock of the key's shard.
+    /// ([`crate::freshness`]). Call it under the lock of the key's shard.
     fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
         let Freshness { memory, guards, .. } = &self.node.freshness;
         let (load, now) = (Load { loaded, began }, Instant::now());

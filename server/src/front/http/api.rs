@@ -42,9 +42,9 @@ use forebay_resp::{Args, Reply};
 
 use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Connection;
+use crate::call::permission::DISABLED;
 use crate::client::clients::Client;
 use crate::client::session::{self, Session};
-use crate::engine::gates::DISABLED;
 use crate::engine::{Engine, unsure};
 
 /// How long a client may take to send a value.

@@ -8,10 +8,10 @@ use axum::http::StatusCode;
 use forebay_cluster::SLOT_COUNT;
 
 use super::console;
-use crate::cluster::{Member, Participant};
 use crate::engine::Engine;
+use crate::member::{Member, Participant};
 use crate::node::Node;
-use crate::telemetry::overview;
+use crate::report::overview;
 
 /// 200 while the node serves, 503 while it drains. While the node starts, its port is open, but
 /// requests wait. A database that is down does not change the status, because the node still

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use crate::start::tls::{HANDSHAKE, TlsAcceptor};
+use crate::front::tls::{HANDSHAKE, TlsAcceptor};
 
 /// While a listener has at most this many connections without a running request, a new one stays
 /// open after its request.

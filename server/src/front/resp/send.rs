@@ -27,7 +27,7 @@ use super::connection::{End, TURN_BYTES};
 use crate::client::clients::{Client, Order};
 use crate::client::session::Session;
 use crate::engine::{Engine, unsure};
-use crate::node::memory;
+use crate::system::memory;
 
 /// The most bytes of replies that are written without waiting for a turn.
 const SMALL_REPLY_BYTES: usize = 64 * 1024;

@@ -24,14 +24,12 @@ use super::scheduler::{Scheduler, Spawner};
 use super::send::unless_killed;
 use super::socket::{ClientSocket, Socket};
 use crate::client::session::Session;
-use crate::database::freshness::parts;
-use crate::database::groups;
 use crate::engine::Engine;
-use crate::start::tls::{HANDSHAKE, TlsAcceptor};
-use crate::upkeep::compaction;
-use crate::upkeep::eviction;
+use crate::freshness::{parts, sweep};
+use crate::front::tls::{HANDSHAKE, TlsAcceptor};
 use crate::upkeep::expiry::expire;
 use crate::upkeep::turns::FIRST_WORKER;
+use crate::upkeep::{compaction, eviction};
 
 /// The most accepted connections that may wait for one worker.
 const MAX_WAITING: usize = 1024;
@@ -160,7 +158,7 @@ async fn run_background_work(worker: &Worker) -> Infallible {
         never = expiring => never,
         never = compaction::compact(node) => never,
         never = eviction::evict(node) => never,
-        never = groups::revalidate_slots(node) => never,
+        never = sweep::revalidate_slots(node) => never,
         never = parts::purge(node) => never,
     }
 }

@@ -10,27 +10,16 @@ use bytes::Bytes;
 use forebay_cluster::state::{Change, ClusterId, ClusterState, Description, Incarnation, Placement};
 use forebay_cluster::{NodeId, NodeNumber, slot_of};
 use forebay_resp::Args;
-use forebay_store::{Expiry, Garbage, Key, Keyspace, Store, StoreConfig, UnixMillis};
+use forebay_store::{Expiry, Garbage, Keyspace, Store, StoreConfig, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::command::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
-use crate::replication::{Duty, Feed, Host, Recorded, Replication, Shortage, Write};
+use crate::changes::Changes;
+use crate::replication::{Duty, Feed, Host, Recorded, Replication, Shortage};
 
 /// The time that all clocks show at first.
 pub(super) const START: UnixMillis = 1_000_000_000_000;
-
-const ONE: &[KeySpec] = &[KeySpec::one(KeyUse::RW)];
-const ALL: &[KeySpec] = &[KeySpec::range(KeyUse::RW, 1, -1, 1)];
-pub(super) static SET: Spec = Spec::new("set", 3, Flags::WRITE, Categories::STRING).keys(ONE);
-pub(super) static APPEND: Spec = Spec::new("append", 3, Flags::WRITE, Categories::STRING).keys(ONE);
-pub(super) static SETRANGE: Spec = Spec::new("setrange", 4, Flags::WRITE, Categories::STRING).keys(ONE);
-pub(super) static HSET: Spec = Spec::new("hset", 4, Flags::WRITE, Categories::HASH).keys(ONE);
-pub(super) static EXPIRE: Spec = Spec::new("pexpire", 3, Flags::WRITE, Categories::KEYSPACE).keys(ONE);
-const PAIRS: &[KeySpec] = &[KeySpec::range(KeyUse::OW, 1, -1, 2)];
-pub(super) static MSET: Spec = Spec::new("mset", -3, Flags::WRITE, Categories::STRING).keys(PAIRS);
-pub(super) static DEL: Spec = Spec::new("del", -2, Flags::WRITE, Categories::KEYSPACE).keys(ALL);
 
 pub(super) struct Node {
     pub(super) number: NodeNumber,
@@ -116,17 +105,15 @@ impl Node {
     }
 
     /// Runs a command and sends its changes to the replicas, as the engine does.
-    pub(super) fn execute(&self, spec: &'static Spec, db: u16, args: &[&[u8]]) -> Recorded {
-        let args = Args::from(args);
-        let positions = spec.key_positions(args).unwrap();
-        let names = positions.iter().map(|at| &args[*at as usize]);
-        let keys: Vec<Key<'_>> = names.map(|name| self.store.key(db, slot_of(name), name)).collect();
-        let mut keyspace = self.store.lock_slots(keys.iter().map(Key::slot), self.now());
+    pub(super) fn execute(&self, db: u16, args: &[&[u8]]) -> Recorded {
+        let (args, mut changes) = (Args::from(args), Changes::default());
+        let first = self.store.key(db, slot_of(&args[1]), &args[1]);
+        let mut keyspace = self.store.lock_all(self.now());
+        keyspace.list_changes(None);
         run_command(&self.store, &mut keyspace, db, args);
-        match keyspace.has_changed() {
-            true => self.replication.record(&mut keyspace, &Write { spec, args, keys: &keys, replayed: &[] }),
-            false => Recorded::default(),
-        }
+        let has_one_key = !matches!(&args[0], b"mset" | b"del");
+        changes.end_command("test", keyspace.take_changed_keys(None), has_one_key.then_some((args, &first)));
+        self.replication.record(&mut keyspace, &mut changes.list())
     }
 
     pub(super) fn owns(&self, slot: u16) -> bool {

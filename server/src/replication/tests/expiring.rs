@@ -11,8 +11,8 @@ async fn with_expiring_string() -> TestCluster {
     let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(KEY));
     cluster.settle(&[slot]).await;
     let owner = cluster.owner(slot);
-    owner.execute(&SET, 0, &[b"set", KEY, &[b'x'; 100_000]]);
-    owner.execute(&EXPIRE, 0, &[b"pexpire", KEY, b"1000"]);
+    owner.execute(0, &[b"set", KEY, &[b'x'; 100_000]]);
+    owner.execute(0, &[b"pexpire", KEY, b"1000"]);
     cluster.settle(&[slot]).await;
     cluster
 }
@@ -22,7 +22,7 @@ fn the_command_is_sent_and_not_the_value() {
     run(async {
         let (mut cluster, slot) = (with_expiring_string().await, slot_of(KEY));
         let (owner, replica) = (cluster.owner(slot), cluster.other(slot));
-        owner.execute(&APPEND, 0, &[b"append", KEY, b"y"]);
+        owner.execute(0, &[b"append", KEY, b"y"]);
         let queued = owner.replication.peer(replica.number).expect("a peer").outbox.queued();
         assert!((1..1_000).contains(&queued), "{queued} bytes");
         cluster.settle(&[slot]).await;
@@ -37,7 +37,7 @@ fn a_replica_on_which_the_key_has_expired_early_gets_a_full_sync() {
         let (mut cluster, slot) = (with_expiring_string().await, slot_of(KEY));
         let (owner, replica) = (cluster.owner(slot), cluster.other(slot));
         replica.store.expire_step(&mut ExpiryShare::whole(), START + 1_000, usize::MAX, &mut Garbage::default());
-        owner.execute(&APPEND, 0, &[b"setrange", KEY, b"99999", b"y"]);
+        owner.execute(0, &[b"setrange", KEY, b"99999", b"y"]);
         cluster.settle(&[slot]).await;
         assert_eq!(replica.replication.counts().repaired.load(Relaxed), 1);
     });

@@ -3,7 +3,6 @@
 
 use forebay_cluster::state::{Change, Placement};
 
-use super::cluster::MSET;
 use super::*;
 
 /// The values of a pair of keys in different slots, which are always written together.
@@ -19,7 +18,7 @@ fn read_pair(cluster: &TestCluster, tags: [&str; 2], number: usize) -> [Option<V
 
 fn write_pair(owner: &Node, tags: [&str; 2], number: usize, value: &[u8]) -> Recorded {
     let [one, other] = tags.map(|tag| format!("{tag}{number}").into_bytes());
-    owner.execute(&MSET, 0, &[b"mset", &one, value, &other, value])
+    owner.execute(0, &[b"mset", &one, value, &other, value])
 }
 
 #[test]

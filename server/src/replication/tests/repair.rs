@@ -1,9 +1,7 @@
 //! A replica that was complete still counts as in sync during a later full sync. So acknowledged
 //! writes must survive the owner's death at that time.
 
-use super::cluster::SETRANGE;
 use super::*;
-use crate::command::spec::Spec;
 
 /// A write. `is_held` is true once a replica has it, because a client may then have got an
 /// acknowledgement.
@@ -32,18 +30,18 @@ impl Scene {
     }
 
     fn write(&mut self, value: &[u8]) {
-        self.execute(&SET, &[value]);
+        self.execute("set", &[value]);
     }
 
     /// Creates a large value by a short command, which the replicas run as well.
     fn write_by_command(&mut self) {
-        self.execute(&SETRANGE, &[b"5000", b"v"]);
+        self.execute("setrange", &[b"5000", b"v"]);
     }
 
     /// Runs a command on a new key.
-    fn execute(&mut self, spec: &'static Spec, rest: &[&[u8]]) {
+    fn execute(&mut self, command: &str, rest: &[&[u8]]) {
         let key = format!("{{a}}{}", self.written.len()).into_bytes();
-        let recorded = self.owner.execute(spec, 0, &[&[spec.name.as_bytes(), &key], rest].concat());
+        let recorded = self.owner.execute(0, &[&[command.as_bytes(), &key], rest].concat());
         self.written.push(Write { key, recorded, is_held: false });
     }
 
@@ -232,8 +230,8 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
         let (owner, slot) = (Arc::clone(&scene.owner), scene.slot);
         // The first write makes the replicas fall far behind. The second makes the entry small
         // again, because slots with large values get no digest.
-        owner.execute(&SET, 0, &[b"set", b"{a}large", &vec![b'v'; 9 << 20]]);
-        owner.execute(&SET, 0, &[b"set", b"{a}large", b"v"]);
+        owner.execute(0, &[b"set", b"{a}large", &vec![b'v'; 9 << 20]]);
+        owner.execute(0, &[b"set", b"{a}large", b"v"]);
         let key = owner.store.key(0, slot, b"{a}filled");
         let mut keyspace = owner.store.lock(slot, START);
         assert!(owner.replication.log(slot).lock().is_pressed());

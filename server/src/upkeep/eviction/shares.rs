@@ -33,49 +33,47 @@ struct Share {
     bytes: usize,
 }
 
-impl Shares {
-    pub(super) fn count(node: &Node, scope: EvictionScope, now: UnixMillis) -> Shares {
-        let topology = node.topology.load();
-        let mut shares = vec![Share::default(); topology.nodes().len()];
-        for slot in (0..SLOT_COUNT).filter(|slot| node.roles.get(*slot) != Role::Away) {
-            if let Some(owner) = topology.owner_index(slot) {
-                shares[owner].slots += 1;
-            }
+pub(super) fn count(node: &Node, scope: EvictionScope, now: UnixMillis) -> Shares {
+    let topology = node.topology.load();
+    let mut shares = vec![Share::default(); topology.nodes().len()];
+    for slot in (0..SLOT_COUNT).filter(|slot| node.roles.get(*slot) != Role::Away) {
+        if let Some(owner) = topology.owner_index(slot) {
+            shares[owner].slots += 1;
         }
-        node.store.weigh_evictable(scope, &mut |slot, bytes| {
-            if let Some(owner) = topology.owner_index(slot) {
-                shares[owner].bytes += bytes;
-            }
-        });
-        Shares::of(&topology, &shares, now)
     }
-
-    /// `shares` is in the order of the topology's nodes.
-    fn of(topology: &Topology, shares: &[Share], now: UnixMillis) -> Shares {
-        let most = shares.iter().map(Share::per_slot).fold(0.0, f64::max);
-        let mut result = Shares { counted_at: now, ..Shares::default() };
-        for (owner, share) in topology.nodes().iter().zip(shares).filter(|(_, share)| share.bytes > 0) {
-            let evicts = share.per_slot() >= most * NEARLY;
-            if Some(owner.number) == topology.number_here() {
-                (result.is_own_turn, result.has_own) = (evicts, true);
-            } else if evicts {
-                result.peers.push(owner.number);
-            }
+    node.store.weigh_evictable(scope, &mut |slot, bytes| {
+        if let Some(owner) = topology.owner_index(slot) {
+            shares[owner].bytes += bytes;
         }
-        // If no peer can make room, writes must not wait for one.
-        result.is_own_turn |= result.peers.is_empty();
-        result
-    }
+    });
+    of(&topology, &shares, now)
+}
 
-    pub(super) fn is_outdated(&self, now: UnixMillis) -> bool {
-        // A request's time may be a little older than the count. A clock can also be set back.
-        now >= self.counted_at + LIFETIME || now < self.counted_at - SET_BACK
+/// `shares` is in the order of the topology's nodes.
+fn of(topology: &Topology, shares: &[Share], now: UnixMillis) -> Shares {
+    let most = shares.iter().map(Share::per_slot).fold(0.0, f64::max);
+    let mut result = Shares { counted_at: now, ..Shares::default() };
+    for (owner, share) in topology.nodes().iter().zip(shares).filter(|(_, share)| share.bytes > 0) {
+        let evicts = share.per_slot() >= most * NEARLY;
+        if Some(owner.number) == topology.number_here() {
+            (result.is_own_turn, result.has_own) = (evicts, true);
+        } else if evicts {
+            result.peers.push(owner.number);
+        }
     }
+    // If no peer can make room, writes must not wait for one.
+    result.is_own_turn |= result.peers.is_empty();
+    result
+}
 
-    /// The number of owners that should evict.
-    pub(super) fn owners(&self) -> u64 {
-        self.peers.len() as u64 + u64::from(self.is_own_turn)
-    }
+pub(super) fn is_outdated(shares: &Shares, now: UnixMillis) -> bool {
+    // A request's time may be a little older than the count. A clock can also be set back.
+    now >= shares.counted_at + LIFETIME || now < shares.counted_at - SET_BACK
+}
+
+/// The number of owners that should evict.
+pub(super) fn owners(shares: &Shares) -> u64 {
+    shares.peers.len() as u64 + u64::from(shares.is_own_turn)
 }
 
 impl Share {

@@ -82,7 +82,7 @@ impl Keyspace<'_> {
         given: G,
         change: impl FnOnce(&mut Entry, G) -> Edited<R>,
     ) -> Result<R, G> {
-        let Keyspace { store, shards, now, changes, .. } = self;
+        let Keyspace { store, shards, now, changes, listing, .. } = self;
         let shard = locked(shards, store, key);
         let settings = store.settings();
         let context = AccessContext { now: *now, settings, seed: shard.counters.changes };
@@ -96,6 +96,7 @@ impl Keyspace<'_> {
         })?;
         if edited.changed {
             *changes += 1;
+            listing.note(key);
             shard.changed(key, 1);
         }
         Ok(edited.result)

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest, Sha256};
 
 use crate::node::Node;
-use crate::telemetry::overview::{self, Cell, Health, Note, Section};
+use crate::report::overview::{self, Cell, Health, Note, Section};
 
 static STYLE: &str = include_str!("page.css");
 static SCRIPT: &str = include_str!("page.js");

@@ -1,0 +1,16 @@
+//! How a node or a frontend takes part in its cluster: its connections to other nodes, and its
+//! reactions to new states of the cluster.
+//!
+//! Raft agrees on a [`ClusterState`](forebay_cluster::ClusterState). [`follow`] applies each new
+//! state to the node. The tasks in [`duties`] do the work that a state assigns to this node: they
+//! hand slots over, and report how up to date its replicas are when a slot has no owner.
+
+pub(crate) mod claims;
+pub mod duties;
+pub(crate) mod follow;
+pub mod health;
+pub mod replication;
+pub(crate) mod revoking;
+pub mod survivor;
+
+pub use follow::follow;

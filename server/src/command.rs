@@ -1,0 +1,65 @@
+//! The Redis commands. Each family has a file, with its rows of the command table at the top.
+
+pub mod argument;
+mod hash;
+pub(crate) mod key;
+mod list;
+mod set;
+mod sorted_set;
+mod string;
+pub mod table;
+pub(crate) mod transaction;
+
+pub(crate) mod blocking;
+mod client;
+mod cluster;
+mod connection;
+mod elements;
+mod forebay;
+pub mod pubsub;
+mod random;
+pub(crate) mod server;
+pub(crate) mod statistics;
+
+use crate::call::spec::Spec;
+
+/// The rows of all families.
+pub(crate) static FAMILIES: &[&[Spec]] = &[
+    transaction::atomic::TABLE,
+    string::bitfield::TABLE,
+    string::bitmaps::TABLE,
+    blocking::TABLE,
+    client::TABLE,
+    cluster::TABLE,
+    server::config::TABLE,
+    connection::TABLE,
+    key::databases::TABLE,
+    server::debug::TABLE,
+    key::expiry::TABLE,
+    forebay::TABLE,
+    server::function::TABLE,
+    hash::TABLE,
+    server::info::TABLE,
+    server::introspection::TABLE,
+    key::TABLE,
+    server::latency::TABLE,
+    string::lcs::TABLE,
+    list::TABLE,
+    server::memory::TABLE,
+    string::numbers::TABLE,
+    key::object::TABLE,
+    pubsub::TABLE,
+    server::replicas::TABLE,
+    key::scan::TABLE,
+    server::TABLE,
+    set::algebra::TABLE,
+    set::TABLE,
+    server::slowlog::TABLE,
+    key::sort::TABLE,
+    sorted_set::algebra::TABLE,
+    sorted_set::ranges::TABLE,
+    sorted_set::TABLE,
+    string::TABLE,
+    string::substrings::TABLE,
+    transaction::TABLE,
+];

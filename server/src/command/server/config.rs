@@ -1,0 +1,197 @@
+//! CONFIG: reads and changes parameters while the server runs.
+
+mod checks;
+mod encodings;
+mod kind;
+mod parameter;
+mod parameters;
+
+use std::collections::HashSet;
+
+use forebay_resp::Args;
+
+use crate::call::spec::{Categories, Flags, Positions, Spec};
+use crate::call::{Call, Flow};
+use crate::client::session::EntryPort;
+use crate::command::argument::glob;
+use crate::command::table::help;
+use crate::error::CommandError;
+use crate::node::Node;
+use kind::Value;
+use parameter::{Access, Parameter};
+
+const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
+
+pub(crate) const TABLE: &[Spec] = &[Spec::new("config", -2, Flags::empty(), Categories::empty())
+    .subcommands(&[
+        Spec::new("get", -3, ADMIN, Categories::empty()).on_node(get).docs(
+            "server",
+            "2.0.0",
+            "O(N) when N is the number of configuration parameters provided",
+            "Returns the values of parameters.",
+            "parameter [parameter ...]",
+        ),
+        help::row(Categories::empty(), "server", "5.0.0"),
+        Spec::new("resetstat", 2, ADMIN, Categories::empty()).on_node(reset_statistics).docs(
+            "server",
+            "2.0.0",
+            "O(1)",
+            "Resets the statistics that INFO reports.",
+            "",
+        ),
+        Spec::new("rewrite", 2, ADMIN, Categories::empty())
+            .on_node(rewrite)
+            .differs("Always refused: the server never changes its configuration file.")
+            .docs("server", "2.8.0", "O(1)", "Writes the current parameters to the configuration file.", ""),
+        Spec::new("set", -4, ADMIN.union(Flags::SPLITS_TRANSACTION), Categories::empty())
+            .on_node(set)
+            .secrets(secrets_of_set)
+            .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+            .differs(
+                "Parameters of features that Forebay does not have are accepted without effect. A value that \
+                 promises one of these features, such as `appendonly yes`, is refused.",
+            )
+            .docs(
+                "server",
+                "2.0.0",
+                "O(N) when N is the number of configuration parameters provided",
+                "Changes parameters. If one of them is refused, none is changed.",
+                "parameter value [parameter value ...]",
+            ),
+    ])
+    .docs("server", "2.0.0", "Depends on subcommand.", "Reads and changes parameters while the server runs.", "")];
+
+/// Returns the parameters that match. A name without a wildcard is returned in the client's
+/// spelling.
+fn get(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let mut seen = HashSet::new();
+    let mut found = Vec::new();
+    for pattern in call.args.iter().skip(2) {
+        for (name, parameter) in matching(pattern) {
+            if seen.insert(name.to_ascii_lowercase()) {
+                found.push((name, parameter));
+            }
+        }
+    }
+    let port = call.session.entry_port;
+    call.reply.map(found.len());
+    for (name, parameter) in found {
+        call.reply.bulk(&name);
+        call.reply.bulk(parameter.read(call.node, port).as_bytes());
+    }
+    Ok(Flow::Continue)
+}
+
+fn matching(pattern: &[u8]) -> Vec<(Vec<u8>, &'static Parameter)> {
+    if !pattern.iter().any(|byte| b"[*?".contains(byte)) {
+        return parameters::find(pattern).map(|parameter| (pattern.to_vec(), parameter)).into_iter().collect();
+    }
+    let pattern = pattern.to_ascii_lowercase();
+    parameters::all()
+        .filter(|parameter| parameter.access != Access::Hidden)
+        .flat_map(|parameter| parameter.names().map(move |name| (name, parameter)))
+        .filter(|(name, _)| glob::matches(&pattern, name.as_bytes()))
+        .map(|(name, parameter)| (name.as_bytes().to_vec(), parameter))
+        .collect()
+}
+
+/// Changes all of the parameters or none. It looks up all names first, then parses all values, and
+/// only then changes anything.
+fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    if !call.args.len().is_multiple_of(2) {
+        return Err(CommandError::Syntax);
+    }
+    let named = find_all(call)?;
+    let mut changes = Vec::with_capacity(named.len());
+    for (parameter, text) in named {
+        let value = parameter.kind.parse(&text).map_err(|refusal| failed(parameter.name, &refusal))?;
+        if parameter.name == "maxmemory" && call.node.is_frontend() && value.size() > 0 {
+            // A frontend only forwards requests to nodes, and has nothing to evict. So above a
+            // limit, it would refuse writes instead of forwarding them.
+            return Err(failed(parameter.name, &"a frontend holds no data"));
+        }
+        changes.push((parameter, value));
+    }
+    apply(call, &changes)?;
+    call.reply.ok();
+    Ok(Flow::Continue)
+}
+
+fn find_all(call: &Call<'_>) -> Result<Vec<(&'static Parameter, String)>, CommandError> {
+    let mut found: Vec<(&Parameter, String)> = Vec::new();
+    for at in (2..call.args.len()).step_by(2) {
+        let parameter = parameters::find(call.arg(at)).ok_or_else(|| unknown(&call.text(at)))?;
+        match parameter.access {
+            Access::Immutable => return Err(failed(&call.text(at), &"can't set immutable config")),
+            Access::Protected => return Err(failed(&call.text(at), &"can't set protected config")),
+            Access::Open | Access::Secret | Access::Hidden => {}
+        }
+        if found.iter().any(|(other, _)| other.name == parameter.name) {
+            return Err(failed(&call.text(at), &"duplicate parameter"));
+        }
+        found.push((parameter, call.text(at + 1)));
+    }
+    Ok(found)
+}
+
+/// Makes the changes. If one is refused, the earlier ones are undone.
+fn apply(call: &Call<'_>, changes: &[(&Parameter, Value)]) -> Result<(), CommandError> {
+    let port = call.session.entry_port;
+    let before: Vec<_> =
+        changes.iter().map(|(parameter, _)| parameter.kind.parse(&parameter.read(call.node, port))).collect();
+    for (done, (parameter, value)) in changes.iter().enumerate() {
+        if let Err(refusal) = parameter.write(call.node, port, value) {
+            for ((parameter, _), old) in changes[..done].iter().zip(&before) {
+                if let Ok(old) = old {
+                    // This value was valid a moment ago, so it is not refused now.
+                    let _held = parameter.write(call.node, port, old);
+                }
+            }
+            return Err(failed(parameter.name, &refusal));
+        }
+    }
+    Ok(())
+}
+
+fn unknown(name: &str) -> CommandError {
+    CommandError::from(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"))
+}
+
+fn failed(name: &str, reason: &dyn std::fmt::Display) -> CommandError {
+    CommandError::from(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
+}
+
+fn secrets_of_set(args: Args<'_>) -> Positions {
+    let is_secret = |at: &usize| parameters::find(&args[*at]).is_some_and(|found| found.access == Access::Secret);
+    (2..args.len().saturating_sub(1)).step_by(2).filter(is_secret).map(|at| at as u32 + 1).collect()
+}
+
+fn reset_statistics(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    call.node.telemetry.reset();
+    call.node.store.reset_counters();
+    call.node.clients.reset_counters();
+    call.node.reclaimer.reset();
+    call.reply.ok();
+    Ok(Flow::Continue)
+}
+
+/// Always fails. The configuration file belongs to the operator: it is TOML with comments and
+/// groups, and often read-only in a container.
+fn rewrite(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    Err(match call.node.identity.config_file {
+        None => CommandError::text("ERR The server is running without a config file"),
+        Some(_) => CommandError::text("ERR Rewriting config file: this server never changes its configuration file"),
+    })
+}
+
+/// Gives `to` each parameter that `CONFIG SET` has changed on `from`. Both nodes have started with
+/// the same configuration.
+pub(crate) fn copy_parameters(from: &Node, to: &Node) {
+    for parameter in parameters::all() {
+        let text = parameter.read(from, EntryPort::Open);
+        if let Some(value) = parameter.kind.parse(&text).ok().filter(|_| text != parameter.read(to, EntryPort::Open)) {
+            // A refused parameter is a fact about the node, such as its port.
+            let _refused = parameter.write(to, EntryPort::Open, &value);
+        }
+    }
+}

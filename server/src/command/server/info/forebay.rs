@@ -1,0 +1,209 @@
+//! The section `# Forebay`: loads, freshness, writes to the origin, replication, hot keys, groups
+//! and databases.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use forebay_origin::{BreakerState, FeedState, OriginStatus, Role};
+
+use super::Report;
+use crate::hot::Hot;
+use crate::node::freshness::Freshness;
+use crate::node::freshness::meter::{AGES, Place, Verdict};
+
+pub(super) fn forebay(report: &mut Report<'_>) {
+    let counts = &report.node.telemetry.loads;
+    let store = report.node.store.counters();
+    let status = report.node.origin.as_ref().map(|origin| origin.status());
+    report.fields([
+        ("loads", counts.loads.load(Relaxed)),
+        ("coalesced", counts.coalesced.load(Relaxed)),
+        ("batched", status.as_ref().map_or(0, batched)),
+        ("fenced_fills", store.fenced_fills),
+        ("absent_hits", store.absent_hits),
+        ("stale_served", store.stale_served),
+        ("refreshed", counts.refreshed.load(Relaxed)),
+        ("failed_loads", counts.failed.load(Relaxed)),
+        ("waiting", counts.waiting.load(Relaxed)),
+        ("feed_lag_ms", report.node.freshness.lag_ms()),
+    ]);
+    freshness(report);
+    meter(report);
+    writes(report);
+    if let Some(cluster) = &report.node.cluster {
+        report.field("forwarded_requests", cluster.forwarded.load(Relaxed));
+    }
+    if let Some(member) = report.node.member() {
+        let counts = member.replication.counts();
+        report.fields([
+            ("effects_recorded", counts.recorded.load(Relaxed)),
+            ("effects_carried_out", counts.carried_out.load(Relaxed)),
+            ("slots_sent_whole", counts.slots_sent.load(Relaxed)),
+            ("copies_repaired", counts.repaired.load(Relaxed)),
+            ("feeds_cut_off", counts.cut_off.load(Relaxed)),
+        ]);
+        let Hot { grants, copies } = &member.hot;
+        report.fields([
+            ("hot_keys", grants.hot_keys()),
+            ("hot_grants", grants.given()),
+            ("hot_take_backs", grants.taken_back()),
+            ("hot_copies", copies.keys()),
+            ("hot_copies_served", copies.served()),
+        ]);
+    }
+    groups(report);
+    if let Some(status) = status {
+        origin(report, &status);
+    }
+}
+
+/// The effects of changes in the database, and the state of the change feeds. Only the feed leader,
+/// the node that reads these feeds, reports their state.
+fn freshness(report: &mut Report<'_>) {
+    let Freshness { counts, delays, parts, .. } = &report.node.freshness;
+    report.fields([
+        ("changed_keys", counts.changed.load(Relaxed)),
+        ("invalidated_entries", counts.dropped.load(Relaxed)),
+        ("survived_changes", counts.survived.load(Relaxed)),
+        ("late_fills", counts.late.load(Relaxed)),
+        ("reverse_lookups", counts.lookups.load(Relaxed)),
+        ("reverse_lookups_failed", counts.failed_lookups.load(Relaxed)),
+        ("keys_indexed_by_part", parts.size() as u64),
+        ("change_delay_p50_us", delays.quantile(0.5)),
+        ("change_delay_p99_us", delays.quantile(0.99)),
+        ("change_delay_max_us", delays.quantile(1.0)),
+    ]);
+    let unfollowed = report.node.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
+    report.field("unfollowed_groups", unfollowed);
+    if let Some(bytes) = report.node.freshness.leftover_bytes() {
+        report.field("feed_wal_retained_bytes", bytes);
+    }
+    for (feed, status) in report.node.freshness.feeds() {
+        let mut write =
+            |name: &str, value: &dyn std::fmt::Display| report.field(&format!("feed_{}{name}", feed.as_str()), value);
+        write("", &status.state.as_str());
+        write("_retained_bytes", &status.retained_bytes);
+        write("_transactions", &status.counts.transactions);
+        write("_lag_messages", &status.lag_messages);
+        write("_gaps", &status.counts.gaps);
+        write("_unreadable", &status.counts.unreadable);
+        write("_unmapped", &status.counts.unmapped);
+        write("_null_keys", &status.counts.null_keys);
+        write("_untold_keys", &status.counts.untold_keys);
+        write("_interruptions", &status.counts.interruptions);
+        write("_syncs", &status.counts.barriers);
+        let is_working = status.state == FeedState::Following && status.excluded.is_empty();
+        let fault = status.faults.first().map(|fault| if is_working { fault.as_warning() } else { fault.to_string() });
+        write("_fault", &fault.unwrap_or_default());
+        write("_last_error", &status.last_error);
+    }
+}
+
+/// The results of the freshness meter ([`crate::freshness::meter`]) for the whole
+/// cluster, since the cluster's start. A new feed leader continues the totals of the one before.
+fn meter(report: &mut Report<'_>) {
+    let totals = report.node.freshness.meter.totals();
+    for (age, (_, name)) in AGES.iter().enumerate() {
+        let share = totals.share(age);
+        report.field(&format!("fresh_ratio_{name}"), share);
+        report.field(&format!("fresh_nines_{name}"), format_args!("{:.2}", share.nines()));
+    }
+    for verdict in Verdict::ALL {
+        report.field(&format!("freshness_samples_{}", verdict.as_str()), totals.sum(verdict));
+    }
+    for place in Place::ALL {
+        let counts = AGES.iter().enumerate().flat_map(|(age, (_, name))| {
+            Verdict::ALL.map(|verdict| (format!("{}_{name}", verdict.as_str()), totals.of(age, place, verdict)))
+        });
+        report.record_of(&format!("freshness_{}", place.as_str()), &counts.collect::<Vec<_>>());
+    }
+}
+
+/// Writes to the origin.
+fn writes(report: &mut Report<'_>) {
+    let (writes, counts) = (&report.node.writes, &report.node.writes.counts);
+    report.fields([
+        ("origin_writes", counts.written.load(Relaxed)),
+        ("origin_writes_refused", counts.refused.load(Relaxed)),
+        ("origin_writes_failed", counts.failed.load(Relaxed)),
+        ("origin_writes_unsure", counts.unsure.load(Relaxed)),
+        ("origin_writes_waiting", writes.turns.waiting() as u64),
+    ]);
+    let (counts, (keys, bytes, oldest)) = (&writes.behind.counts, writes.behind.pending());
+    report.fields([
+        ("behind_writes", counts.accepted.load(Relaxed)),
+        ("behind_writes_refused", counts.refused.load(Relaxed)),
+        ("behind_flushed", counts.flushed.load(Relaxed)),
+        ("behind_retries", counts.retried.load(Relaxed)),
+        ("behind_pending_keys", keys as u64),
+        ("behind_pending_bytes", bytes),
+        ("behind_oldest_ms", oldest.as_millis() as u64),
+        ("behind_dead_letters", counts.dead_letters.load(Relaxed)),
+        ("damaged_files", report.node.identity.damaged_files as u64),
+    ]);
+}
+
+/// The groups in use, and the faults of the groups that the cluster has agreed on.
+fn groups(report: &mut Report<'_>) {
+    let used = report.node.origin.as_ref().map_or(0, |origin| origin.groups().version());
+    let agreed = report.node.groups.agreed();
+    report.fields([
+        ("groups_version", used),
+        ("groups_agreed_version", agreed.version),
+        ("groups_faults", agreed.faults.len() as u64),
+        ("groups_dropped_entries", report.node.groups.dropped()),
+    ]);
+    if let Some(fault) = agreed.faults.first() {
+        report.field("groups_first_fault", fault);
+    }
+}
+
+/// The number of keys that needed no query of their own, because a query for another key loaded
+/// them, too.
+fn batched(status: &OriginStatus) -> u64 {
+    status.groups.iter().map(|group| group.keys.saturating_sub(group.queries)).sum()
+}
+
+fn origin(report: &mut Report<'_>, status: &OriginStatus) {
+    report.field("origin_waiting_loads", status.waiting_loads);
+    report.field("origin_refused_loads", status.refused_loads);
+    for (at, target) in status.targets.iter().enumerate() {
+        let role = if target.role == Role::Primary { "primary" } else { "replica" };
+        report.record(
+            &format!("target{at}"),
+            &[
+                ("url", &target.url),
+                ("role", &role),
+                ("breaker", &word_of(target.breaker)),
+                ("in_use", &target.in_use),
+                ("idle", &target.idle),
+                ("max_connections", &target.max_connections),
+                ("latency_us", &target.latency.map_or(0, |latency| latency.as_micros())),
+                ("queries", &target.queries),
+                ("failures", &target.failures),
+                ("openings", &target.openings),
+            ],
+        );
+    }
+    for group in &status.groups {
+        report.record(
+            &format!("group_{}", group.name),
+            &[
+                ("loads", &group.loads),
+                ("waiting", &group.waiting),
+                ("absent_unasked", &group.absent_unasked),
+                ("queries", &group.queries),
+                ("keys", &group.keys),
+                ("errors", &group.errors),
+            ],
+        );
+    }
+}
+
+fn word_of(breaker: BreakerState) -> &'static str {
+    match breaker {
+        BreakerState::Closed => "closed",
+        BreakerState::Open => "open",
+        BreakerState::HalfOpen => "half-open",
+        BreakerState::Ramping => "ramping",
+    }
+}

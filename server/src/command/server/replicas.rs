@@ -1,0 +1,59 @@
+//! Commands about replicas.
+
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow, ReplicaWait};
+use crate::error::CommandError;
+
+pub(crate) static TABLE: &[Spec] = &[
+    Spec::new("forebay.digest", 1, Flags::READONLY.union(Flags::LOADING).union(Flags::STALE), Categories::empty())
+        .on_node(digest)
+        .docs(
+            "cluster",
+            "7.2.0",
+            "O(N), N being the number of keys",
+            "Returns a digest of each slot on this node, to compare replicas: equal digests mean equal contents.",
+            "",
+        ),
+    Spec::new("wait", 3, Flags::NOSCRIPT, Categories::CONNECTION.union(Categories::BLOCKING))
+        .on_node(wait)
+        .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .differs("Waits for one day at most, even with a timeout of 0.")
+        .docs(
+            "generic",
+            "3.0.0",
+            "O(1)",
+            "Waits until the given number of replicas have the connection's writes, and returns how many have them.",
+            "numreplicas timeout",
+        ),
+];
+
+fn wait(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let wanted = usize::try_from(call.integer(1)?).unwrap_or_default();
+    Ok(Flow::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)? }))
+}
+
+/// Replies with an array for each slot that has entries here: its number, its digest, and the
+/// number of its entries.
+fn digest(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let mut slots = Vec::new();
+    for slot in 0..forebay_cluster::SLOT_COUNT {
+        let role = call.node.roles.get(slot);
+        if role == crate::node::roles::Role::Away {
+            continue;
+        }
+        let keyspace = call.node.store.lock(slot, call.now);
+        let keys = keyspace.count_slot(slot);
+        if keys > 0 {
+            let digest = keyspace.digest_slot(slot, call.now, forebay_store::DigestLimits::NONE);
+            slots.push((slot, digest.unwrap_or_default(), keys));
+        }
+    }
+    call.reply.array(slots.len());
+    for (slot, digest, keys) in slots {
+        call.reply.array(3);
+        call.reply.integer(i64::from(slot));
+        call.reply.bulk(format!("{digest:016x}").as_bytes());
+        call.reply.integer(keys as i64);
+    }
+    Ok(Flow::Continue)
+}

@@ -1,0 +1,223 @@
+//! Runs requests. Every request enters by [`Batch::begin`], from all listeners. [`Engine::begin`]
+//! calls it for a single request.
+//!
+//! A request passes the gates ([`gates`]). The engine decides which node runs it ([`route`]). If
+//! that is this node, the request runs under the locks of its slots. If a run finds a loadable key
+//! missing, the engine discards the run, which has changed nothing. It loads the keys outside any
+//! lock, and runs the request again ([`Engine::finish`]). So a hit never awaits, and
+//! [`Batch::begin`] is not async.
+
+mod account;
+mod ahead;
+mod batch;
+mod blocking;
+mod commit;
+mod commits;
+mod everywhere;
+mod finish;
+pub mod flight;
+mod forward;
+pub mod gates;
+mod hot;
+mod keys;
+mod merge;
+mod part;
+mod patience;
+pub mod peers;
+mod place;
+mod prefetch;
+pub mod replica_host;
+mod route;
+mod run;
+mod scan;
+mod split;
+mod track;
+mod transaction;
+pub mod unsure;
+mod wait;
+mod writing;
+
+pub use merge::bulks;
+
+use std::sync::Arc;
+
+use forebay_cluster::Topology;
+use forebay_resp::{Args, Reply};
+use forebay_store::Key;
+
+use crate::call::command::Command;
+use crate::call::spec::InvalidKeyCount;
+use crate::client::session::{Session, Unacknowledged};
+use crate::command::table::Table;
+use crate::guards::Guard;
+use crate::node::Node;
+use crate::system::clock::Instant;
+use flight::Flights;
+
+pub use batch::{BATCH_REQUESTS, Batch, Keys as BatchKeys, Requests};
+pub use finish::{Loads, SleepTime, Wait};
+
+/// The most runs of one request. Each run after the first follows a load of the keys that the run
+/// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`.
+const MAX_RUNS: usize = 5;
+
+/// The longest time that replies wait for replicas, and for the end of older cached replies on
+/// other nodes ([`Engine::acknowledged`]).
+const ACKNOWLEDGE: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Runs requests.
+pub struct Engine {
+    node: Arc<Node>,
+    table: &'static Table,
+    flights: Flights,
+}
+
+/// A request whose command is known.
+struct Request<'r> {
+    command: &'static Command,
+    args: Args<'r>,
+    /// The keys that the command's `Spec` declares, in the order of the arguments.
+    keys: Result<&'r [Key<'r>], InvalidKeyCount>,
+    /// The topology that the whole request sees.
+    topology: &'r Topology,
+}
+
+impl<'r> Request<'r> {
+    /// The key of a command that has exactly one, right after its name.
+    #[inline]
+    fn only_key(&self) -> Option<&'r Key<'r>> {
+        self.keys.ok()?.first().filter(|_| self.command.has_one_key)
+    }
+}
+
+/// The state of a request after a run.
+#[must_use]
+pub enum Step {
+    /// The reply is written.
+    Done,
+    /// The reply, if any, is written; close the connection after sending it.
+    Close,
+    /// The request has to wait. Pass this to [`Engine::finish`] to go on.
+    Wait(Wait),
+    /// No reply is written, and the command did not run. Another node sent the request here because
+    /// it considers this node the owner of the keys. In the topology of this epoch, this node does
+    /// not own them.
+    Misplaced { epoch: u64 },
+}
+
+impl Engine {
+    /// Creates the engine of `node`. Loads run on the runtime `background`.
+    pub fn new(node: Arc<Node>, background: tokio::runtime::Handle) -> Engine {
+        let flights = Flights::new(Arc::clone(&node), background);
+        Engine { node, table: Table::get(), flights }
+    }
+
+    /// The node that requests run on.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
+    }
+
+    /// Waits for the loads under way, and closes the connections to the origin. Call it when no
+    /// request is under way.
+    pub async fn close(&self) {
+        self.flights.close().await;
+        if let Some(origin) = &self.node.origin {
+            origin.close().await;
+        }
+    }
+
+    /// Runs a request until it is done or has to wait. Appends the reply, if any, to `reply`.
+    pub fn begin(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply) -> Step {
+        let (mut requests, mut keys) = (Requests::new(), BatchKeys::new());
+        let mut batch = self.batch(&mut requests, &mut keys);
+        let _full = batch.add(session, args);
+        batch.begin(0, session, reply, &mut self.node.clock.instant())
+    }
+
+    /// Runs a request, unless a gate refuses or delays it.
+    #[inline]
+    fn admit(&self, session: &mut Session, request: &Request<'_>, reply: &mut Reply, clock: &mut Instant) -> Step {
+        match gates::pass(&self.node, session, request.command) {
+            Ok(true) if session.is_queueing => self.queue(session, request, reply, clock),
+            Ok(true) => match gates::refusal_in_cluster(session, request.command, request.args) {
+                None => self.run(session, request, reply, &[], clock),
+                Some(error) => {
+                    self.reject(session, request.command, &error, reply);
+                    Step::Done
+                }
+            },
+            Ok(false) => Step::Wait(Wait::Gate),
+            Err(error) => {
+                self.reject(session, request.command, &error, reply);
+                session.abort_transaction();
+                Step::Done
+            }
+        }
+    }
+
+    /// Answers a request that does not resolve to a command, such as an unknown name.
+    #[cold]
+    fn refuse(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply) -> Step {
+        match self.table.resolve(args) {
+            _ if is_http(args) => return Step::Close,
+            Ok(command) => unreachable!("{command:?} could not be resolved before"),
+            Err(unresolved) => self.answer_unresolved(session, &unresolved, reply),
+        }
+        session.abort_transaction();
+        Step::Done
+    }
+
+    /// Runs a request to its end.
+    pub async fn execute(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply) -> Step {
+        match self.begin(session, args, reply) {
+            Step::Wait(wait) => self.finish(session, args, reply, wait).await,
+            done => done,
+        }
+    }
+
+    /// True if the replies to the session's requests may be sent. False if a reply came from a slot
+    /// that this node owned, and the node's lease has ended since, so that another node may own the
+    /// slot. This happens, for example, if the process was suspended.
+    pub fn still_owns(&self, session: &mut Session) -> bool {
+        !std::mem::take(&mut session.by_lease) || self.node.has_lease()
+    }
+
+    /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
+    /// other node answers from an older cached reply. False if that takes too long, or if this node
+    /// no longer owns the keys: then the replies must not be sent.
+    pub(crate) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
+        let Some(member) = self.node.member() else { return true };
+        let held = async {
+            let guards = &self.node.freshness.guards;
+            for revocation in replicated.revocations.iter().filter(|_| guards.has(Guard::Revocations)) {
+                revocation.over().await;
+            }
+            if replicated.by_all
+                && guards.has(Guard::Replicas)
+                && !member.replication.held_by_all(&replicated.recorded).await
+            {
+                return false;
+            }
+            member.replication.acknowledged(&replicated.recorded, member.replication.needed_replicas()).await
+        };
+        tokio::time::timeout(ACKNOWLEDGE, held).await.unwrap_or(false)
+    }
+
+    /// From now on, the loads that this thread's requests need wait for [`Engine::send_loads`].
+    pub fn gather_loads_on_this_thread(&self) {
+        self.flights.gather_on_this_thread();
+    }
+
+    /// Sends the loads that this thread has gathered. The thread must call this before it sleeps.
+    #[inline]
+    pub fn send_loads(&self) {
+        self.flights.send_gathered();
+    }
+}
+
+/// True if this is HTTP from a browser: a web page may try to reach this server through its
+/// visitor's browser. The lines of the HTTP body must not run as commands.
+fn is_http(args: Args<'_>) -> bool {
+    let name = args.name();
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}

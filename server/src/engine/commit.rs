@@ -1,0 +1,103 @@
+//! Hands the changes of a run ([`crate::changes`]) to their consumers, while its keys are locked.
+//!
+//! | Consumer | Gets |
+//! |---|---|
+//! | requests that wait for an element | a wake-up |
+//! | replicas | one record with all changes, which also revokes the leases of hot keys |
+//! | the session | the acknowledgements and revocations that its reply must wait for |
+//!
+//! Tracking clients and WATCH also need the changes that no run makes, such as evictions. So the
+//! store notifies them itself, at the same place where it lists a key for this module.
+
+use forebay_store::Keyspace;
+use tracing::trace;
+
+use super::{Engine, Request};
+use crate::call::spec::Flags;
+use crate::changes::{KeyChange, Replay};
+use crate::client::session::Session;
+use crate::member::Member;
+
+impl Engine {
+    /// Makes `keyspace` list its changes if they have a consumer. No request can begin to wait for
+    /// a key while it is locked.
+    #[inline]
+    pub(super) fn begin_changes(&self, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
+        let writes = request.command.spec.flags.contains(Flags::WRITE);
+        if self.node.member().is_some() || writes && self.node.waiting.is_any() {
+            keyspace.list_changes(request.only_key());
+        }
+    }
+
+    /// Call it after each run, even without changes: a read may have to wait for replicas, too.
+    #[inline]
+    pub(super) fn commit(&self, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
+        if keyspace.lists_changes() {
+            self.commit_listed(session, request, keyspace);
+        }
+    }
+
+    fn commit_listed(&self, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
+        let event = request.command.full_name;
+        if keyspace.has_changed_others() || session.changes.is_some() {
+            let mut changes = session.changes.take().unwrap_or_default();
+            changes.end_command(event, keyspace.take_changed_keys(request.only_key()), None);
+            let mut list = changes.list();
+            for KeyChange { key, event, .. } in &list {
+                trace!(db = key.db(), slot = key.slot(), event, "a key has changed");
+            }
+            self.publish(session, request, keyspace, &mut list);
+        } else if let Some(&key) = request.only_key().filter(|_| keyspace.has_changed()) {
+            let change = KeyChange { key, event, replay: Replay::Request(request.args) };
+            self.publish(session, request, keyspace, &mut [change]);
+        } else if let Some(member) = self.node.member() {
+            await_declared_keys(member, session, request);
+        }
+    }
+
+    fn publish(
+        &self,
+        session: &mut Session,
+        request: &Request<'_>,
+        keyspace: &mut Keyspace<'_>,
+        changes: &mut [KeyChange<'_>],
+    ) {
+        if self.node.waiting.is_any() {
+            for change in &*changes {
+                self.node.waiting.changed(keyspace, &[change.key]);
+            }
+        }
+        let Some(member) = self.node.member() else { return };
+        let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
+        let recorded = member.replication.record(keyspace, changes);
+        if !recorded.is_empty() {
+            session.wrote_here(member, &recorded, by_all);
+        }
+        for KeyChange { key, .. } in &*changes {
+            session.await_revocation(member, key);
+        }
+        let is_only_key = matches!((&*changes, request.only_key()), ([change], Some(key)) if change.key.is_same(key));
+        if !is_only_key || by_all {
+            await_declared_keys(member, session, request);
+        }
+    }
+}
+
+/// Makes the reply wait for earlier changes of the request's keys. If too few replicas held a value,
+/// it could be lost with its owner after a client has read it. But a slot that lacks replicas accepts
+/// no writes, so reads need not wait until a new replica is filled.
+#[inline]
+fn await_declared_keys(member: &Member, session: &mut Session, request: &Request<'_>) {
+    let keys = request.keys.unwrap_or_default();
+    let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
+    if member.min_acks > 1 || by_all {
+        let unacknowledged = &mut session.replicated.get_or_insert_default().unacknowledged;
+        unacknowledged.by_all |= by_all;
+        for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
+            member.replication.seen(key.slot(), &mut unacknowledged.recorded);
+        }
+    }
+    for key in keys {
+        session.await_revocation(member, key);
+    }
+}

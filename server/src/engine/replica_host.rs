@@ -1,0 +1,71 @@
+//! Gives replication access to the node's store and commands.
+
+use std::sync::Arc;
+
+use forebay_cluster::NodeNumber;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
+use tracing::debug;
+
+use crate::call::KeyedRequest;
+use crate::call::spec::Run;
+use crate::client::clients::Client;
+use crate::client::session::{EntryPort, Session};
+use crate::command::table::Table;
+use crate::node::Node;
+use crate::replication::{Host, Shortage};
+use crate::upkeep::eviction;
+
+/// Gives replication access to the node's store and commands.
+pub struct ReplicationHost {
+    node: Arc<Node>,
+    client: Arc<Client>,
+}
+
+impl ReplicationHost {
+    /// Creates the host of `node`.
+    pub fn new(node: Arc<Node>) -> ReplicationHost {
+        let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
+        ReplicationHost { node, client }
+    }
+}
+
+impl Host for ReplicationHost {
+    fn store(&self) -> &Store {
+        &self.node.store
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.node.clock.unix_millis()
+    }
+
+    fn run(&self, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'_>) {
+        let Ok(command) = Table::get().resolve(args) else { return };
+        let keys = command.keys(&self.node.store, db, args);
+        if keys.is_empty() || !matches!(command.spec.run, Run::Keys(_)) {
+            return;
+        }
+        let mut session = Session::new(Arc::clone(&self.client), 0, true, EntryPort::Peer);
+        session.db = db;
+        session.now = keyspace.now();
+        let request = KeyedRequest { command, args, keys: &keys };
+        // The command succeeded at the owner, so it can fail here only if the replica has diverged.
+        // To detect that, the caller compares the value's size with its size at the owner.
+        if let Err(error) = request.run(&self.node, &mut session, keyspace, &mut Reply::new()) {
+            debug!(command = command.full_name, %error, "a replica has diverged from its owner");
+        }
+    }
+
+    fn reclaim(&self, garbage: Garbage) {
+        let mut garbage = garbage;
+        self.node.reclaimer.take_over(&mut garbage);
+    }
+
+    fn shortage(&self, owner: NodeNumber) -> Option<Shortage> {
+        eviction::shortage(&self.node, owner)
+    }
+
+    fn relieve(&self, peer: NodeNumber, shortage: Shortage) {
+        eviction::relieve(&self.node, peer, shortage);
+    }
+}

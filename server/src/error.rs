@@ -1,0 +1,165 @@
+//! Error replies of commands.
+
+use std::borrow::Cow;
+use std::fmt;
+
+/// An error reply. If Redis has the same error, the text is the same, because client libraries
+/// match on it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CommandError {
+    /// The key holds a value of another type.
+    WrongType,
+    Syntax,
+    /// An argument or a stored value is not a 64-bit integer.
+    NotAnInteger,
+    /// An argument or a stored value is not a floating-point number.
+    NotAFloat,
+    /// An argument is out of range.
+    OutOfRange,
+    NoSuchKey,
+    /// The number of arguments is wrong for the command with this full name (`client|kill`).
+    Arity(&'static str),
+    /// There is no such command. The bytes quote the name and the first arguments, as the client
+    /// sent them.
+    UnknownCommand(Vec<u8>),
+    /// The container command has no such subcommand.
+    UnknownSubcommand {
+        container: &'static str,
+        subcommand: String,
+    },
+    /// An expiry argument of the command with this name is not a valid time.
+    InvalidExpire(&'static str),
+    NoAuth,
+    WrongPass,
+    OutOfMemory,
+    /// No node can serve the keys now.
+    Down,
+    /// The origin (the database behind the cache) could not be queried, or returned an error. The
+    /// text is the whole error line.
+    Origin(String),
+    /// A key of the request changed each time it was loaded.
+    Unsettled,
+    /// A key must be loaded before it is changed. Clients do not see this error: the engine loads
+    /// the key and runs the command again.
+    NotLoaded,
+    /// An attempt to take an element has found none. Only nodes see this error: the client's node
+    /// makes the next attempt.
+    NoElement,
+    /// Any other error. The text begins with the error code.
+    Other(Cow<'static, str>),
+}
+
+impl CommandError {
+    /// The error of an EXEC that was refused with the error `reason`.
+    pub(crate) fn discarded(reason: &str) -> CommandError {
+        let reason = reason.strip_prefix("ERR ").unwrap_or(reason);
+        CommandError::from(format!("EXECABORT Transaction discarded because of: {reason}"))
+    }
+
+    /// The error for two keys that can have different owners, and were used in one command or
+    /// transaction.
+    pub fn cross_slot(one: &[u8], other: &[u8]) -> CommandError {
+        CommandError::from(format!(
+            "CROSSSLOT the keys '{}' and '{}' are in different slots, which can have different owners: give their names a \
+             common {{hash tag}}, or place all slots on one node (forebay cluster placement together)",
+            String::from_utf8_lossy(one),
+            String::from_utf8_lossy(other)
+        ))
+    }
+
+    /// The code of [`CommandError::NoElement`].
+    pub const NO_ELEMENT: &'static str = "NOELEMENT";
+
+    /// An error that has no variant of its own. The text begins with the error code (`ERR …`).
+    pub const fn text(text: &'static str) -> CommandError {
+        CommandError::Other(Cow::Borrowed(text))
+    }
+
+    /// The line for the client, without the `-`. It may quote bytes of the request that are not
+    /// UTF-8.
+    pub fn line(&self) -> Vec<u8> {
+        match self {
+            CommandError::UnknownCommand(shown) => [b"ERR unknown command ", &shown[..]].concat(),
+            other => other.to_string().into_bytes(),
+        }
+    }
+
+    /// The error code at the start of a line, by which `INFO errorstats` counts. Error codes are
+    /// UTF-8, because clients do not choose them.
+    pub fn code(line: &[u8]) -> &str {
+        let word = line.split(|&byte| byte == b' ').next().unwrap_or(line);
+        std::str::from_utf8(word).unwrap_or_default()
+    }
+}
+
+impl From<forebay_store::AddError> for CommandError {
+    fn from(error: forebay_store::AddError) -> CommandError {
+        match error {
+            forebay_store::AddError::WrongType => forebay_store::WrongType.into(),
+            forebay_store::AddError::NotAnInteger => CommandError::NotAnInteger,
+            forebay_store::AddError::Overflow => CommandError::text("ERR increment or decrement would overflow"),
+            forebay_store::AddError::NotLoaded => CommandError::NotLoaded,
+        }
+    }
+}
+
+impl From<forebay_store::UpdateError> for CommandError {
+    fn from(error: forebay_store::UpdateError) -> CommandError {
+        match error {
+            forebay_store::UpdateError::WrongType => CommandError::WrongType,
+            forebay_store::UpdateError::NotLoaded => CommandError::NotLoaded,
+        }
+    }
+}
+
+impl From<forebay_store::NotLoaded> for CommandError {
+    fn from(_: forebay_store::NotLoaded) -> CommandError {
+        CommandError::NotLoaded
+    }
+}
+
+impl From<forebay_store::WrongType> for CommandError {
+    fn from(_: forebay_store::WrongType) -> CommandError {
+        CommandError::WrongType
+    }
+}
+
+impl From<String> for CommandError {
+    fn from(text: String) -> CommandError {
+        CommandError::Other(Cow::Owned(text))
+    }
+}
+
+impl fmt::Display for CommandError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CommandError::WrongType => f.write_str("WRONGTYPE Operation against a key holding the wrong kind of value"),
+            CommandError::Syntax => f.write_str("ERR syntax error"),
+            CommandError::NotAnInteger => f.write_str("ERR value is not an integer or out of range"),
+            CommandError::NotAFloat => f.write_str("ERR value is not a valid float"),
+            CommandError::OutOfRange => f.write_str("ERR index out of range"),
+            CommandError::NoSuchKey => f.write_str("ERR no such key"),
+            CommandError::Arity(name) => write!(f, "ERR wrong number of arguments for '{name}' command"),
+            CommandError::UnknownCommand(shown) => write!(f, "ERR unknown command {}", shown.escape_ascii()),
+            CommandError::UnknownSubcommand { container, subcommand } => {
+                write!(f, "ERR unknown subcommand '{subcommand}'. Try {} HELP.", container.to_uppercase())
+            }
+            CommandError::InvalidExpire(name) => write!(f, "ERR invalid expire time in '{name}' command"),
+            CommandError::NoAuth => f.write_str("NOAUTH Authentication required."),
+            CommandError::WrongPass => f.write_str("WRONGPASS invalid username-password pair or user is disabled."),
+            CommandError::OutOfMemory => f.write_str("OOM command not allowed when used memory > 'maxmemory'."),
+            CommandError::Down => {
+                f.write_str("CLUSTERDOWN the owner of the keys cannot be reached now; try again later")
+            }
+            CommandError::Origin(line) => f.write_str(line),
+            CommandError::Unsettled => {
+                f.write_str("TRYAGAIN the keys of this request changed each time they were loaded")
+            }
+            CommandError::NotLoaded => write!(f, "TRYAGAIN {}", forebay_store::NotLoaded),
+            CommandError::NoElement => write!(f, "{} no key has an element", CommandError::NO_ELEMENT),
+            CommandError::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl std::error::Error for CommandError {}

@@ -1,0 +1,324 @@
+//! Applies the events of change feeds on all nodes that they concern. This runs on the feed leader.
+
+mod changes;
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes};
+use forebay_cluster::membership::Membership;
+use forebay_cluster::state::{Applied, Change as Agreed};
+use forebay_origin::{Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, Gap, Lookups, Position, Visibility, Xid};
+use forebay_resp::{Args, Reply};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::client::clients::Client;
+use crate::client::session::{EntryPort, Session};
+use crate::engine::Engine;
+use crate::freshness::sync::SYNC_SINCE;
+use crate::groups::{self, derived, unfollowed};
+use crate::guards::Guard;
+
+/// Pause after the first failure to report a change. It doubles with each further failure.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Reports changes to the owners of keys, and invalidations of groups to the cluster.
+pub(crate) struct EventHandler {
+    pub(super) engine: Arc<Engine>,
+    client: Arc<Client>,
+    /// Checks whether transactions are visible on the primary. `None` unless the origin is
+    /// Postgres.
+    visibility: Option<Visibility>,
+    /// Runs the reverse queries. `None` unless the origin is Postgres.
+    lookups: Option<Lookups>,
+    /// The transactions of the events under way, until they are visible.
+    transactions: Mutex<Vec<Xid>>,
+    /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on rules.
+    rules: tokio::sync::Mutex<[DerivedGroups; 3]>,
+    invalidating: tokio::sync::Mutex<()>,
+    to_invalidate: Mutex<ToInvalidate>,
+    /// The feeds' checkpoints, for a node without a cluster. They are lost with the process, and so
+    /// are its loaded values.
+    memories: Mutex<Vec<(Feed, FeedMemory)>>,
+    /// The latest epoch that all members are known to have reached.
+    reached: AtomicU64,
+}
+
+/// What the feed learns when an event and all earlier ones are applied.
+pub(super) enum Handled {
+    /// The position to confirm, if the event has one.
+    UpTo(Option<Position>),
+    Barrier(Barrier),
+}
+
+/// Groups to be invalidated together. While the cluster agrees on one batch, the next one gathers.
+#[derive(Default)]
+struct ToInvalidate {
+    groups: BTreeSet<String>,
+    memories: Vec<(Feed, FeedMemory)>,
+    /// The new set of groups whose changes no feed reports.
+    unfollowed: Option<BTreeSet<String>>,
+    /// New rules of feeds.
+    derived: Vec<(Feed, Arc<DerivedGroups>)>,
+    /// The number of batches so far.
+    batch: u64,
+}
+
+impl EventHandler {
+    pub(super) fn new(engine: &Arc<Engine>) -> EventHandler {
+        EventHandler {
+            client: Arc::new(Client::of_peers(engine.node().clock.unix_millis())),
+            engine: Arc::clone(engine),
+            visibility: engine.node().origin.as_ref().and_then(|origin| origin.visibility()),
+            lookups: engine.node().origin.as_ref().and_then(|origin| origin.lookups()),
+            transactions: Default::default(),
+            rules: Default::default(),
+            invalidating: Default::default(),
+            to_invalidate: Default::default(),
+            memories: Default::default(),
+            reached: AtomicU64::new(0),
+        }
+    }
+
+    /// Announces to the other nodes which node is the feed leader. This is only for information.
+    pub(super) async fn claim(&self) {
+        if let Some(member) = self.engine.node().member() {
+            let number = *member.membership.number().borrow();
+            if let Err(error) = member.membership.propose(Agreed::SetKeeper { number }).await {
+                warn!("the feed leader cannot be announced to the other nodes: {error}");
+            }
+        }
+    }
+
+    /// The last checkpoint of a feed.
+    pub(super) fn memory(&self, feed: Feed) -> Option<FeedMemory> {
+        match self.engine.node().member() {
+            Some(member) => {
+                let state = Arc::clone(&member.membership.state().borrow());
+                state.invalidations().checkpoint(feed.as_str()).and_then(FeedMemory::from_text)
+            }
+            None => self.memories.lock().iter().find(|(known, _)| *known == feed).map(|(_, memory)| memory.clone()),
+        }
+    }
+
+    /// Applies an event on all nodes that it concerns.
+    pub(super) fn handle(self: &Arc<Self>, feed: Feed, event: FeedEvent) -> impl Future<Output = Handled> + use<> {
+        let handler = Arc::clone(self);
+        if let (FeedEvent::Gap(Gap { after: None, .. }), Some(visibility)) = (&event, &self.visibility) {
+            visibility.begin_anew();
+        }
+        let earlier = if let FeedEvent::Change(change) = &event { self.begin_change(change) } else { Vec::new() };
+        async move {
+            match event {
+                FeedEvent::Change(change) => {
+                    handler.engine.node().freshness.meter.offer(&change, Instant::now());
+                    handler.report_until_visible(&change, earlier).await;
+                    Handled::UpTo(change.position)
+                }
+                FeedEvent::Remember(memory) => {
+                    handler.invalidate([], Some((feed, memory))).await;
+                    Handled::UpTo(None)
+                }
+                FeedEvent::Barrier(barrier) => {
+                    if let Some(member) = handler.engine.node().member() {
+                        let epoch = member.membership.state().borrow().epoch();
+                        handler.await_members(epoch).await;
+                    }
+                    Handled::Barrier(barrier)
+                }
+                FeedEvent::Gap(Gap { groups, reason, memory, position, is_expected, .. }) => {
+                    let feed_name = feed.as_str();
+                    match is_expected {
+                        true => info!(
+                            feed = feed_name,
+                            ?groups,
+                            "entries that these groups have loaded so far are invalidated: {reason}"
+                        ),
+                        false => warn!(
+                            feed = feed_name,
+                            ?groups,
+                            "changes may have been missed, so all entries of these groups are invalidated: {reason}"
+                        ),
+                    }
+                    if !handler.has(Guard::Gaps) {
+                        return Handled::UpTo(position);
+                    }
+                    handler
+                        .invalidate(groups.iter().map(|group| group.to_string()), memory.map(|memory| (feed, memory)))
+                        .await;
+                    Handled::UpTo(position)
+                }
+            }
+        }
+    }
+
+    /// Makes all nodes use the latest rules of a feed.
+    pub(super) async fn agree_on_rules(&self, feed: Feed, latest: watch::Receiver<Arc<DerivedGroups>>) -> Handled {
+        let mut own = self.rules.lock().await;
+        let after = derived::fitting(Arc::clone(&latest.borrow()));
+        let before = match self.engine.node().member() {
+            Some(member) => derived::read(derived::agreed(&member.membership.state().borrow(), feed)),
+            None => std::mem::replace(&mut own[feed as usize], DerivedGroups::clone(&after)),
+        };
+        if before != *after {
+            let batch = {
+                let mut waiting = self.to_invalidate.lock();
+                waiting.groups.extend(derived::rekeyed(&before, &after));
+                waiting.derived.push((feed, after));
+                waiting.batch
+            };
+            self.apply_batch(batch).await;
+        }
+        Handled::UpTo(None)
+    }
+
+    /// Announces the groups whose changes no feed reports, and invalidates the groups `newly`.
+    pub(super) async fn announce_unfollowed(&self, unfollowed: BTreeSet<String>, newly: Vec<String>) {
+        let batch = {
+            let mut waiting = self.to_invalidate.lock();
+            waiting.groups.extend(newly);
+            waiting.unfollowed = Some(unfollowed);
+            waiting.batch
+        };
+        self.apply_batch(batch).await;
+    }
+
+    /// Invalidates all loaded entries of these groups. Returns when no node serves them any more.
+    async fn invalidate(&self, groups: impl IntoIterator<Item = String>, memory: Option<(Feed, FeedMemory)>) {
+        let batch = {
+            let mut waiting = self.to_invalidate.lock();
+            waiting.groups.extend(groups);
+            waiting.memories.extend(memory);
+            waiting.batch
+        };
+        self.apply_batch(batch).await;
+    }
+
+    /// Applies the batch with this number, unless another caller has done so.
+    async fn apply_batch(&self, batch: u64) {
+        let _turn = self.invalidating.lock().await;
+        let next = {
+            let mut waiting = self.to_invalidate.lock();
+            if waiting.batch != batch {
+                // The batch of another caller included these groups.
+                return;
+            }
+            let next = waiting.batch + 1;
+            std::mem::replace(&mut *waiting, ToInvalidate { batch: next, ..ToInvalidate::default() })
+        };
+        match self.engine.node().member() {
+            Some(member) => self.agree(&member.membership, next).await,
+            None => {
+                let Some(origin) = &self.engine.node().origin else { return };
+                if let Some(unfollowed) = next.unfollowed {
+                    origin.set_unfollowed(unfollowed).await;
+                }
+                for (feed, derived) in next.derived {
+                    origin.set_derived(feed, Arc::unwrap_or_clone(derived)).await;
+                }
+                if !next.groups.is_empty() {
+                    groups::invalidate_alone(self.engine.node(), &next.groups).await;
+                }
+                let mut memories = self.memories.lock();
+                for (feed, memory) in next.memories {
+                    memories.retain(|(known, _)| *known != feed);
+                    memories.push((feed, memory));
+                }
+            }
+        }
+    }
+
+    async fn agree(&self, membership: &Membership, batch: ToInvalidate) {
+        let groups: Vec<String> = batch.groups.into_iter().collect();
+        let memories = batch.memories.iter().map(|(feed, memory)| (feed.as_str().to_owned(), memory.to_text()));
+        let rules = batch.derived.iter().map(|(feed, groups)| derived::checkpoint(*feed, groups));
+        let memories: Vec<_> =
+            memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).chain(rules).collect();
+        let concerns_entries = !groups.is_empty();
+        let epoch = until_done(|| async {
+            let memories = memories.iter().cloned().chain(self.room_for(membership, &groups)).collect();
+            match membership.propose(Agreed::CallIn { groups: groups.clone(), memories }).await {
+                Ok(Applied::Done { epoch } | Applied::Joined { epoch, .. }) => Ok(epoch),
+                Ok(Applied::Unchanged) => Ok(membership.state().borrow().epoch()),
+                Ok(Applied::Refused(refusal)) => Err(refusal.to_string()),
+                Err(error) => Err(error.to_string()),
+            }
+        });
+        let epoch = epoch.await;
+        if concerns_entries {
+            self.await_members(epoch).await;
+        }
+    }
+
+    /// The cluster counts the invalidations of a limited number of groups, and the groups of `--tables`
+    /// come and go. Returns the checkpoint that removes the counters of former groups, if necessary.
+    fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<(String, String)> {
+        let state = Arc::clone(&membership.state().borrow());
+        let served = self.engine.node().origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();
+        let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
+        state.invalidations().room_for(groups, |group| names.contains(group))
+    }
+
+    /// Waits until all members use the groups and generations of this epoch, and until the cached
+    /// replies of earlier ones have ended.
+    async fn await_members(&self, epoch: u64) {
+        if self.reached.load(Relaxed) < epoch {
+            self.run_until_done(&[b"FOREBAY.REACHED", epoch.to_string().as_bytes()]).await;
+            self.reached.fetch_max(epoch, Relaxed);
+        }
+    }
+
+    fn has(&self, guard: Guard) -> bool {
+        self.engine.node().freshness.guards.has(guard)
+    }
+
+    async fn run_until_done(&self, args: &[&[u8]]) {
+        match self.has(Guard::Redelivery) {
+            true => drop(until_done(|| self.run(args)).await),
+            false => drop(self.run(args).await),
+        }
+    }
+
+    /// Runs an internal command on the nodes that it concerns, and returns its reply.
+    async fn run(&self, args: &[&[u8]]) -> Result<Bytes, String> {
+        let node = self.engine.node();
+        let mut session = Session::new(Arc::clone(&self.client), node.http_worker(), true, EntryPort::Open);
+        session.is_internal = true;
+        session.now = node.clock.unix_millis();
+        let mut reply = Reply::new();
+        let _step = self.engine.execute(&mut session, Args::from(args), &mut reply).await;
+        while let Some(unacknowledged) = session.take_unacknowledged() {
+            if !self.engine.acknowledged(&unacknowledged).await {
+                return Err("the replicas do not respond".to_owned());
+            }
+        }
+        match (self.engine.still_owns(&mut session), reply.chunk().split_first()) {
+            (true, Some((b'-', line))) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
+            (true, Some(_)) => Ok(reply.copy_to_bytes(reply.remaining())),
+            (true, None) => Err("there is no reply".to_owned()),
+            (false, _) => Err("this node has lost its lease".to_owned()),
+        }
+    }
+}
+
+/// Repeats an attempt until it succeeds. Dropping the future ends it.
+async fn until_done<T, F: Future<Output = Result<T, String>>>(mut attempt: impl FnMut() -> F) -> T {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        match attempt().await {
+            Ok(done) => return done,
+            Err(reason) if pause == LONGEST_PAUSE => {
+                warn!("a change of the database cannot be applied on all nodes yet: {reason}")
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(LONGEST_PAUSE);
+    }
+}

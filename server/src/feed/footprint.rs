@@ -1,0 +1,73 @@
+//! Removes the objects that change feeds create in the database, such as a replication slot, once
+//! no node needs them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::state::Change;
+use forebay_origin::{Feed, FeedMemory, Origin};
+use tracing::{info, warn};
+
+use crate::node::Node;
+
+/// Pause between two attempts to remove objects that no group needs.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// The longest time for each of the two steps at shutdown: removing the objects, and clearing the
+/// checkpoints. Objects can be removed only when no connection uses them. The connections of this
+/// node's feeds close within milliseconds, but another node may use the same feed name.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// Removes the objects of feeds that no group needs any more. Otherwise a replication slot would
+/// keep the database's log for ever. `memory` is the checkpoint of the feed `wal`.
+pub(super) async fn remove_unwanted(node: Arc<Node>, memory: Option<FeedMemory>) {
+    let Some(origin) = &node.origin else { return };
+    loop {
+        if uses_agreed_groups(&node, origin)
+            && let Ok(leftover) = origin.remove_unwanted_feeds(memory.clone()).await
+        {
+            node.freshness.set_leftover_bytes(leftover.retained);
+            if leftover.is_empty {
+                return;
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// False while the node still uses the groups of its own configuration, which may need other feeds.
+fn uses_agreed_groups(node: &Node, origin: &Origin) -> bool {
+    let Some(member) = node.member() else { return true };
+    let agreed = member.membership.state().borrow().groups().map_or(0, |agreed| agreed.version);
+    origin.groups().version() == agreed
+}
+
+/// Removes all objects of the feeds if this node is the only one. The next start has an empty
+/// cache, so it needs no earlier changes.
+pub(crate) async fn remove_at_the_end(node: &Node) {
+    let has_followed = !node.freshness.feeds().is_empty();
+    let Some(origin) = node.origin.as_ref().filter(|_| has_followed && is_alone(node)) else { return };
+    match tokio::time::timeout(LIMIT, origin.remove_feeds()).await {
+        Ok(Ok(())) => forget_checkpoints(node).await,
+        Ok(Err(error)) => warn!("Forebay's replication slot, publication or triggers stay in the database: {error}"),
+        Err(_) => {
+            info!("Forebay's replication slot, publication or triggers stay in the database, because they are in use")
+        }
+    }
+}
+
+/// True for a node without a cluster, and for the only member of one. Members that are down may
+/// come back, and then need the feeds.
+fn is_alone(node: &Node) -> bool {
+    let is_only = |member: &crate::member::Member| member.membership.state().borrow().members().count() == 1;
+    !node.is_frontend() && node.member().is_none_or(is_only)
+}
+
+/// Clears the feeds' checkpoints. With these checkpoints, the next start would look for the removed
+/// replication slot, and warn of missed changes.
+async fn forget_checkpoints(node: &Node) {
+    let Some(member) = node.member() else { return };
+    let memories = [Feed::Wal, Feed::Notify].map(|feed| (feed.as_str().to_owned(), String::new())).to_vec();
+    let forgetting = member.membership.propose(Change::CallIn { groups: Vec::new(), memories });
+    let _late = tokio::time::timeout(LIMIT, forgetting).await;
+}

@@ -1,0 +1,130 @@
+//! Limits the lifetime of entries while no feed reports their changes.
+//!
+//! Without this, a feed that cannot start would leave old values in the cache for ever. The feed
+//! leader decides which groups are *unfollowed*, and the cluster agrees on them. Their entries are
+//! invalidated once, and new ones expire after `--feed-down-ttl`.
+//!
+//! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
+//! and the entries are needed most.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use forebay_origin::{Feed, FeedState, FeedStatus, Origin};
+use tracing::{error, info};
+
+use super::events::EventHandler;
+use crate::groups::unfollowed::{agreed, notice};
+use crate::node::Node;
+use crate::node::groups::one_line;
+
+/// The interval at which the feed leader looks at its feeds.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A feed works if it has run for this long. A feed may fail right after each start.
+const STEADY: Duration = Duration::from_millis(500);
+
+/// The interval at which the feed leader checks the primary while a feed fails.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval of the log's errors about unfollowed groups.
+const REMINDER: Duration = Duration::from_secs(60);
+
+/// The observations of one feed.
+#[derive(Default)]
+struct Observed {
+    /// The time since which the feed has not worked, although the primary has answered.
+    failing_since: Option<Instant>,
+    /// The start of the present run, and the number of interruptions before it.
+    run: Option<(Instant, u64)>,
+    probed_at: Option<Instant>,
+}
+
+/// Decides which groups are unfollowed, as long as this node is the feed leader.
+pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
+    let node = handler.engine.node();
+    let Some(origin) = &node.origin else { return std::future::pending().await };
+    let mut announced = node.member().map(|member| agreed(&member.membership.state().borrow())).unwrap_or_default();
+    let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
+    let mut logged_at = None;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let (groups, mut unfollowed) = (origin.groups(), BTreeSet::new());
+        for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
+            let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
+            let names: Vec<&String> = names.collect();
+            if names.is_empty() {
+                observed.remove(feed.as_str());
+                continue;
+            }
+            let (observed, status) = (observed.entry(feed.as_str()).or_default(), status_of(node, feed));
+            observed.note(&status);
+            let is_down = names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
+            let stays = |name: &String| observed.failing_since.is_some() && announced.contains(name);
+            let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
+            unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
+        }
+        if unfollowed != announced {
+            let newly: Vec<String> = unfollowed.difference(&announced).cloned().collect();
+            if newly.is_empty() {
+                info!(groups = ?announced.difference(&unfollowed).collect::<Vec<_>>(), "entries have their usual lifetime again");
+            }
+            logged_at = logged_at.filter(|_| newly.is_empty());
+            handler.announce_unfollowed(unfollowed.clone(), newly).await;
+            announced = unfollowed;
+        }
+        if let Some(notice) = notice(origin).filter(|_| logged_at.is_none_or(|at: Instant| at.elapsed() >= REMINDER)) {
+            error!("{notice}; {}", causes(node));
+            logged_at = Some(Instant::now());
+        }
+    }
+}
+
+impl Observed {
+    fn note(&mut self, status: &FeedStatus) {
+        let (now, interruptions) = (Instant::now(), status.counts.interruptions);
+        let run = self.run.filter(|(_, before)| *before == interruptions).unwrap_or((now, interruptions));
+        // A feed may also fail again and again at the same large transaction.
+        self.run = (status.state == FeedState::Following && !status.is_catching_up).then_some(run);
+        let works = self.run.is_some_and(|(since, _)| now - since >= STEADY);
+        self.failing_since = (!works).then(|| self.failing_since.unwrap_or(now));
+    }
+
+    /// True if the feed has failed for `--feed-down-ttl`, and the primary has answered meanwhile.
+    async fn is_down(&mut self, origin: &Origin) -> bool {
+        let Some(since) = self.failing_since.filter(|_| self.run.is_none()) else { return false };
+        let is_over = since.elapsed() >= origin.unfollowed_ttl();
+        if !is_over && self.probed_at.unwrap_or(since).max(since).elapsed() < PROBE_INTERVAL {
+            return false;
+        }
+        let answers = origin.primary_answers().await;
+        self.probed_at = Some(Instant::now());
+        if !answers {
+            self.failing_since = self.probed_at;
+        }
+        is_over && answers
+    }
+}
+
+/// The status of a feed. A feed that cannot be opened counts as starting.
+fn status_of(node: &Node, feed: Feed) -> FeedStatus {
+    node.freshness.feeds().into_iter().find(|(known, _)| *known == feed).map(|(_, status)| status).unwrap_or_default()
+}
+
+/// The first problem of each feed that has one, with its hint.
+fn causes(node: &Node) -> String {
+    let feeds = node.freshness.feeds();
+    let causes = feeds.iter().filter(|(_, status)| {
+        status.state != FeedState::Following || status.is_catching_up || !status.excluded.is_empty()
+    });
+    let causes = causes.map(|(feed, status)| {
+        if status.state == FeedState::Following && status.excluded.is_empty() {
+            return format!("feed {}: it still reads earlier changes", feed.as_str());
+        }
+        let fault = status.faults.iter().find(|fault| fault.problem == status.last_error);
+        let fault = fault.or(status.faults.first().filter(|_| status.last_error.is_empty()));
+        format!("feed {}: {}", feed.as_str(), fault.map_or_else(|| status.last_error.clone(), one_line))
+    });
+    causes.collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,174 @@
+//! Finds the cached keys of a *part*: the keys of a group with the same values in some captures, such
+//! as `feed:7:*`. They can be in any slot, so the feed leader asks every node (`FOREBAY.PARTS`), and
+//! then reports the listed keys as changed.
+//!
+//! **Invariant.** *When the owners of all slots have answered for a change, each value of the part
+//! that lacks the change is listed, or will never be stored.*
+//!
+//! 1. A node first remembers the change under the part's name, and then reads its index.
+//! 2. A load first enters its key in the index, and then checks the remembered changes of its parts.
+//!    So one of the two sees the other. The key's shard stays locked until the value is stored, so
+//!    the report of a listed key comes after that.
+//! 3. A client's write enters its key, too.
+//! 4. A node that takes a slot over enters the slot's keys while it revalidates them. Until then, it
+//!    refuses to answer. The slot's floor stands for the changes that the node has missed.
+//! 5. Each answer names the slots that it covers. If one is missing, the feed leader asks again.
+//! 6. A key leaves the index only when it has been missing for [`MISSING_FOR`].
+
+use std::convert::Infallible;
+use std::hash::BuildHasher;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use forebay_cluster::{SLOT_COUNT, slot_of};
+use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid};
+use forebay_resp::Reply;
+use forebay_store::Key;
+
+use crate::error::CommandError;
+use crate::node::Node;
+use crate::node::freshness::memory::Load;
+use crate::node::freshness::parts::{Member, Parts, parts_of};
+use crate::upkeep::turns::{FIRST_WORKER, Pauses};
+
+/// The time for which a missing key stays in the index. Meanwhile, a replica may still have its entry,
+/// and a request may still use its loaded value.
+const MISSING_FOR: Duration = Duration::from_secs(2);
+
+/// The longest time between two purges, while the index has keys.
+const PURGE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A purge is also due when the index has grown by half, and by at least this many keys.
+const LEAST_GROWTH: usize = 1024;
+
+/// The keys that a purge checks before other work may run.
+const PURGE_STEP: usize = 256;
+
+/// The first bytes of the elements of an answer: the covered slots as a bitmap, a key, and the mark
+/// that there are too many keys.
+const SLOTS: u8 = b's';
+const KEY: u8 = b'k';
+const TOO_MANY: u8 = b'+';
+
+/// The answers of all nodes.
+pub(crate) enum Listed {
+    Keys(Vec<Bytes>),
+    TooMany,
+}
+
+/// Enters the key of a load, and returns true if the load has seen the changes of the key's parts.
+/// Call it under the lock of the key's shard.
+pub fn admits(node: &Node, rules: &Rules, key: &[u8], load: Load<'_>, now: Instant) -> bool {
+    node.freshness.parts.enter(rules, key);
+    parts_of(rules, key).all(|part| node.freshness.memory.admits_part(slot_of(&part), &part, load, now))
+}
+
+/// Enters the keys of a client's write. Call it with their shards locked.
+#[cold]
+pub fn enter_written(node: &Node, keys: &[Key<'_>]) {
+    let Some(groups) = node.origin.as_ref().map(|origin| origin.groups()) else { return };
+    for key in keys.iter().filter(|key| key.db() == 0) {
+        if let Some(rules) = groups.rules_of(key.bytes()) {
+            node.freshness.parts.enter(rules, key.bytes());
+        }
+    }
+}
+
+/// Answers `FOREBAY.PARTS`.
+///
+/// # Errors
+/// While the index lacks keys of a slot that this node has taken over.
+pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -> Result<(), CommandError> {
+    let (memory, now) = (&node.freshness.memory, Instant::now());
+    for part in parts {
+        match xid {
+            Some(xid) => drop(memory.changed(slot_of(part), part, xid, now)),
+            None => memory.changed_by_unknown(slot_of(part), now),
+        }
+    }
+    let Parts { hasher, index, .. } = &node.freshness.parts;
+    let index = index.lock();
+    let mut covered = vec![0; usize::from(SLOT_COUNT / 8)];
+    for slot in (0..SLOT_COUNT).filter(|slot| node.roles.get(*slot).serves()) {
+        // A node without an origin loads nothing, and revalidates no slot.
+        if !node.roles.was_searched(slot) && node.origin.is_some() {
+            return Err(CommandError::text("TRYAGAIN the node still searches the slots that it has taken over"));
+        }
+        covered[usize::from(slot / 8)] |= 1 << (slot % 8);
+    }
+    let of_part = |hash| index.members.range((hash, Box::default())..).take_while(move |((own, _), _)| *own == hash);
+    let members = parts.iter().flat_map(|part| of_part(hasher.hash_one(*part)));
+    let keys: Vec<&[u8]> = members.map(|((_, key), _)| &**key).take(MAX_KEYS_OF_TRANSACTION + 1).collect();
+    if keys.len() > MAX_KEYS_OF_TRANSACTION {
+        reply.array(1);
+        reply.bulk(&[TOO_MANY]);
+        return Ok(());
+    }
+    reply.array(1 + keys.len());
+    reply.bulk(&[&[SLOTS], &covered[..]].concat());
+    for key in keys {
+        reply.bulk(&[&[KEY], key].concat());
+    }
+    Ok(())
+}
+
+/// Reads the joined answers of all nodes. `None` if they do not cover every slot.
+pub(crate) fn read(elements: Vec<Bytes>) -> Option<Listed> {
+    let (mut covered, mut keys) = (vec![0; usize::from(SLOT_COUNT / 8)], Vec::new());
+    for element in elements {
+        match element.split_first()? {
+            (&SLOTS, slots) => covered.iter_mut().zip(slots).for_each(|(all, more)| *all |= more),
+            (&KEY, _) => keys.push(element.slice(1..)),
+            _ => return Some(Listed::TooMany),
+        }
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    covered.iter().all(|slots| *slots == u8::MAX).then_some(Listed::Keys(keys))
+}
+
+/// Takes the keys out of the index that have left the store. Never returns.
+pub async fn purge(node: &Node) -> Infallible {
+    let (parts, mut pauses) = (&node.freshness.parts, Pauses::new(node, FIRST_WORKER));
+    loop {
+        match parts.size() {
+            0 => parts.has_grown.notified().await,
+            _ => drop(tokio::time::timeout(PURGE_INTERVAL, parts.has_grown.notified()).await),
+        }
+        parts.index.lock().limit = usize::MAX;
+        // The first pass marks the missing keys, and the second one removes them.
+        for _pass in 0..2 {
+            tokio::time::sleep(MISSING_FOR).await;
+            let mut last = purge_some(node, None);
+            while last.is_some() {
+                pauses.pause().await;
+                last = purge_some(node, last);
+            }
+        }
+        let mut index = parts.index.lock();
+        let size = index.members.len();
+        index.limit = if size == 0 { 0 } else { size + (size / 2).max(LEAST_GROWTH) };
+    }
+}
+
+/// Checks the members after `last`, and returns the last one that it has checked.
+fn purge_some(node: &Node, last: Option<Member>) -> Option<Member> {
+    let (index, now) = (&node.freshness.parts.index, Instant::now());
+    let rest = (last.map_or(Unbounded, Excluded), Unbounded);
+    let mut members: Vec<Member> =
+        index.lock().members.range(rest).take(PURGE_STEP).map(|(it, _)| it.clone()).collect();
+    for member in &members {
+        let key = node.store.key(0, slot_of(&member.1), &member.1);
+        let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+        let is_there = keyspace.filled_by(&key).is_some() || keyspace.peek(&key).is_some();
+        let mut index = index.lock();
+        match index.members.get_mut(member) {
+            Some(missing_since) if is_there => *missing_since = None,
+            Some(Some(since)) if now - *since >= MISSING_FOR => drop(index.members.remove(member)),
+            Some(missing_since) => *missing_since = missing_since.or(Some(now)),
+            None => {}
+        }
+    }
+    members.pop()
+}

@@ -1,0 +1,117 @@
+//! The HTTP listeners: the API, the console, health, and the metrics.
+//!
+//! One thread serves them, because HTTP gets few requests compared with RESP. Only this thread may
+//! write the statistics of HTTP requests. It ends after the RESP listeners, so that `/health` still
+//! answers while the node drains.
+
+mod api;
+mod console;
+mod health;
+mod hosts;
+mod parsed_reply;
+mod password;
+mod serve;
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use forebay_cluster::Listener;
+use tokio_util::sync::CancellationToken;
+use tracing::error;
+
+use super::tls::TlsAcceptor;
+use crate::engine::Engine;
+use crate::report::metrics;
+
+/// The thread that serves HTTP.
+pub struct Thread {
+    stop: CancellationToken,
+    thread: JoinHandle<()>,
+}
+
+impl Thread {
+    /// Starts a thread that serves the open listeners in a tokio runtime of its own.
+    ///
+    /// # Errors
+    /// When the system cannot create the thread or its runtime.
+    pub fn start(
+        engine: &Arc<Engine>,
+        http: Option<Listener>,
+        metrics: Option<Listener>,
+        tls: Option<TlsAcceptor>,
+    ) -> io::Result<Thread> {
+        let stop = CancellationToken::new();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let serving = serve_all(http, metrics, tls, Arc::clone(engine), stop.clone());
+        let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
+            if let Err(error) = runtime.block_on(serving) {
+                error!(%error, "HTTP is not served");
+            }
+        })?;
+        Ok(Thread { stop, thread })
+    }
+
+    /// Waits for the requests under way, up to a time limit, then ends the thread.
+    pub async fn stop(self) {
+        self.stop.cancel();
+        let ended = tokio::task::spawn_blocking(move || self.thread.join()).await;
+        if !matches!(ended, Ok(Ok(()))) {
+            error!("the HTTP thread ended by a panic");
+        }
+    }
+}
+
+async fn serve_all(
+    http: Option<Listener>,
+    metrics: Option<Listener>,
+    tls: Option<TlsAcceptor>,
+    engine: Arc<Engine>,
+    stop: CancellationToken,
+) -> io::Result<()> {
+    let http = http.map(Listener::moved_here).transpose()?;
+    let metrics = metrics.map(Listener::moved_here).transpose()?;
+    tokio::join!(
+        serve::serve(http, api_router(&engine), tls, stop.clone()),
+        serve::serve(metrics, metrics_router(&engine), None, stop),
+    );
+    Ok(())
+}
+
+/// Health checks need no password, except for `/ready?full`. The other routes need it if one is
+/// set.
+fn api_router(engine: &Arc<Engine>) -> Router {
+    let guarded = Router::new()
+        .route("/", get(console::page))
+        .route("/api", get(api::get).put(api::put).delete(api::delete))
+        .route_layer(from_fn_with_state(Arc::clone(engine), password::require))
+        .route_layer(from_fn_with_state(Arc::clone(engine), hosts::require));
+    health_router(engine).merge(guarded).with_state(Arc::clone(engine))
+}
+
+/// The metrics port never uses TLS. With `--tls-ca`, TLS would require a client certificate, and
+/// health checks have none. No route here shows keys or values.
+fn metrics_router(engine: &Arc<Engine>) -> Router {
+    health_router(engine).route("/metrics", get(scrape)).with_state(Arc::clone(engine))
+}
+
+fn health_router(engine: &Arc<Engine>) -> Router<Arc<Engine>> {
+    let routes = Router::new()
+        .route("/health", get(health::health))
+        .route("/ready", get(health::ready))
+        .route("/settled", get(health::settled));
+    routes.route_layer(from_fn_with_state(Arc::clone(engine), password::require_for_full))
+}
+
+async fn scrape(State(engine): State<Arc<Engine>>) -> Response {
+    match metrics::render(engine.node()) {
+        Ok(text) => ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}

@@ -1,0 +1,170 @@
+//! Takes over the groups that the cluster has agreed on.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::state::{ClusterState, GroupsText};
+use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
+use tokio::task::JoinSet;
+use tracing::{error, info, warn};
+
+use super::{derived, tables, unfollowed};
+use crate::freshness::sweep::mark_for_revalidation;
+use crate::freshness::sync::SYNC_SINCE;
+use crate::node::Node;
+use crate::node::groups::{AgreedGroups, Sources, one_line};
+
+/// Faults of the agreed groups have this text in place of a file name.
+pub(super) const AGREED: &str = "agreed groups";
+
+/// Takes over the groups of each new cluster state.
+pub struct Follower {
+    node: Arc<Node>,
+    taken: u64,
+    /// For each feed, the text of the derived rules that the node uses.
+    derived: [String; 3],
+    /// The task in which the databases check the groups that were taken over last.
+    check: JoinSet<()>,
+}
+
+impl Follower {
+    pub fn new(node: Arc<Node>) -> Follower {
+        Follower { node, taken: 0, derived: Default::default(), check: JoinSet::new() }
+    }
+
+    /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
+    /// change nothing.
+    pub async fn take(&mut self, state: &ClusterState) {
+        self.invalidate_changed(state).await;
+        self.follow_tables(state).await;
+        let Some(agreed) = state.groups().filter(|agreed| agreed.version != self.taken) else { return };
+        self.taken = agreed.version;
+        // Ends the check of the former groups.
+        self.check = JoinSet::new();
+        let faults = match self.use_groups(agreed).await {
+            Ok(()) => Vec::new(),
+            Err(faults) => {
+                let used = self.node.origin.as_ref().map_or(0, |origin| origin.groups().version());
+                for fault in &faults {
+                    error!(version = agreed.version, used, "the agreed groups cannot be used: {}", one_line(fault));
+                }
+                faults
+            }
+        };
+        self.node.groups.publish(AgreedGroups { version: agreed.version, faults });
+    }
+
+    /// Invalidates the groups whose generation ([`crate::node::groups::invalidated`]) has changed.
+    async fn invalidate_changed(&mut self, state: &ClusterState) {
+        let Some(origin) = &self.node.origin else { return };
+        // These come first, so that each entry of a new generation is stored by the new rules.
+        origin.set_unfollowed(unfollowed::agreed(state)).await;
+        for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
+            let (used, agreed) = (&mut self.derived[feed as usize], derived::agreed(state, feed));
+            if used != agreed {
+                agreed.clone_into(used);
+                origin.set_derived(feed, derived::read(agreed)).await;
+            }
+        }
+        let generations = state.invalidations().generations().map(|(group, times)| (group.to_owned(), times as u16));
+        let generations: HashMap<String, u16> = generations.collect();
+        let newly_invalidated = self.node.groups.invalidated.newly_invalidated(&generations);
+        invalidate(&self.node, origin, generations, newly_invalidated).await;
+    }
+
+    async fn follow_tables(&mut self, state: &ClusterState) {
+        let Some(origin) = self.node.origin.as_ref().filter(|_| self.node.groups.tables.is_some()) else { return };
+        if *self.node.groups.announced.borrow() != tables::agreed(state) {
+            self.node.groups.announced.send_replace(tables::agreed(state).to_owned());
+        }
+        let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
+        let mut sources = self.node.groups.sources.lock().await;
+        let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
+        if is_changed && let Err(faults) = replace(&self.node, origin, &sources).await {
+            error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));
+        }
+    }
+
+    /// Waits until the databases have checked the groups that were taken over last. Waits for ever
+    /// if no check is under way.
+    pub async fn checked(&mut self) {
+        match self.check.join_next().await {
+            Some(_) => {}
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn use_groups(&mut self, agreed: &GroupsText) -> Result<(), Vec<Fault>> {
+        let groups = parse_groups(&agreed.text, AGREED)?;
+        let Some(origin) = &self.node.origin else {
+            let hint = "start it with the --origin that the other nodes have";
+            return Err(vec![Fault::unplaced("groups", "this node has no origin to load their keys from", hint)]);
+        };
+        let mut sources = self.node.groups.sources.lock().await;
+        let changed = Sources { own: groups.clone(), version: agreed.version, ..sources.clone() };
+        replace(&self.node, origin, &changed).await?;
+        if sources.version == 0 && !sources.own.is_empty() {
+            info!("the groups of this node's configuration are not used any more: the cluster has agreed on groups");
+        }
+        *sources = changed;
+        info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");
+        self.check.spawn(check(Arc::clone(&self.node), Arc::clone(origin), agreed.version, groups));
+        Ok(())
+    }
+}
+
+/// Replaces all groups. The caller holds the lock of the sources.
+pub(super) async fn replace(node: &Node, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
+    origin.replace(sources.groups(), sources.version).await?;
+    // This comes second. A task checks the entries of marked slots, and then removes the marks. If it
+    // still checked by the former groups, it would keep their entries.
+    revalidate_all(node);
+    Ok(())
+}
+
+/// Invalidates groups on a node without a cluster. In a cluster, [`Follower`] does this when the
+/// members have agreed on it.
+pub async fn invalidate_alone(node: &Node, groups: &BTreeSet<String>) {
+    let Some(origin) = &node.origin else { return };
+    invalidate(node, origin, node.groups.next_generations(groups), groups.iter().cloned().collect()).await;
+}
+
+/// Sets the generation of every group ([`crate::node::groups::invalidated`]). `newly_invalidated` are the groups
+/// whose generation has changed.
+///
+/// All slots are marked for revalidation before the first load of a new generation. In a marked
+/// slot, a client's write is noted as new, so the revalidation keeps it. So if a client has read a
+/// new value and then writes, its write stays. The slots are marked again when the new generations
+/// are in use, because until then, a load of a former generation may have stored its value.
+async fn invalidate(node: &Node, origin: &Origin, generations: HashMap<String, u16>, newly_invalidated: Vec<String>) {
+    let first = || {
+        // A read replica may still lack the change that invalidated the group, and the keys of that
+        // change are not known.
+        node.freshness.memory.begin_anew(Instant::now());
+        node.groups.invalidated.begin(newly_invalidated);
+        revalidate_all(node);
+    };
+    if origin.invalidate_groups(generations, first).await {
+        revalidate_all(node);
+        node.groups.invalidated.end();
+    }
+}
+
+fn revalidate_all(node: &Node) {
+    for slot in 0..SLOT_COUNT {
+        mark_for_revalidation(node, &mut node.store.lock(slot, node.clock.unix_millis()), slot);
+    }
+}
+
+/// Logs the faults that this node's databases find in the groups. Loads of such groups will fail.
+async fn check(node: Arc<Node>, origin: Arc<Origin>, version: u64, groups: Vec<GroupConfig>) {
+    let faults = origin.check(groups).await.faults;
+    for fault in &faults {
+        warn!(version, "a group cannot be loaded here: {}", one_line(fault));
+    }
+    if !faults.is_empty() {
+        node.groups.publish(AgreedGroups { version, faults });
+    }
+}

@@ -1,0 +1,188 @@
+//! Keeps the groups of `--tables` up to date.
+//!
+//! Only the feed leader watches the catalog. When it has changed, the feed leader lists the tables
+//! again, and uses their groups. Then it announces a hash of each group, and the other nodes list the
+//! tables, too, by their own `--tables`.
+//!
+//! **Invariant.** *A running node begins to use a table's group only after the feed leader does.* So
+//! the feed's next barrier covers the group.
+
+use std::collections::{HashMap, HashSet};
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use crc::{CRC_64_XZ, Crc};
+use forebay_cluster::state::{Change, ClusterState};
+use forebay_origin::{Fault, Feed, FeedState, Following, GroupConfig, Origin, Position, ServedTables};
+use tracing::{info, warn};
+
+use super::follow::replace;
+use crate::node::Node;
+
+/// The name under which the cluster stores the announcement, beside the feeds' checkpoints.
+const CHECKPOINT: &str = "tables";
+
+const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
+
+/// The interval of the feed leader's checks, and of further attempts to list the tables.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a check is at least this many times as long as the check. It reads the whole
+/// catalog, which takes a while with thousands of tables.
+const PAUSE_PER_CHECK: u32 = 20;
+
+/// The announcement in a state of the cluster.
+pub(super) fn agreed(state: &ClusterState) -> &str {
+    state.invalidations().checkpoint(CHECKPOINT).unwrap_or_default()
+}
+
+/// Announces each change of the tables, as long as this node is the feed leader.
+pub async fn watch(node: &Node) -> Infallible {
+    let Some(origin) = node.origin.as_ref().filter(|_| node.groups.tables.is_some()) else {
+        return std::future::pending().await;
+    };
+    let (mut watch, mut listed, mut last_fault) = (origin.watch_tables(), None, None);
+    let (mut pause, mut checked_at) = (INTERVAL, [None; 2]);
+    loop {
+        tokio::time::sleep(pause).await;
+        // A group of the cluster may have replaced that of a table.
+        let (groups, began) = (origin.groups().version(), Instant::now());
+        let position = end_of_log(node).map(|position| (position, groups));
+        // Each migration adds to the log. So an idle database gets no query, and can go to sleep. A
+        // commit can be in the log before it is visible, so each position is checked twice.
+        if position.is_some() && checked_at == [position; 2] {
+            continue;
+        }
+        let Some(version) = watch.version().await else { continue };
+        pause = (began.elapsed() * PAUSE_PER_CHECK).clamp(INTERVAL, 10 * INTERVAL);
+        let version = Some((version, groups));
+        if version == listed || list_or_warn(node, origin, None, &mut last_fault).await && announce(node).await {
+            (listed, checked_at) = (version, [checked_at[1], position]);
+        }
+    }
+}
+
+/// The position of the feed `wal`, while it works.
+fn end_of_log(node: &Node) -> Option<Position> {
+    let feeds = node.freshness.feeds().into_iter();
+    feeds
+        .filter(|(feed, status)| *feed == Feed::Wal && status.state == FeedState::Following)
+        .map(|(_, it)| it.read)
+        .next()
+}
+
+async fn announce(node: &Node) -> bool {
+    let (Some(member), text) = (node.member(), announcement(node).await) else { return true };
+    let is_known = text == agreed(&member.membership.state().borrow());
+    let memories = [(CHECKPOINT.to_owned(), text)].into_iter().collect();
+    is_known || member.membership.propose(Change::CallIn { groups: Vec::new(), memories }).await.is_ok()
+}
+
+/// The hashes of this node's groups of tables. The text is never empty, which stands for no
+/// announcement.
+async fn announcement(node: &Node) -> String {
+    node.groups.sources.lock().await.tables.iter().fold("groups".to_owned(), |text, group| text + " " + &hash(group))
+}
+
+fn hash(group: &GroupConfig) -> String {
+    format!("{:x}", HASH.checksum(group.to_toml().as_bytes()))
+}
+
+/// Lists the tables whenever the feed leader has announced other groups. Never returns.
+pub async fn follow(node: &Node) -> Infallible {
+    let (mut announced, mut last_fault) = (node.groups.announced.subscribe(), None);
+    loop {
+        let text = announced.borrow_and_update().clone();
+        let is_done = match &node.origin {
+            Some(origin) if !text.is_empty() && text != announcement(node).await => {
+                list_or_warn(node, origin, Some(&text), &mut last_fault).await
+            }
+            _ => true,
+        };
+        if !is_done || announced.changed().await.is_err() {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Returns false after a fault, which is logged unless it is `last_fault`.
+async fn list_or_warn(node: &Node, origin: &Origin, announced: Option<&str>, last_fault: &mut Option<Fault>) -> bool {
+    let fault = list(node, origin, announced).await.err().and_then(|faults| faults.into_iter().next());
+    if let Some(fault) = fault.as_ref().filter(|_| fault != *last_fault) {
+        warn!("the groups of --tables stay as they are for now: {}", fault.as_log_line());
+    }
+    *last_fault = fault;
+    last_fault.is_none()
+}
+
+async fn list(node: &Node, origin: &Origin, announced: Option<&str>) -> Result<(), Vec<Fault>> {
+    let Some(selection) = &node.groups.tables else { return Ok(()) };
+    let mut selection = selection.lock().await;
+    let own = node.groups.sources.lock().await.own.clone();
+    let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
+    *selection = selection.after(&served);
+    let mut sources = node.groups.sources.lock().await;
+    let tables = usable(&served.groups, &sources.tables, announced);
+    if log_differences(&sources.tables, &tables) {
+        let changed = crate::node::groups::Sources { tables, ..sources.clone() };
+        replace(node, origin, &changed).await?;
+        *sources = changed;
+    }
+    report(&served, &mut node.groups.reported.lock());
+    Ok(())
+}
+
+/// The `listed` groups. One that was not announced yet keeps its `former` definition, if it has one.
+fn usable(listed: &[GroupConfig], former: &[GroupConfig], announced: Option<&str>) -> Vec<GroupConfig> {
+    let announced: Option<HashSet<&str>> = announced.map(|text| text.split(' ').collect());
+    let usable = listed.iter().filter_map(|group| match &announced {
+        Some(hashes) if !hashes.contains(&*hash(group)) => former.iter().find(|former| former.name == group.name),
+        _ => Some(group),
+    });
+    usable.cloned().collect()
+}
+
+/// Returns true if there are any.
+fn log_differences(before: &[GroupConfig], after: &[GroupConfig]) -> bool {
+    let mut before: HashMap<&str, String> = before.iter().map(|group| (&*group.name, group.to_toml())).collect();
+    let mut differs = false;
+    for group in after {
+        let former = before.remove(&*group.name);
+        if former != Some(group.to_toml()) {
+            let what = if former.is_some() { "an altered table" } else { "a new table" };
+            info!(group = group.name, key = group.key.to_string(), "--tables serves {what}");
+            differs = true;
+        }
+    }
+    for group in before.keys() {
+        info!(group, "--tables no longer serves a table");
+    }
+    differs || !before.is_empty()
+}
+
+/// Logs the served tables, each with the feed that reports its changes, and the tables that are not
+/// served. `reported` has the lines of the last call, which are not repeated.
+pub fn report(served: &ServedTables, reported: &mut Vec<String>) {
+    let passed_over = served.passed_over.iter().map(|Fault { problem, hint, .. }| {
+        (false, format!("not served by --tables: {problem}{}{hint}", if hint.is_empty() { "" } else { "; " }))
+    });
+    let following = served.following.iter().map(|following| (following.feed.is_none(), with_reasons(following)));
+    let warnings = served.warnings.iter().map(Fault::as_log_line);
+    let warnings = warnings.chain(served.groups.is_empty().then(|| "--tables serves no table".to_owned()));
+    let before = std::mem::take(reported);
+    for (is_warning, line) in passed_over.chain(following).chain(warnings.map(|line| (true, line))) {
+        // Names in the database can contain line ends.
+        let line = line.replace(['\r', '\n'], " ");
+        match (before.contains(&line), is_warning) {
+            (true, _) => {}
+            (false, true) => warn!("{line}"),
+            (false, false) => info!("{line}"),
+        }
+        reported.push(line);
+    }
+}
+
+fn with_reasons(following: &Following) -> String {
+    let reasons: Vec<String> = following.reasons().collect();
+    if reasons.is_empty() { following.to_string() } else { format!("{following}: {}", reasons.join("; ")) }
+}

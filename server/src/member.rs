@@ -1,0 +1,111 @@
+//! The state of a node or a frontend in its cluster. [`crate::cluster`] has the tasks that work on it.
+
+pub(crate) mod former;
+pub mod health;
+pub mod level;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+
+use crossbeam_utils::atomic::AtomicCell;
+use forebay_cluster::membership::{Lease, Membership, Watcher};
+use forebay_cluster::peer::Peers;
+use forebay_cluster::{ClusterState, Release};
+use tokio::sync::watch;
+
+use crate::hot::Hot;
+use crate::replication::Replication;
+use crate::system::thread::RuntimeThread;
+use former::FormerSlots;
+
+/// The state that only a process in a cluster has.
+pub struct Cluster {
+    pub participant: Participant,
+    pub peers: Peers,
+    /// The thread for connections outside the worker threads, such as those for HTTP requests and
+    /// for replication. Each worker thread has its own connections to other nodes.
+    pub thread: RuntimeThread,
+    /// The number of requests that were forwarded to other nodes.
+    pub forwarded: AtomicU64,
+    pub former_slots: FormerSlots,
+}
+
+/// The role of a process in its cluster.
+pub enum Participant {
+    Member(Member),
+    /// A frontend: it owns no slots and has no vote. It receives the cluster's states from a
+    /// member, and forwards requests.
+    Frontend(Arc<Watcher>),
+}
+
+/// The state that only a member of a cluster has. Members own slots, frontends do not.
+pub struct Member {
+    pub membership: Arc<Membership>,
+    pub replication: Arc<Replication>,
+    pub hot: Hot,
+    /// The cluster's feature level, as far as this node knows it.
+    pub(crate) level: AtomicCell<Release>,
+    pub health: health::Health,
+    /// The time for which this node may serve its slots.
+    pub lease: Arc<Lease>,
+    /// `--min-acks`: the number of nodes, including the owner, that must have a write before it is
+    /// acknowledged.
+    pub min_acks: u8,
+    /// Runs Raft and renews the lease.
+    pub(crate) _raft_thread: RuntimeThread,
+}
+
+impl Cluster {
+    /// The state of a member. `None` for a frontend.
+    pub fn member(&self) -> Option<&Member> {
+        match &self.participant {
+            Participant::Member(member) => Some(member),
+            Participant::Frontend(_) => None,
+        }
+    }
+
+    /// The latest state that this process has received. The cluster may have a newer one.
+    pub fn state(&self) -> watch::Receiver<Arc<ClusterState>> {
+        match &self.participant {
+            Participant::Member(member) => member.membership.state(),
+            Participant::Frontend(watcher) => watcher.state(),
+        }
+    }
+
+    /// The reason why this process can no longer take part in its cluster, if the problem is
+    /// permanent. Then the process should end.
+    pub fn failure(&self) -> watch::Receiver<Option<String>> {
+        match &self.participant {
+            Participant::Member(member) => member.membership.failure(),
+            Participant::Frontend(watcher) => watcher.failure(),
+        }
+    }
+
+    /// True if this process is in contact with its cluster: a member has a lease, and a frontend
+    /// receives the cluster's states.
+    pub fn is_in_touch(&self) -> bool {
+        self.out_of_touch_for().is_none()
+    }
+
+    /// The time since [`Self::is_in_touch`] became false. `None` while it is true.
+    pub fn out_of_touch_for(&self) -> Option<Duration> {
+        match &self.participant {
+            Participant::Member(member) => member.lease.ended_for(Instant::now()),
+            Participant::Frontend(watcher) => watcher.out_of_touch_for(),
+        }
+    }
+}
+
+impl Member {
+    /// True if this node may serve its slots.
+    #[inline]
+    pub fn has_lease(&self) -> bool {
+        self.lease.holds(Instant::now())
+    }
+
+    /// True if this process is a member of a formed cluster, and may serve.
+    pub fn is_ready(&self) -> bool {
+        self.membership.number().borrow().is_some() && self.has_lease()
+    }
+}

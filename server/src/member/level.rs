@@ -1,0 +1,70 @@
+//! The feature level: the release whose formats the cluster may use.
+//!
+//! While a cluster is being upgraded, it may have nodes of two releases. So a node uses a new format
+//! or command only after the level has risen. The first command that needs a higher level raises it,
+//! if no older node is left.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use forebay_cluster::state::{Applied, Change, Placement};
+use forebay_cluster::{ClusterState, Release};
+
+use super::Member;
+use crate::error::CommandError;
+
+/// The level of lists, sets, sorted sets and transactions, and of several changes in one replication
+/// record.
+pub const COLLECTIONS: Release = Release::new(0, 3);
+
+/// The longest wait until this node has received the state with the new level.
+const AGREED: Duration = Duration::from_secs(4);
+
+impl Member {
+    /// True if all nodes understand what this release has added. The level never falls.
+    #[inline]
+    pub fn has_level(&self, level: Release) -> bool {
+        self.level.load() >= level
+    }
+
+    /// Uses the formats that `state` allows from now on.
+    pub fn follow_level(&self, state: &ClusterState) {
+        if state.members().next().is_some() {
+            self.replication.sends_together.fetch_or(state.level() >= COLLECTIONS, Relaxed);
+            let _unchanged = self.level.fetch_update(|level| (state.level() > level).then(|| state.level()));
+        }
+        self.replication.sends_joint.store(state.level() >= Placement::SINCE, Relaxed);
+        self.replication.is_together.store(state.placement() == Placement::Together, Relaxed);
+    }
+
+    /// Raises the cluster's feature level, so that this node may run `command`.
+    ///
+    /// # Errors
+    /// When a node of the cluster is older, or the cluster does not agree.
+    pub async fn raise_level(&self, level: Release, command: &str) -> Result<(), CommandError> {
+        let mut states = self.membership.state();
+        let outdated = states.borrow().oldest_member().filter(|member| member.release() < level).cloned();
+        if let Some(member) = outdated {
+            let (id, version) = (member.description.id, member.description.version);
+            let subject = match level {
+                COLLECTIONS => "lists, sets, sorted sets and transactions need".to_owned(),
+                _ => format!("'{command}' needs"),
+            };
+            return Err(CommandError::from(format!(
+                "ERR {subject} release {level} on all nodes, and node {id} has version {version}: upgrade it first"
+            )));
+        }
+        let is_agreed = match self.membership.propose(Change::raise_level(level)).await {
+            Ok(Applied::Refused(_)) | Err(_) => false,
+            Ok(_) => {
+                let has_level = states.wait_for(|state| state.level() >= level);
+                tokio::time::timeout(AGREED, has_level).await.is_ok_and(|state| state.is_ok())
+            }
+        };
+        if !is_agreed {
+            return Err(CommandError::Down);
+        }
+        self.follow_level(&states.borrow());
+        Ok(())
+    }
+}

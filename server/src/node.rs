@@ -1,0 +1,206 @@
+//! The state of one node, which command handlers and tasks share.
+
+pub mod compactions;
+pub mod evictions;
+pub mod freshness;
+pub mod gates;
+pub mod groups;
+pub mod identity;
+pub mod roles;
+pub mod settings;
+pub mod writes;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use forebay_cluster::peer::arrivals::Arrivals;
+use forebay_cluster::{Release, SLOT_COUNT, Topology};
+use forebay_origin::Origin;
+use forebay_store::{EvictionPolicy, Store, UnixMillis};
+use tokio::sync::{Notify, watch};
+
+use crate::client::channels::Channels;
+use crate::client::clients::Clients;
+use crate::client::tracking::Tracking;
+use crate::client::waiting::Waiting;
+use crate::guards::Guard;
+use crate::member::{Cluster, Member, Participant};
+use crate::node::identity::Identity;
+use crate::node::roles::Roles;
+use crate::node::settings::Settings;
+use crate::system::clock::Clock;
+use crate::system::reclaim::Reclaimer;
+use crate::telemetry::Telemetry;
+use compactions::Compactions;
+use evictions::Evictions;
+use freshness::Freshness;
+use gates::Gates;
+use groups::Agreement;
+use writes::Writes;
+
+/// The state of a node. Each field has its own locks, and there is no lock around all of them.
+pub struct Node {
+    pub identity: Identity,
+    pub settings: Settings,
+    pub clock: Clock,
+    pub store: Store,
+    pub reclaimer: Reclaimer,
+    /// None for a plain cache without a database.
+    pub origin: Option<Arc<Origin>>,
+    pub groups: Agreement,
+    pub freshness: Freshness,
+    pub writes: Writes,
+    pub topology: ArcSwap<Topology>,
+    pub roles: Roles,
+    /// None for a node without a cluster, which has no peer port.
+    pub cluster: Option<Cluster>,
+    /// The epoch (version of the cluster's agreed state) whose roles this node uses. Tasks
+    /// subscribe to wait for a later epoch.
+    pub changes: watch::Sender<u64>,
+    /// The connections on which this node's replicas receive changes.
+    pub arrivals: Arc<Arrivals>,
+    pub clients: Clients,
+    pub channels: Channels,
+    pub gates: Gates,
+    pub telemetry: Telemetry,
+    pub tracking: Tracking,
+    pub compactions: Compactions,
+    pub evictions: Evictions,
+    /// Notified when an entry will expire soon.
+    pub expiry_due: Notify,
+    /// Requests that wait for an element of a list or sorted set.
+    pub waiting: Arc<Waiting>,
+}
+
+impl Node {
+    /// True if this node runs without a cluster. In a cluster, true if this node is a member, has a
+    /// lease, and has applied a cluster state that lists it.
+    pub fn is_taking_part(&self) -> bool {
+        self.member().is_none_or(Member::is_ready) && self.topology.load().here().is_some()
+    }
+
+    /// The eviction policy that INFO and CONFIG GET report. Without a memory limit, nothing is
+    /// evicted, so the default is `noeviction` then. Queue and cache libraries check this.
+    pub fn reported_policy(&self) -> EvictionPolicy {
+        let is_unset = self.settings.memory_budget().is_none() && !self.settings.is_policy_chosen.load(Relaxed);
+        if is_unset { EvictionPolicy::NoEviction } else { self.store.settings().policy() }
+    }
+
+    /// True if there is a group, so that missing keys may be loaded.
+    #[inline]
+    pub fn reads_through(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| !origin.is_empty())
+    }
+
+    /// True if some group writes its keys to the origin.
+    #[inline]
+    pub fn writes_to_origin(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.writes())
+    }
+
+    /// True if some group has `reads = "current"`.
+    #[inline]
+    pub fn has_current_reads(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
+    }
+
+    /// True if changes can name parts of some group.
+    #[inline]
+    pub fn has_parts(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_parts())
+    }
+
+    /// True if this node may serve its slots. False when its lease has ended, because other nodes
+    /// may own them by then.
+    #[inline]
+    pub fn has_lease(&self) -> bool {
+        self.member().is_none_or(Member::has_lease) || !self.freshness.guards.has(Guard::Lease)
+    }
+
+    /// True if all nodes understand what this release has added.
+    #[inline]
+    pub fn has_level(&self, level: Release) -> bool {
+        self.member().is_none_or(|member| member.has_level(level))
+    }
+
+    /// True if this process has contact with its cluster ([`Cluster::is_in_touch`]), or has no
+    /// cluster.
+    pub fn is_in_touch(&self) -> bool {
+        self.cluster.as_ref().is_none_or(Cluster::is_in_touch)
+    }
+
+    /// The time since this process lost contact with its cluster. `None` if it has contact, or has
+    /// no cluster.
+    pub fn out_of_touch_for(&self) -> Option<Duration> {
+        self.cluster.as_ref().and_then(Cluster::out_of_touch_for)
+    }
+
+    /// True if this process is a frontend: it forwards requests and owns no slots.
+    pub fn is_frontend(&self) -> bool {
+        matches!(self.cluster.as_ref().map(|cluster| &cluster.participant), Some(Participant::Frontend(_)))
+    }
+
+    /// The state of a cluster member. `None` for a node without a cluster, and for a frontend.
+    #[inline]
+    pub fn member(&self) -> Option<&Member> {
+        self.cluster.as_ref()?.member()
+    }
+
+    /// True if this node lists the key in SCAN, KEYS and the like. If another node owns the key,
+    /// that node lists it.
+    pub fn lists(&self, key: &[u8]) -> bool {
+        self.cluster.is_none() || self.roles.get(forebay_cluster::slot_of(key)).owns()
+    }
+
+    /// The number of this node's own keys in the database.
+    pub fn len(&self, db: u16) -> usize {
+        if (0..SLOT_COUNT).all(|slot| self.roles.is_owned_alone(slot)) {
+            return self.store.len(db);
+        }
+        let own = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
+        own.map(|slot| self.store.count_in_slot(db, slot)).sum()
+    }
+
+    /// A random one of this node's own keys in the database. All keys are about equally likely.
+    /// `None` if no key was found. This can happen even if there is one, when nearly all keys in
+    /// the store belong to other nodes.
+    pub fn random_key(&self, db: u16, now: UnixMillis) -> Option<Vec<u8>> {
+        /// One try is not enough, because it may find a key of which this node has only a replica.
+        const TRIES: usize = 256;
+        let draw = || self.store.random_key(db, now, &mut rand::random::<u64>);
+        (0..TRIES).map_while(|_| draw()).find(|key| self.lists(key))
+    }
+
+    /// True if the data must not change without a request: during CLIENT PAUSE, and while
+    /// housekeeping is switched off by DEBUG PAUSE-CRON.
+    pub fn is_upkeep_paused(&self, now: UnixMillis) -> bool {
+        !self.settings.housekeeping.load(Relaxed) || self.gates.paused(now).is_some()
+    }
+
+    /// True if expired entries stay until a request finds them.
+    pub fn expires_nothing(&self, now: UnixMillis) -> bool {
+        !self.settings.active_expire.load(Relaxed) || self.is_upkeep_paused(now)
+    }
+
+    /// Records the time that an event took, if it is long enough for the latency monitor.
+    #[inline]
+    pub fn note_latency(&self, event: &'static str, took: Duration, now: UnixMillis) {
+        if self.settings.is_spike(took.as_millis() as u64) {
+            self.telemetry.latency.add(event, now / 1000, took.as_millis() as u64);
+        }
+    }
+
+    /// True if the key belongs to a group.
+    pub fn is_in_group(&self, key: &[u8]) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
+    }
+
+    /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write
+    /// them. The node's own background tasks use this index for their sessions, too, but their
+    /// requests are not counted.
+    pub fn http_worker(&self) -> usize {
+        self.identity.worker_threads
+    }
+}

@@ -1,0 +1,94 @@
+//! The state that keeps cached values fresh. [`crate::freshness`] explains it.
+
+pub(crate) mod delays;
+pub(crate) mod memory;
+pub mod meter;
+pub mod parts;
+mod refreshes;
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use forebay_origin::{Feed, FeedStatus, FeedView};
+use parking_lot::Mutex;
+
+use crate::guards::Guards;
+use delays::Delays;
+use memory::Memory;
+
+/// The state that keeps this node's cached values fresh.
+#[derive(Default)]
+pub struct Freshness {
+    pub memory: Memory,
+    pub parts: parts::Parts,
+    pub refreshes: refreshes::Refreshes,
+    pub counts: Counts,
+    /// The delays from the commit of a change to its arrival at this node, by the clocks of the
+    /// database and of this node.
+    pub delays: Delays,
+    /// All guards are on, except in tests.
+    pub guards: Guards,
+    /// Measures whether the cluster serves outdated values.
+    pub meter: meter::Meter,
+    /// The feeds that this node follows as the feed leader.
+    followed: Mutex<Vec<(Feed, FeedView)>>,
+    /// The log that the database keeps for a replication slot that no group needs, in bytes.
+    leftover_bytes: AtomicU64,
+}
+
+/// Counters since the start, for changes and loads of the keys that this node owns.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Changed keys that were reported.
+    pub changed: AtomicU64,
+    /// Entries that were removed.
+    pub dropped: AtomicU64,
+    /// Entries that stayed, because they were loaded after the change.
+    pub survived: AtomicU64,
+    /// Loads that had not seen a change, and were repeated.
+    pub late: AtomicU64,
+    /// The changes for which this node has finished a reverse query, as the feed leader.
+    pub lookups: AtomicU64,
+    /// Those of them that have invalidated a whole group.
+    pub failed_lookups: AtomicU64,
+    /// The most joins of these queries.
+    pub(crate) most_joins: AtomicUsize,
+}
+
+impl Freshness {
+    /// The feeds that this node follows. Empty if it is not the feed leader.
+    pub fn feeds(&self) -> Vec<(Feed, FeedStatus)> {
+        self.followed.lock().iter().map(|(feed, view)| (*feed, view.status())).collect()
+    }
+
+    /// The log that the database keeps for a replication slot that no group needs, and that the
+    /// feed leader cannot drop yet. `None` if there is no such slot, or if [`Self::feeds`] reports
+    /// it.
+    pub fn leftover_bytes(&self) -> Option<u64> {
+        let is_followed = self.followed.lock().iter().any(|(feed, _)| *feed == Feed::Wal);
+        Some(self.leftover_bytes.load(Relaxed)).filter(|bytes| *bytes > 0 && !is_followed)
+    }
+
+    pub(crate) fn view_of(&self, feed: Feed) -> Option<FeedView> {
+        self.followed.lock().iter().find(|(known, _)| *known == feed).map(|(_, view)| view.clone())
+    }
+
+    pub(crate) fn set_leftover_bytes(&self, bytes: u64) {
+        self.leftover_bytes.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn follows(&self, feed: Feed, view: Option<FeedView>) {
+        let mut followed = self.followed.lock();
+        followed.retain(|(known, _)| *known != feed);
+        followed.extend(view.map(|view| (feed, view)));
+    }
+
+    /// How long the oldest unconfirmed change has waited, in milliseconds. 0 at nodes that are not
+    /// the feed leader.
+    pub fn lag_ms(&self) -> u64 {
+        self.feeds().iter().map(|(_, status)| status.unconfirmed_for.as_millis() as u64).max().unwrap_or_default()
+    }
+
+    pub(crate) fn count(&self, counter: impl FnOnce(&Counts) -> &AtomicU64) {
+        counter(&self.counts).fetch_add(1, Relaxed);
+    }
+}

@@ -1,0 +1,113 @@
+//! The groups that a node uses, and their sources. [`crate::groups`] changes them.
+
+pub(crate) mod invalidated;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use forebay_origin::{Fault, GroupConfig, TableSelection};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use invalidated::InvalidatedGroups;
+
+/// The agreed groups at one node.
+#[derive(Default)]
+pub struct Agreement {
+    agreed: ArcSwap<AgreedGroups>,
+    /// Notified when slots were marked for revalidation.
+    pub(crate) has_marks: Notify,
+    pub(crate) dropped: AtomicU64,
+    /// The generation of each group ([`invalidated`]), on a node without a cluster.
+    generations: Mutex<HashMap<String, u16>>,
+    pub(crate) invalidated: InvalidatedGroups,
+    /// The groups are replaced under this lock.
+    pub(crate) sources: tokio::sync::Mutex<Sources>,
+    /// The value of `--tables`. The tables are listed under this lock.
+    pub(crate) tables: Option<tokio::sync::Mutex<TableSelection>>,
+    /// The groups of tables that the feed leader has announced ([`tables`]).
+    pub(crate) announced: watch::Sender<String>,
+    /// The lines that the log has about the tables.
+    pub(crate) reported: Mutex<Vec<String>>,
+}
+
+/// The groups that a node uses, by their sources.
+#[derive(Clone, Default)]
+pub(crate) struct Sources {
+    /// The groups of the configuration, or the agreed ones.
+    pub(crate) own: Vec<GroupConfig>,
+    /// The version of the agreed groups, or 0.
+    pub(crate) version: u64,
+    pub(crate) tables: Vec<GroupConfig>,
+    /// True while a member of an earlier release may be the feed leader. It would not follow some
+    /// tables, and none beside agreed groups.
+    pub(crate) has_older_members: bool,
+}
+
+impl Sources {
+    pub(crate) fn groups(&self) -> Vec<GroupConfig> {
+        let is_replaced =
+            |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
+        let is_unfollowed =
+            |table: &GroupConfig| self.has_older_members && (self.version > 0 || table.is_unknown_to_0_4);
+        let tables = self.tables.iter().filter(|table| !is_replaced(table) && !is_unfollowed(table));
+        self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
+    }
+}
+
+/// The latest groups that this node has received from the cluster. If it cannot use them, it keeps
+/// its former groups.
+#[derive(Clone, Default)]
+pub struct AgreedGroups {
+    /// The version of these groups; 0 if the cluster has agreed on none.
+    pub version: u64,
+    /// The reasons why this node cannot use these groups, or why their loads will fail.
+    pub faults: Vec<Fault>,
+}
+
+impl Agreement {
+    /// `groups` are those of the node's start, and `reported` are the lines about its tables.
+    pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
+        let (of_tables, own) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
+        Agreement { sources, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
+    }
+
+    pub fn agreed(&self) -> Arc<AgreedGroups> {
+        self.agreed.load_full()
+    }
+
+    /// The number of entries that were dropped because their group was changed or invalidated.
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed)
+    }
+
+    /// Begins a new generation of each of these groups.
+    pub(crate) fn next_generations(&self, groups: &BTreeSet<String>) -> HashMap<String, u16> {
+        let mut generations = self.generations.lock();
+        for group in groups {
+            let generation = generations.entry(group.clone()).or_default();
+            *generation = generation.wrapping_add(1);
+        }
+        generations.clone()
+    }
+
+    pub(crate) fn publish(&self, agreed: AgreedGroups) {
+        self.agreed.store(Arc::new(agreed));
+    }
+}
+
+impl AgreedGroups {
+    /// The fault of a group, if it has one.
+    pub fn fault_of(&self, group: &str) -> Option<String> {
+        let place = format!("group \"{group}\".");
+        self.faults.iter().find(|fault| fault.place.starts_with(&place)).map(one_line)
+    }
+}
+
+/// A fault in one line, for logs, INFO and `forebay groups list`.
+pub fn one_line(fault: &Fault) -> String {
+    fault.to_string().replace(['\r', '\n'], " ")
+}

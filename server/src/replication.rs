@@ -1,0 +1,242 @@
+//! Replicas of slots on other nodes, and how they stay equal to their owner's data.
+//!
+//! The owner of a slot sends every change to the slot's replicas, in order, as an *effect*
+//! ([`effect`]). Under the lock of the slot's shard, the owner makes the change, and gives it the
+//! slot's next sequence number ([`recording`]). Under the same lock, the change goes into the
+//! outbox of each node with a replica ([`outbox`]). So all replicas see the same changes in the
+//! same order, and two of them at the same [`Position`] have the same content.
+//!
+//! One *feed* to each peer carries the effects of all slots that the peer replicates. It is a pair
+//! of ordered streams ([`feed`]). When a peer is assigned a replica, or a feed begins, the owner
+//! sends the position of each slot (`Follow`). A replica at another position requests a full sync:
+//! the slot's entries arrive a few at a time, in the same stream as the effects of that time
+//! ([`full_sync`]). If an entry changes meanwhile, the change is also sent as an effect. The effect
+//! can arrive before or after the entry, and in both cases the replica ends with the owner's value.
+//! A replica that was complete before keeps its entries until new ones replace them ([`resync`]).
+//!
+//! A replica ([`replica`]) applies only records of the node that it knows as the slot's owner. It
+//! acknowledges the number of records that it has processed. Before that, it reports each slot
+//! whose records it could not apply. So if there is no such report, the replica has stored every
+//! acknowledged change ([`ack`]). When a slot loses its owner, each replica first stops applying
+//! the former owner's records. Then it reports its position, by which the new owner is chosen. So
+//! the former owner gets no acknowledgement for a record that is not part of this position.
+//!
+//! A replica that is short of memory asks the owner to evict ([`Shortage`]). Two kinds of removal
+//! are not replicated. Each replica removes expired entries itself, because deadlines are absolute.
+//! And if the owners do not make room in time, a node evicts entries from its replicas. The owners
+//! keep these entries.
+//!
+//! The owner regularly sends a digest of each slot, unless the slot is too large ([`audit`]). A
+//! replica with another digest has diverged, and gets a full sync. After an eviction, a replica
+//! ignores digests until its next full sync.
+//!
+//! A command can change keys of several slots. Each replica gets these changes in one record
+//! ([`joint`]).
+//!
+//! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`]. A
+//! thread that locks several [`SlotLog`]s locks them in ascending order of their slots. The lock of
+//! the hot keys' leases is taken under the shard's or [`SlotLog`]'s, and no other lock is taken
+//! under it.
+
+pub mod ack;
+mod audit;
+pub mod effect;
+mod feed;
+mod frames;
+mod full_sync;
+mod joint;
+mod outbox;
+mod peer;
+mod reconcile;
+mod recording;
+mod replica;
+mod resync;
+mod slot_log;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use forebay_cluster::state::Position;
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
+use forebay_resp::Args;
+use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, mpsc, watch};
+
+use crate::hot::Grants;
+use peer::Peer;
+use slot_log::SlotLog;
+
+pub use ack::Recorded;
+pub use effect::Shortage;
+pub use feed::Opener;
+pub use slot_log::Duty;
+
+/// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
+/// a cluster has one.
+pub struct Replication {
+    slots: Box<[Mutex<SlotLog>]>,
+    peers: RwLock<HashMap<NodeNumber, Arc<Peer>>>,
+    /// Increases when a peer is added or removed.
+    peers_changed: watch::Sender<u64>,
+    /// The epoch of the last cluster state that was applied to `slots`.
+    applied: watch::Sender<u64>,
+    /// Notified when a replica may have become complete.
+    completed: Notify,
+    /// Notified when this node is short of memory.
+    is_short: Notify,
+    last_feed: AtomicU64,
+    /// The number of the latest feed that each peer has opened to this node.
+    latest_feeds: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
+    /// Notified of every change of this node's keys, because other nodes may have leases on hot
+    /// keys.
+    grants: Arc<Grants>,
+    /// True once all nodes can read several changes in one record ([`effect::Effect::Together`]).
+    pub(crate) sends_together: AtomicBool,
+    /// True once all nodes can read changes of several slots in one record ([`joint`]).
+    pub(crate) sends_joint: AtomicBool,
+    /// True if each changed key is sent in a record of its own. Only tests set this
+    /// ([`Guard::Record`](crate::guards::Guard::Record)).
+    pub(crate) splits_records: AtomicBool,
+    /// True if all slots should have the same owner and the same replicas.
+    pub(crate) is_together: AtomicBool,
+    /// The number of replicas that must have a write before it is acknowledged.
+    pub(crate) needed_replicas: AtomicUsize,
+    /// Each [`Reader`] has a reference to it.
+    readers: Arc<()>,
+    counts: Counts,
+}
+
+/// A client that may read from this node's replicas. While a node has one, owners send it their
+/// changes before they reply to the writers.
+pub struct Reader {
+    _counted: Arc<()>,
+}
+
+/// Counters of replication since the start.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Changes of keys in slots with replicas. Evictions and flushes are not counted.
+    pub recorded: AtomicU64,
+    /// Full syncs that were started.
+    pub slots_sent: AtomicU64,
+    /// The parts in which full syncs were sent.
+    pub sync_steps: AtomicU64,
+    /// Records that the replicas on this node have applied.
+    pub carried_out: AtomicU64,
+    /// Full syncs that replicas here have requested because they had diverged. A replica detects
+    /// this by a digest, by the size of a value after a command, or by a gap in the sequence
+    /// numbers.
+    pub repaired: AtomicU64,
+    /// Digests that were compared with a replica here. This includes digests whose result was
+    /// ignored, because eviction has removed entries of the replica.
+    pub compared: AtomicU64,
+    /// The number of times that a peer was too far behind and was disconnected.
+    pub cut_off: AtomicU64,
+}
+
+/// The parts of the node that replication needs.
+pub trait Host: Send + Sync + 'static {
+    /// The store that has the entries.
+    fn store(&self) -> &Store;
+
+    fn now(&self) -> UnixMillis;
+
+    /// Runs a command's handler on its keys, which are locked in `keyspace`. It writes no reply,
+    /// loads nothing, counts nothing and records nothing. The keyspace has the time at which the
+    /// owner ran the command.
+    fn run(&self, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'_>);
+
+    /// Frees large values on another thread.
+    fn reclaim(&self, garbage: Garbage);
+
+    /// The memory that `owner` should free on this node by evicting its entries.
+    fn shortage(&self, owner: NodeNumber) -> Option<Shortage>;
+
+    /// Evicts entries of which `peer` has replicas.
+    fn relieve(&self, peer: NodeNumber, shortage: Shortage);
+}
+
+/// Two ordered streams of frames, to a peer and from it. Dropping either end closes both.
+pub struct Feed {
+    pub outgoing: mpsc::Sender<Bytes>,
+    pub incoming: mpsc::Receiver<Bytes>,
+}
+
+impl Replication {
+    /// Creates the replication of a node that has no slots yet.
+    pub fn new(grants: Arc<Grants>) -> Replication {
+        Replication {
+            slots: (0..SLOT_COUNT).map(|_| Mutex::default()).collect(),
+            peers: RwLock::default(),
+            peers_changed: watch::Sender::new(0),
+            applied: watch::Sender::new(0),
+            completed: Notify::new(),
+            is_short: Notify::new(),
+            last_feed: AtomicU64::new(slot_log::NO_FEED),
+            latest_feeds: Mutex::default(),
+            grants,
+            sends_together: AtomicBool::new(false),
+            sends_joint: AtomicBool::new(false),
+            splits_records: AtomicBool::new(false),
+            is_together: AtomicBool::new(false),
+            needed_replicas: AtomicUsize::new(0),
+            readers: Arc::default(),
+            counts: Counts::default(),
+        }
+    }
+
+    /// Counts a client as a reader of this node's replicas, until the result is dropped.
+    pub fn add_reader(&self) -> Reader {
+        Reader { _counted: Arc::clone(&self.readers) }
+    }
+
+    /// Reports [`Host::shortage`] to the owners, even if they send no records at present.
+    pub fn report_shortage(&self) {
+        self.is_short.notify_waiters();
+    }
+
+    fn has_readers(&self) -> bool {
+        Arc::strong_count(&self.readers) > 1
+    }
+
+    pub fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
+    /// This node's role for the slot, and the position of the slot's data here.
+    pub fn standing(&self, slot: u16) -> (Duty, Position) {
+        let log = self.log(slot).lock();
+        (log.duty, log.position)
+    }
+
+    /// For a slot that this node has taken over: the epoch at which the former owner had taken it
+    /// over. `None` if this node did not have all of the former owner's data, or has changed the
+    /// slot since.
+    pub fn inherited_from(&self, slot: u16) -> Option<u64> {
+        self.log(slot).lock().inherited
+    }
+
+    /// True if this node's data of the slot was complete at some time since the node was assigned
+    /// the slot. It stays true during a later full sync.
+    pub fn has_complete_data(&self, slot: u16) -> bool {
+        self.log(slot).lock().position != Position::default()
+    }
+
+    fn log(&self, slot: u16) -> &Mutex<SlotLog> {
+        &self.slots[usize::from(slot)]
+    }
+
+    fn peer(&self, number: NodeNumber) -> Option<Arc<Peer>> {
+        self.peers.read().get(&number).map(Arc::clone)
+    }
+
+    fn next_feed(&self) -> u64 {
+        self.last_feed.fetch_add(1, Relaxed) + 1
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,5 @@
+//! Reports of a whole node for operators: the Prometheus metrics and the overview page.
+
+pub mod figures;
+pub mod metrics;
+pub mod overview;

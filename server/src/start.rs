@@ -1,0 +1,17 @@
+//! Starts the program, builds a running node from its configuration, and shuts it down.
+
+pub mod app;
+pub mod data_dir;
+pub mod data_files;
+pub mod descriptors;
+pub mod drain;
+pub mod error;
+pub(crate) mod frontend;
+pub(crate) mod join;
+pub mod listeners;
+pub mod logging;
+pub mod node_address;
+pub(crate) mod process_list;
+pub(crate) mod required_feeds;
+pub mod signals;
+pub mod tables;

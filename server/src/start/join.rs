@@ -1,0 +1,239 @@
+//! Joins a cluster: creates the node's [`Cluster`] from the configuration, and starts its tasks.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use forebay_cluster::discovery::Seeds;
+use forebay_cluster::listener::PeerPort;
+use forebay_cluster::membership::{Membership, MembershipConfig, Succession, Timing};
+use forebay_cluster::peer::{Hello, PeerService, Peers};
+use forebay_cluster::state::{Description, Incarnation};
+use forebay_cluster::{Access, Listener, Release};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+use tonic::service::Routes;
+use tracing::{info, warn};
+
+use super::app::Ports;
+use super::data_dir;
+use super::error::StartError;
+use super::listeners::ClusterListeners;
+use super::node_address::NodeAddress;
+use crate::cluster::replication::{self, FeedOpener};
+use crate::cluster::revoking::revoke;
+use crate::cluster::{duties, follow};
+use crate::config::{ClusterConfig, Config};
+use crate::engine::Engine;
+use crate::engine::peers::PeerRequests;
+use crate::engine::replica_host::ReplicationHost;
+use crate::groups::GroupsService;
+use crate::hot::Hot;
+use crate::member::{Cluster, Member, Participant};
+use crate::node::Node;
+use crate::replication::{Host, Replication};
+use crate::system::thread::RuntimeThread;
+
+/// How long the start of a single node waits until the node has formed its cluster. After this
+/// time, the start continues, and the cluster forms in the background.
+const FORMED: Duration = Duration::from_secs(10);
+
+/// The pause after a failed attempt to store the feature level.
+const STORE_AGAIN: Duration = Duration::from_secs(10);
+
+/// Time between two checks whether the cluster has formed.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The state of a member before its engine exists.
+pub(crate) struct JoiningMember {
+    membership: Arc<Membership>,
+    peer: Listener,
+    access: Access,
+    /// True if no other nodes are configured.
+    is_alone: bool,
+    data_dir: Option<PathBuf>,
+}
+
+/// Begins to look for the other nodes.
+///
+/// # Errors
+/// If the stored state of the cluster cannot be read or belongs to another node, if there is no
+/// DNS server for `--discover`, if the system does not report this node's peer port (the default
+/// port of nodes that `--discover` finds), or if the system cannot start a thread.
+pub(crate) async fn join(
+    config: &Config,
+    cluster: &ClusterConfig,
+    address: &NodeAddress,
+    ports: Ports,
+    listeners: ClusterListeners,
+    access: &Access,
+    succession: Option<Succession>,
+) -> Result<(JoiningMember, Cluster), StartError> {
+    let peer_port = listeners.peer.port();
+    let seeds = Seeds::new(cluster.join.clone(), cluster.discover.as_ref(), peer_port, cluster.dns_server)?;
+    let is_alone = seeds.is_none() || succession.is_some();
+    let me = Description {
+        id: address.id.clone(),
+        host: address.host.clone(),
+        open_port: ports.open,
+        direct_port: ports.direct.unwrap_or_default(),
+        http_port: ports.http.unwrap_or_default(),
+        peer_port,
+        raft_port: listeners.raft.port(),
+        zone: address.zone.clone(),
+        weight: cluster.weight,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    let membership = MembershipConfig {
+        data_dir: config.identity.data_dir.clone(),
+        me,
+        incarnation: Incarnation(rand::random()),
+        seeds,
+        bootstrap_expect: cluster.bootstrap_expect,
+        copies: cluster.copies,
+        placement: cluster.placement,
+        min_acks: cluster.min_acks,
+        succession,
+        access: access.clone(),
+        timing: Timing::default(),
+    };
+    let raft_thread = RuntimeThread::start("raft")?;
+    let started = raft_thread.handle().spawn(Membership::start(membership, listeners.raft)).await;
+    let membership = Arc::new(started.map_err(std::io::Error::other)??);
+    let hot = Hot::default();
+    let member = Member {
+        replication: Arc::new(Replication::new(Arc::clone(&hot.grants))),
+        hot,
+        level: Release::OLDEST.into(),
+        health: Default::default(),
+        lease: membership.lease(),
+        membership: Arc::clone(&membership),
+        min_acks: cluster.min_acks,
+        _raft_thread: raft_thread,
+    };
+    let (thread, lease) = (RuntimeThread::start("peers")?, membership.lease());
+    let has_lease = move || lease.holds(Instant::now());
+    let parts = Cluster {
+        participant: Participant::Member(member),
+        peers: Peers::new(thread.handle().clone(), config.threads, access.clone(), has_lease),
+        thread,
+        forwarded: Default::default(),
+        former_slots: Default::default(),
+    };
+    let data_dir = config.identity.data_dir.clone();
+    Ok((JoiningMember { membership, peer: listeners.peer, access: access.clone(), is_alone, data_dir }, parts))
+}
+
+impl JoiningMember {
+    /// Starts the tasks of a member, and the listener for other nodes. `accept` handles the
+    /// listener's connections. All these tasks are added to `tasks`, and end when it is dropped. If
+    /// no other nodes are configured, this function also waits until the node has formed its
+    /// cluster, for [`FORMED`] at most.
+    pub(crate) async fn take_part<F: Future<Output = ()> + Send + 'static>(
+        self,
+        engine: &Arc<Engine>,
+        accept: impl FnOnce(Listener, Arc<PeerPort>) -> F,
+        tasks: &mut JoinSet<()>,
+        background: &Handle,
+    ) {
+        let JoiningMember { membership, peer, access, is_alone, data_dir } = self;
+        let node = engine.node();
+        let service = PeerService::new(Arc::new(PeerRequests::new(Arc::clone(engine), background.clone())));
+        let introduction = service.introduction();
+        let routes = Routes::new(service.into_server())
+            .add_service(membership.service(Some(Arc::new(GroupsService::new(Arc::clone(engine))))));
+        tasks.spawn_on(accept(peer, PeerPort::new(routes, &access)), background);
+        tasks.spawn_on(introduce(Arc::clone(engine), Arc::clone(&membership), introduction), background);
+        if let Some(directory) = data_dir {
+            tasks.spawn_on(store_level(directory, Arc::clone(&membership)), background);
+        }
+        start_tasks(node, &membership, tasks, background);
+        if is_alone {
+            let _late = tokio::time::timeout(FORMED, wait_until_formed(node, &membership)).await;
+        }
+    }
+}
+
+/// Waits until the node takes part in the cluster, or has failed for good. This function polls,
+/// because the node gets its lease after the topology, and no notification reports the lease.
+async fn wait_until_formed(node: &Node, membership: &Membership) {
+    let (mut polls, failure) = (tokio::time::interval(POLL_INTERVAL), membership.failure());
+    while !node.is_taking_part() && failure.borrow().is_none() {
+        polls.tick().await;
+    }
+}
+
+/// Stores the feature level (the newest release whose formats the cluster uses) in the data
+/// directory whenever it has risen, so that an earlier release does not misread the data. If the
+/// cluster raises the level while this node is down, the node stores it after its restart. Until
+/// then, the directory's data still has the former formats.
+async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
+    let mut states = membership.state();
+    let mut stored = Release::OLDEST;
+    loop {
+        let level = states.borrow_and_update().level();
+        if level > stored {
+            let directory = directory.clone();
+            let storing = tokio::task::spawn_blocking(move || data_dir::require_release(&directory, level));
+            let Ok(result) = storing.await else { return };
+            match result {
+                Ok(()) => stored = level,
+                Err(error) => {
+                    warn!("the feature level {level} was not stored, and is stored later: {error}");
+                    tokio::time::sleep(STORE_AGAIN).await;
+                    continue;
+                }
+            }
+        }
+        if states.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Starts the permanent tasks of a member.
+fn start_tasks(node: &Arc<Node>, membership: &Arc<Membership>, tasks: &mut JoinSet<()>, background: &Handle) {
+    let Some(member) = node.member() else { return };
+    let (node, membership, replication) =
+        (|| Arc::clone(node), || Arc::clone(membership), || Arc::clone(&member.replication));
+    let (following, handing, reporting) = (
+        follow(node(), membership(), replication()),
+        duties::hand_over(node(), membership()),
+        duties::report(node(), membership()),
+    );
+    tasks.spawn_on(async move { match following.await {} }, background);
+    tasks.spawn_on(async move { match handing.await {} }, background);
+    tasks.spawn_on(async move { match reporting.await {} }, background);
+    let proposing = replication::propose_complete_replicas(replication(), membership());
+    tasks.spawn_on(async move { match proposing.await {} }, background);
+    let host = Arc::new(ReplicationHost::new(node()));
+    let feeding = replication().keep_feeds(Arc::clone(&host) as Arc<dyn Host>, Arc::new(FeedOpener::new(node())));
+    tasks.spawn_on(feeding, background);
+    let watching = crate::cluster::health::watch(node());
+    tasks.spawn_on(async move { match watching.await {} }, background);
+    let revoking = revoke(node());
+    tasks.spawn_on(async move { match revoking.await {} }, background);
+    let audited = replication();
+    tasks.spawn_on(async move { audited.audit(&*host).await }, background);
+}
+
+/// Sets this node's identity whenever the node becomes a member. Only then can it call other nodes,
+/// and accept their calls. After the cluster has declared a node down, the node becomes a member
+/// again, with a new incarnation.
+async fn introduce(engine: Arc<Engine>, membership: Arc<Membership>, introduction: impl Fn(Hello) + Send) {
+    let Some(cluster) = &engine.node().cluster else { return };
+    let mut numbers = membership.number();
+    loop {
+        if let Some(number) = *numbers.borrow_and_update() {
+            let state = Arc::clone(&membership.state().borrow());
+            let (cluster_id, incarnation) = (state.cluster(), membership.incarnation());
+            let hello = Hello { cluster: cluster_id, number: Some(number), incarnation, epoch: state.epoch() };
+            cluster.peers.introduce(hello);
+            introduction(hello);
+            info!(cluster = %hello.cluster, %number, "this node is a member");
+        }
+        if numbers.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Client tracking (CLIENT TRACKING): a client caches values that it has read, and gets an
+//! invalidation when one of them changes.
+//!
+//! The node remembers each key that a tracking connection reads ([`TrackingTable`]). When the key
+//! changes, the node removes it from this table, and puts an `invalidate` message into the
+//! connection's [`Mailbox`](mailbox::Mailbox). The connection sends the messages between its
+//! replies. With BCAST, a connection names prefixes instead. Then it gets an invalidation for each
+//! changed key that begins with one of them. Commands, messages and their order are those of Redis.
+//!
+//! # Why no client keeps an old value for ever
+//!
+//! **Invariant.** *A client gets an `invalidate` as soon as a value that it has read may be out of
+//! date. The `invalidate` comes after the reply with that value.* The proof:
+//!
+//! 1. *A read sees the value and is remembered under one lock.* The owner runs a command under the
+//!    lock of its key's shard. Before the run releases the lock, it enters the reader into the
+//!    owner's table ([`Engine::remember`](crate::engine::Engine)). The store reports each change
+//!    under the same lock ([`Watcher`]). So no change comes between the read and the moment at
+//!    which the reader is in the table. If a key must be loaded first, the run is discarded and
+//!    enters no reader. The load that follows is not reported, because it replaces no value that a
+//!    client has read. A loaded value that may not be stored is used once, and is removed after the
+//!    reader was entered. The removal counts as a change, so the client gets an invalidation. It
+//!    needs one now, because the store reports no later database change for a key that it lacks.
+//! 2. *An invalidation comes after the reply with the value that it invalidates.* A mailbox is
+//!    emptied only while no request of its connection is under way ([`mailbox::write_pushes`]). So
+//!    the invalidation waits for the reply, even if the value changes while another node's reply is
+//!    still on its way. With REDIRECT, this order is not guaranteed, because the invalidation goes
+//!    to another connection. The same is true in Redis.
+//! 3. *A forwarded read is remembered before it is sent.* The client's node, here called the
+//!    *listening node*, enters the reader into its own table. Then it sends the request to the
+//!    owner, with the *token* that identifies its subscription there ([`subscriptions`]). The owner
+//!    enters the listening node as a reader, as in step 1. When the key changes, the owner puts the
+//!    change into the queue of this token ([`subscribers`]). If the listening node has no token, it
+//!    puts an invalidation into the client's mailbox at once.
+//! 4. *The listening node notices when a token ends.* Tokens are never reused. A request for
+//!    changes fails if the owner has died, has forgotten the token, or does not answer in time.
+//!    Then the listening node first drops the token, and after that sends invalidations for all
+//!    keys of the owner's slots. If the listening node loses contact with the cluster, it does the
+//!    same for all owners. In step 3, the reader is entered before the token is looked up. So a
+//!    forwarded read either finds no token, or its reader gets one of these invalidations. An owner
+//!    that has forgotten the token still answers reads, but does not remember them. Their readers
+//!    get an invalidation too, because the next request for changes fails.
+//! 5. *When a slot moves, its keys are invalidated.* When a node applies a new topology, it
+//!    invalidates all keys of slots whose owner has changed ([`Tracking::moved`]). By then, the
+//!    former owner no longer serves the slot. So each read that it has answered is in the table
+//!    already (step 3), and is invalidated.
+//! 6. *No invalidation is lost when a limit is reached.* If the table is full
+//!    (`tracking-table-max-keys`), the node drops a key and sends an invalidation for it. In a full
+//!    mailbox, an invalidation of everything replaces the messages. A full queue ends its token,
+//!    see step 4.
+//!
+//! Clients with BCAST have no keys in the table. When changes may have been lost, these clients get
+//! an invalidation of everything. They get another one when the owner can be reached again.
+//!
+//! Locks are taken in this order: the shard; a part of [`TrackingTable`], or the table of
+//! subscribers; the options of a client; a mailbox or queue. While a mailbox or queue is locked, no
+//! other lock is taken.
+//!
+//! While no client tracks, a change costs a check of one flag
+//! ([`Store::is_watched`](forebay_store::Store::is_watched)), and a read costs a check of its
+//! session.
+
+pub(crate) mod answer;
+mod drain;
+pub mod listen;
+pub(crate) mod notify;
+
+pub use answer::{answer_listener, clear_up};
+pub use drain::drain;
+pub use notify::{Burst, begin, decide, end, flushed, moved, remember, remember_elsewhere, shrink_table, watch};

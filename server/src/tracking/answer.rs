@@ -1,0 +1,51 @@
+//! Answers nodes that listen to changes of this node's keys ([`crate::client::tracking::subscribers`]).
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Bytes, BytesMut};
+
+use super::drain::{DRAIN_LIMIT, await_removals};
+use super::notify;
+use crate::client::tracking::message::{self, Drained, SubscriptionRequest};
+use crate::node::Node;
+
+/// Answers a message of a listening node.
+pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
+    let subscribers = &node.tracking.subscribers;
+    match SubscriptionRequest::read(request) {
+        None => BytesMut::new(),
+        Some(SubscriptionRequest::Begin { prefixes }) => {
+            let token = subscribers.begin(prefixes, Instant::now());
+            notify::decide(&node);
+            token.map_or_else(message::unknown, message::begun)
+        }
+        Some(SubscriptionRequest::Prefixes { token, prefixes }) => match subscribers.set_prefixes(token, prefixes) {
+            true => message::known(),
+            false => message::unknown(),
+        },
+        Some(SubscriptionRequest::Change { token }) => {
+            let answer = match subscribers.find(token) {
+                Some(one) => one.fetch().await,
+                None => None,
+            };
+            answer.unwrap_or_else(message::unknown)
+        }
+        Some(SubscriptionRequest::Drain { token }) => {
+            let is_done = tokio::time::timeout(DRAIN_LIMIT, await_removals(&node)).await.is_ok();
+            match subscribers.find(token).filter(|_| is_done) {
+                Some(one) => Drained { queued: one.queued(), epoch: node.topology.load().epoch() }.write(),
+                None => message::unknown(),
+            }
+        }
+    }
+}
+
+/// Removes the subscribers whose tokens have ended. If no subscriber is left and no client tracks,
+/// the store stops its reports of changes.
+pub fn clear_up(node: &Node) {
+    let subscribers = &node.tracking.subscribers;
+    if !subscribers.is_empty() && subscribers.clear_up(Instant::now()) {
+        notify::decide(node);
+    }
+}

@@ -1,0 +1,278 @@
+//! Notifies clients and other nodes of changed keys.
+
+use std::cell::RefCell;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use forebay_cluster::{SLOT_COUNT, Topology};
+use forebay_store::Watcher;
+
+use crate::client::clients::Client;
+use crate::client::mailbox::Push;
+use crate::client::tracking::table::Readers;
+use crate::client::tracking::terms::Terms;
+use crate::client::tracking::{Reader, WRITER, Writer};
+use crate::node::Node;
+
+thread_local! {
+    /// Connections with messages of the present [`Burst`]. `None` outside of one.
+    static WAITING: RefCell<Option<Vec<Arc<Client>>>> = const { RefCell::new(None) };
+}
+
+/// While this value exists, connections are not woken for invalidations of this thread's changes.
+/// So a connection gets all keys that a command has changed in one message, as in Redis.
+pub struct Burst(());
+
+impl Burst {
+    pub fn begin() -> Burst {
+        WAITING.set(Some(Vec::new()));
+        Burst(())
+    }
+}
+
+impl Drop for Burst {
+    fn drop(&mut self) {
+        WAITING.take().into_iter().flatten().for_each(|client| client.wake_for_pushes());
+    }
+}
+
+/// Sends a message to a connection, now or at the end of the present [`Burst`].
+fn send(client: &Arc<Client>, push: Push) {
+    WAITING.with_borrow_mut(|waiting| match waiting {
+        None => client.push(push),
+        Some(waiting) if client.put(push) => waiting.push(Arc::clone(client)),
+        Some(_) => {}
+    });
+}
+
+/// Receives the store's reports of changed keys.
+struct NodeWatcher(Weak<Node>);
+
+impl Watcher for NodeWatcher {
+    fn changed(&self, slot: u16, key: &[u8]) {
+        if let Some(node) = self.0.upgrade() {
+            changed(&node, slot, key);
+        }
+    }
+
+    fn cleared(&self, slot: u16) {
+        if let Some(node) = self.0.upgrade() {
+            let taken = node.tracking.table.take_slot(slot);
+            invalidate_keys(&node, taken);
+        }
+    }
+}
+
+/// Connects the node's store with its [`Tracking`]. The store reports changes only while clients
+/// track.
+pub fn watch(node: &Arc<Node>) {
+    node.store.watch_by(Box::new(NodeWatcher(Arc::downgrade(node))));
+}
+
+// ---- connections ----
+
+/// A connection begins to track, or changes its options.
+pub fn begin(node: &Node, client: &Client, terms: Terms) {
+    let mut held = client.tracking.lock();
+    if terms.is_broadcasting {
+        let mut prefixes = node.tracking.prefixes.write();
+        terms.prefixes.iter().for_each(|prefix| prefixes.add(prefix, client.id));
+        node.tracking.has_prefixes.store(true, Relaxed);
+        drop(prefixes);
+        node.tracking.subscriptions.want_more();
+    }
+    if held.replace(Box::new(terms)).is_none() && node.tracking.clients.fetch_add(1, Relaxed) == 0 {
+        node.tracking.subscriptions.want_more();
+    }
+    drop(held);
+    decide(node);
+}
+
+/// A connection no longer tracks, or has ended. Its entries in the table stay until their keys
+/// change. The connection gets invalidations for these keys only if it tracks again by then.
+pub fn end(node: &Node, client: &Client) {
+    let Some(terms) = client.tracking.lock().take() else { return };
+    if terms.is_broadcasting {
+        let mut prefixes = node.tracking.prefixes.write();
+        prefixes.remove(client.id);
+        node.tracking.has_prefixes.store(!prefixes.is_empty(), Relaxed);
+    }
+    node.tracking.clients.fetch_sub(1, Relaxed);
+    decide(node);
+}
+
+/// Switches the store's reports on if a client of this node tracks, or if another node listens
+/// to this one. Otherwise switches them off, and clears the table.
+pub fn decide(node: &Node) {
+    let _one_at_a_time = node.tracking.switch.lock();
+    let is_wanted = node.tracking.has_clients() || !node.tracking.subscribers.is_empty();
+    node.store.set_watched(is_wanted);
+    if !is_wanted {
+        node.tracking.table.clear();
+        node.tracking.has_replica_readers.store(false, Relaxed);
+    }
+}
+
+// ---- reads ----
+
+/// Remembers a reader of the key. Call it before the run that has read the key unlocks the
+/// key's shard.
+pub fn remember(node: &Node, slot: u16, key: &[u8], reader: Reader) {
+    if !node.roles.get(slot).owns() {
+        node.tracking.has_replica_readers.store(true, Relaxed);
+    }
+    enter(node, slot, key, reader);
+}
+
+/// Remembers a connection whose read is about to be forwarded to the key's owner.
+pub fn remember_elsewhere(node: &Node, slot: u16, key: &[u8], reader: Reader, owner: Option<&str>) {
+    enter(node, slot, key, reader);
+    let is_subscribed = owner.is_some_and(|owner| node.tracking.subscriptions.token(owner).is_some());
+    if !is_subscribed {
+        // The owner would not report a change to this node, so the client gets an invalidation
+        // now.
+        let key = Bytes::copy_from_slice(key);
+        node.tracking.table.take(slot, &key).into_iter().for_each(|reader| invalidate(node, reader, &key, None));
+    }
+}
+
+fn enter(node: &Node, slot: u16, key: &[u8], reader: Reader) {
+    node.tracking.table.enter(slot, key, reader);
+    shrink_table(node);
+}
+
+/// Removes keys from the table while it has more than `tracking-table-max-keys`. Their readers
+/// get invalidations.
+pub fn shrink_table(node: &Node) {
+    let limit = node.settings.tracking_table_max_keys.load(Relaxed);
+    while let Some((key, readers)) = node.tracking.table.take_surplus(limit) {
+        readers.into_iter().for_each(|reader| invalidate(node, reader, &key, None));
+    }
+}
+
+// ---- changes ----
+
+/// Sends invalidations for a key that has changed. Called under the lock of its shard.
+fn changed(node: &Node, slot: u16, key: &[u8]) {
+    let is_own = node.roles.get(slot).owns();
+    if !is_own && !node.tracking.has_replica_readers.load(Relaxed) {
+        return;
+    }
+    let writer = WRITER.get();
+    let readers = node.tracking.table.take(slot, key);
+    let is_broadcast =
+        is_own && (node.tracking.has_prefixes.load(Relaxed) || node.tracking.subscribers.have_prefixes());
+    if readers.is_empty() && !is_broadcast {
+        return;
+    }
+    let key = Bytes::copy_from_slice(key);
+    readers.into_iter().for_each(|reader| invalidate(node, reader, &key, writer));
+    if is_broadcast {
+        broadcast(node, &key, writer);
+        node.tracking.subscribers.broadcast(&key, writer);
+    }
+}
+
+/// Sends an invalidation of everything to this node's tracking clients and to all listening
+/// nodes. Call it after databases were emptied (FLUSHALL, FLUSHDB) or exchanged (SWAPDB).
+pub fn flushed(node: &Node) {
+    if node.store.is_watched() {
+        node.tracking.table.clear();
+        invalidate_all(node, |_| true);
+        node.tracking.subscribers.flushed();
+    }
+}
+
+/// Invalidates the keys of slots whose owner has changed since the topology `before`, because
+/// the former owner no longer reports their changes. Call it after the new topology was
+/// published.
+pub fn moved(node: &Node, before: &Topology) {
+    if !node.store.is_watched() {
+        return;
+    }
+    let now = node.topology.load();
+    let owner = |topology: &Topology, slot| topology.owner_of(slot).map(|owner| owner.number);
+    let moved: Vec<bool> = (0..SLOT_COUNT).map(|slot| owner(before, slot) != owner(&now, slot)).collect();
+    if moved.contains(&true) {
+        invalidate_slots(node, |slot| moved[usize::from(slot)]);
+    }
+}
+
+/// Invalidates the keys of an owner's slots, and of slots without an owner. Call it when
+/// changes since the owner's last answer may be lost. Clients with BCAST get an invalidation of
+/// everything.
+pub(super) fn lost(node: &Node, owner: &str) {
+    let topology = node.topology.load();
+    let is_of_owner = |slot| topology.owner_of(slot).is_none_or(|node| node.peer_address == owner);
+    invalidate_slots(node, is_of_owner);
+    invalidate_all(node, |terms| terms.is_broadcasting);
+}
+
+/// Sends invalidations for all keys in the table whose slots are selected.
+pub(super) fn invalidate_slots(node: &Node, selects: impl Fn(u16) -> bool) {
+    invalidate_keys(node, node.tracking.table.take_slots(selects));
+}
+
+fn invalidate_keys(node: &Node, taken: Vec<(Bytes, Readers)>) {
+    for (key, readers) in taken {
+        readers.into_iter().for_each(|reader| invalidate(node, reader, &key, None));
+    }
+}
+
+pub(super) fn invalidate(node: &Node, reader: Reader, key: &Bytes, writer: Option<Writer>) {
+    if let Some(number) = reader.as_node() {
+        return node.tracking.subscribers.notify(number, key, writer);
+    }
+    if writer.is_some_and(|writer| writer.reader == reader) {
+        return;
+    }
+    let Some(client) = node.clients.get(reader.0) else { return };
+    // A client that has changed to BCAST since it read the key gets the broadcast alone.
+    let is_broadcasting = client.tracking.lock().as_ref().is_some_and(|terms| terms.is_broadcasting);
+    if !is_broadcasting {
+        deliver(node, &client, |is_redirected| Push::Key { key: key.clone(), is_redirected });
+    }
+}
+
+/// Sends an invalidation for the key to this node's connections that have named a matching
+/// prefix.
+pub(super) fn broadcast(node: &Node, key: &Bytes, writer: Option<Writer>) {
+    let named = node.tracking.prefixes.read().of(key);
+    for (prefix, id) in named {
+        if writer.is_some_and(|writer| writer.reader == Reader::client(id)) {
+            continue;
+        }
+        if let Some(client) = node.clients.get(id) {
+            let key = key.clone();
+            deliver(node, &client, |is_redirected| Push::OfPrefix { prefix, key, is_redirected });
+        }
+    }
+}
+
+/// Sends an invalidation of everything to the tracking connections whose options are selected.
+pub(super) fn invalidate_all(node: &Node, selects: impl Fn(&Terms) -> bool) {
+    for client in node.clients.all() {
+        let is_selected = client.tracking.lock().as_ref().is_some_and(|terms| selects(terms));
+        if is_selected {
+            deliver(node, &client, |is_redirected| Push::Everything { is_redirected });
+        }
+    }
+}
+
+/// Puts a message into the mailbox of a tracking connection. With REDIRECT, the message goes into
+/// the mailbox of the other connection instead.
+pub(super) fn deliver(node: &Node, client: &Arc<Client>, push: impl FnOnce(bool) -> Push) {
+    let mut held = client.tracking.lock();
+    let Some(terms) = held.as_mut() else { return };
+    match terms.redirect {
+        0 => send(client, push(false)),
+        other => match node.clients.get(other) {
+            Some(target) => send(&target, push(true)),
+            None => {
+                terms.is_broken = true;
+                send(client, Push::Broken(other));
+            }
+        },
+    }
+}

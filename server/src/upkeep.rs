@@ -1,0 +1,10 @@
+//! Background work that keeps memory small: expiry, eviction, compaction and freeing.
+
+pub mod compaction;
+pub mod eviction;
+pub mod expiry;
+pub mod flush;
+pub mod housekeeping;
+pub mod resident;
+pub mod room;
+pub mod turns;

@@ -1,0 +1,58 @@
+//! Finds the pending records of a slot, and adds them to the journal.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use forebay_store::{KEPT, Keyspace, SlotCursor};
+
+use super::store_key;
+use crate::journal::record::{Record, Version};
+use crate::node::Node;
+use crate::node::writes::behind::{Behind, record};
+
+/// Entries of a slot that are read under one lock.
+const STEP: usize = 256;
+
+/// Slots whose records are written to the journal at the same time, so that they share its syncs.
+pub(crate) const TOGETHER: usize = 1024;
+
+pub(crate) fn has_groups(node: &Node) -> bool {
+    node.origin.as_ref().is_some_and(|origin| origin.groups().has_write_behind())
+}
+
+pub(crate) async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
+    match behind.journal() {
+        Ok(journal) => journal.append(key, version, record).await.is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// Calls `found` for each pending record of the slot, under the lock of its shard.
+pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, Record)) {
+    let mut cursor = Some(SlotCursor::kept());
+    while let Some(from) = cursor {
+        let mut names: Vec<Bytes> = Vec::new();
+        let mut seen = 0;
+        let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
+        cursor = keyspace.visit_slot(slot, from, &mut |stored| {
+            seen += 1;
+            if stored.db() == KEPT {
+                names.push(Bytes::copy_from_slice(stored.key()));
+            }
+            seen < STEP
+        });
+        for name in names {
+            let known = record(&mut keyspace, &store_key(node, &name));
+            if let Some(pending @ Record::Pending { .. }) = known {
+                found(&mut keyspace, name, pending);
+            }
+        }
+    }
+}
+
+/// True if the slot's records may be written to the database. False while other nodes' journals
+/// may have records that this owner does not know.
+pub(crate) fn may_flush(node: &Node, slot: u16) -> bool {
+    let behind = &node.writes.behind;
+    !behind.is_used.load(Relaxed) || behind.unclaimed.lock().may_flush(slot) || !has_groups(node)
+}

@@ -1,0 +1,186 @@
+//! Takes records of pending writes from journals: from this node's own journal after a restart, and
+//! from the journals of other nodes.
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use bytes::Bytes;
+use forebay_origin::NewValue;
+use forebay_store::{Expiry, KEPT, Key, Keyspace};
+use tracing::info;
+
+use super::{LINGER, flush, owner_since};
+use crate::journal::record::{Changes, Record};
+use crate::node::Node;
+use crate::node::writes::behind::record;
+use crate::writes::scratch;
+
+/// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
+const TAKEN: i64 = 1;
+/// The other reply to `FOREBAY.PENDING`: the database does not need the record any more.
+pub(crate) const DONE: i64 = 2;
+
+/// Stores the journal's records of a slot that this node takes over. They must be in the store
+/// before the slot's first request. Called with the slot's shard locked.
+pub fn inherit(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16) {
+    let behind = &node.writes.behind;
+    if let Some(member) = node.member() {
+        // The epoch at which the former owner took the slot over must be read here. After this
+        // node's first change of the slot, that epoch is no longer known.
+        let former = member.replication.inherited_from(slot);
+        behind.unclaimed.lock().insert(slot, owner_since(node, slot), former);
+    }
+    for (name, (_, record)) in behind.left_over.lock().take_slot(slot) {
+        let key = node.store.key(0, slot, &name);
+        take(node, keyspace, &key, &record);
+    }
+    // This happens before this node's first write of the slot, so that new writes cannot overtake
+    // the former owner's last statement.
+    behind.schedule.lock().hold_back(slot, flush::former_owner_has_ended_by(node));
+    behind.is_used.store(true, Relaxed);
+    behind.claim_again.notify_one();
+}
+
+/// Puts the journal's records into the store of a node without a cluster, before the first request.
+pub fn put_back(node: &Node) {
+    let left = node.writes.behind.left_over.lock().all();
+    if !left.is_empty() {
+        info!(keys = left.len(), "the journal has pending writes, which are now written to the database");
+    }
+    for (name, _, bytes) in left {
+        let key = node.store.key(0, forebay_cluster::slot_of(&name), &name);
+        let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+        take(node, &mut keyspace, &key, &bytes);
+    }
+}
+
+/// Handles a record that a node has sent from its journal to this node, the owner of the record's
+/// key. Called with the key's shard locked.
+pub fn take_from_a_journal(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
+    node.writes.behind.is_used.store(true, Relaxed);
+    take(node, keyspace, key, bytes)
+}
+
+fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
+    let next = match record_to_store(node, keyspace, key, bytes) {
+        Ok(answer) => return answer,
+        Err(next) => next,
+    };
+    put(node, keyspace, key, &next);
+    if let Some(member) = node.member() {
+        member.replication.record_entry(keyspace, key);
+        member.replication.record_entry(keyspace, &key.in_database(KEPT));
+    }
+    TAKEN
+}
+
+/// `Ok` is the reply to a record that adds nothing new. `Err` is the record to store.
+fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> Result<i64, Record> {
+    let Some(offered @ Record::Pending { .. }) = Record::decode(Bytes::copy_from_slice(bytes)) else { return Ok(DONE) };
+    if node.writes.behind.cutoffs.load().is_obsolete(key.slot(), offered.version()) {
+        return Ok(DONE);
+    }
+    match record(keyspace, key) {
+        Some(Record::Done { version }) if version >= offered.version() => Ok(DONE),
+        Some(known) if known.version() == offered.version() => Ok(TAKEN),
+        Some(known) if known.version() > offered.version() => {
+            merge_earlier_fields(offered, known).map_or(Ok(TAKEN), Err)
+        }
+        _ => Err(offered),
+    }
+}
+
+/// Stores a pending record.
+fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &Record) {
+    let behind = &node.writes.behind;
+    behind.is_used.store(true, Relaxed);
+    let encoded = next.encode();
+    keyspace.void_loads(key);
+    keyspace.discard(key);
+    let kept = key.in_database(KEPT);
+    keyspace.set_string_shared(&kept, &encoded, Expiry::None);
+    let bytes = next.weight(key.bytes());
+    behind.schedule.lock().add(Bytes::copy_from_slice(key.bytes()), bytes, Instant::now() + LINGER);
+    behind.due.notify_one();
+}
+
+/// Adds fields of an earlier record to a later one, if the later one does not set them. `None` if
+/// there are no such fields, or if one of the two records is more than a change of some fields.
+fn merge_earlier_fields(earlier: Record, later: Record) -> Option<Record> {
+    let (Record::Pending { changes: first, .. }, Record::Pending { version, changes: second, entry }) =
+        (earlier, later)
+    else {
+        return None;
+    };
+    let (Some(NewValue::Fields(first)), Some(NewValue::Fields(second)), false) =
+        (first.saves, second.saves, first.removes || second.removes)
+    else {
+        return None;
+    };
+    let known: HashSet<&Bytes> = second.iter().map(|(field, _)| field).collect();
+    let more: Vec<_> = first.iter().filter(|(field, _)| !known.contains(field)).cloned().collect();
+    if more.is_empty() {
+        return None;
+    }
+    let entry = entry.and_then(|entry| scratch::with_fields(&entry, &more));
+    let saves = Some(NewValue::Fields(more.into_iter().chain(second.iter().cloned()).collect()));
+    Some(Record::Pending { version, changes: Changes { removes: false, saves }, entry })
+}
+
+#[cfg(test)]
+mod tests {
+    use forebay_origin::Value;
+
+    use super::*;
+    use crate::journal::record::Version;
+    use crate::writes::fields::ChangedField;
+
+    fn pending(sequence: u64, fields: &[ChangedField], value: &Value) -> Record {
+        Record::Pending {
+            version: Version { epoch: 1, sequence },
+            changes: Changes { removes: false, saves: Some(NewValue::Fields(fields.to_vec())) },
+            entry: Some(scratch::encode(value, None)),
+        }
+    }
+
+    fn field(name: &'static str, value: &'static str) -> ChangedField {
+        (name.into(), Some(value.into()))
+    }
+
+    /// `first` are the fields of the earlier record, `second` those of the later one, whose entry
+    /// has the value `later`. `merged` is the value with all fields.
+    fn assert_merged(first: &[ChangedField], second: &[ChangedField], later: &Value, merged: &Value) {
+        let earlier = pending(1, first, later);
+        let both =
+            merge_earlier_fields(earlier, pending(2, second, later)).expect("the earlier record has other fields");
+        let all = [&first[..1], second].concat();
+        let (Record::Pending { changes, entry, .. }, Record::Pending { changes: wanted, entry: wanted_entry, .. }) =
+            (both, pending(2, &all, merged))
+        else {
+            panic!("both are pending")
+        };
+        assert_eq!(changes, wanted);
+        // Compares only the elements. The first 7 bytes of an entry include metadata of the
+        // eviction policy, which differs.
+        let elements = |entry: Option<Bytes>| entry.expect("there is a value").split_off(7);
+        assert_eq!(elements(entry), elements(wanted_entry));
+    }
+
+    #[test]
+    fn fields_of_an_earlier_record_are_added_to_the_changes_and_to_the_value() {
+        let hash = |a: &'static str| Value::Hash(vec![("a".into(), a.into()), ("b".into(), "2".into())]);
+        let (first, second) = ([field("a", "1"), field("b", "1")], [field("b", "2")]);
+        assert_merged(&first, &second, &hash("of the database"), &hash("1"));
+    }
+
+    #[test]
+    fn members_of_an_earlier_record_are_added_to_the_changes_and_to_the_value() {
+        let board = |ann| Value::SortedSet(vec![("ann".into(), ann), ("bob".into(), 2.0)]);
+        let (first, second) = ([field("ann", "1.5"), field("bob", "1")], [field("bob", "2")]);
+        assert_merged(&first, &second, &board(0.5), &board(1.5));
+        let (red, blue) = (Bytes::from("red"), Bytes::from("blue"));
+        let (first, second) = ([(red.clone(), None), field("blue", "true")], [field("blue", "true")]);
+        assert_merged(&first, &second, &Value::Set(vec![red, blue.clone()]), &Value::Set(vec![blue]));
+    }
+}

@@ -1,0 +1,179 @@
+//! Runs a command on a copy of one key's entry, so that no other client sees the result.
+
+use bytes::Bytes;
+use forebay_origin::Value;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis, ValueRef};
+
+use super::fields::{self, ChangedField};
+use crate::call::KeyedRequest;
+use crate::call::command::Command;
+use crate::call::spec::Spec;
+use crate::client::session::Session;
+use crate::error::CommandError;
+use crate::node::Node;
+
+/// A copy of a key's entry, encoded, on which a command can run.
+pub struct Copied {
+    /// A part of the value that is enough for the command.
+    part: Option<Bytes>,
+    /// The complete entry. Empty if it is not needed.
+    entry: Vec<u8>,
+}
+
+impl Copied {
+    /// Copies the part of the key's entry that the command needs. If `wants_entry` is true, the
+    /// complete entry is copied, too. `None` if the key has no value.
+    pub fn of(
+        keyspace: &mut Keyspace<'_>,
+        key: &Key<'_>,
+        (spec, args): (&Spec, Args<'_>),
+        wants_entry: bool,
+    ) -> Option<Copied> {
+        let deadline = keyspace.deadline(key)?;
+        let part = fields::named_part(keyspace, key, spec, args).map(|part| encode(&part, deadline));
+        let mut entry = Vec::new();
+        if wants_entry || part.is_none() {
+            keyspace.encode(key, &mut entry);
+        }
+        Some(Copied { part, entry })
+    }
+
+    /// The complete entry, if the command has run on a part of it. Empty if it was not copied.
+    pub fn into_former(self) -> Option<Vec<u8>> {
+        self.part.map(|_| self.entry)
+    }
+}
+
+/// The result of a run.
+pub struct Ran {
+    /// True if the command has made a change, even if the new value equals the old one.
+    pub changed: bool,
+    /// The value before the run, or the part of it that was copied.
+    pub before: Option<Value>,
+    pub after: Option<Value>,
+    /// The time at which the resulting value expires.
+    pub deadline: Option<UnixMillis>,
+}
+
+/// The slot of all keys in [`STORE`].
+const SLOT: u16 = 0;
+
+thread_local! {
+    /// The store for the copy, empty between two runs. When a shard is first used, it creates a
+    /// table for each of its slots. The store has 256 shards, so that the shard of [`SLOT`] has
+    /// only 64 slots and creates few tables.
+    static STORE: Store = Store::new(StoreConfig { shards: 256, databases: 1, seed: rand::random() });
+}
+
+/// Runs a command on a copy of the entry of its only key. `copied` is `None` if the cache has no
+/// value for the key. The reply is the same as if the command ran on the entry itself.
+///
+/// # Errors
+/// When the command itself fails.
+pub fn run(
+    node: &Node,
+    session: &mut Session,
+    (command, args): (&'static Command, Args<'_>),
+    key: &Key<'_>,
+    copied: Option<&Copied>,
+    reply: &mut Reply,
+) -> Result<Ran, CommandError> {
+    STORE.with(|store| {
+        let now = session.now;
+        let mut keyspace = store.lock(SLOT, now);
+        let own = store.key(0, SLOT, key.bytes());
+        if let Some(Copied { part, entry }) = copied {
+            let put = keyspace.install(&own, part.as_deref().unwrap_or(entry));
+            debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
+        }
+        let before = value(&mut keyspace, &own);
+        let result = KeyedRequest { command, args, keys: &[own] }.run(node, session, &mut keyspace, reply);
+        let changed = keyspace.has_changed();
+        let deadline = keyspace.deadline(&own).flatten();
+        let after = value(&mut keyspace, &own);
+        keyspace.uninstall(&own);
+        result.map(|()| Ran { changed, before, after, deadline })
+    })
+}
+
+/// The key's value.
+pub(crate) fn value(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Value> {
+    let copy = Bytes::copy_from_slice;
+    Some(match keyspace.peek(key)?.value() {
+        ValueRef::String(string) => Value::String(string.to_vec().into()),
+        ValueRef::Hash(hash) => Value::Hash(hash.iter().map(|(field, value)| (copy(field), copy(value))).collect()),
+        ValueRef::List(list) => Value::List(list.iter().map(copy).collect()),
+        ValueRef::Set(set) => {
+            let mut digits = itoa::Buffer::new();
+            Value::Set(set.iter().map(|member| copy(member.as_bytes(&mut digits))).collect())
+        }
+        ValueRef::SortedSet(set) => Value::SortedSet(set.iter().map(|(member, score)| (copy(member), score)).collect()),
+    })
+}
+
+/// Encodes a value as the entry that the store would have if a client had set the value.
+pub fn encode(value: &Value, deadline: Option<UnixMillis>) -> Bytes {
+    STORE.with(|store| {
+        // The time is 0, so that the entry has not expired.
+        let mut keyspace = store.lock(SLOT, 0);
+        let key = store.key(0, SLOT, b"");
+        let set = match value {
+            Value::String(value) => {
+                keyspace.set_string_shared(&key, value, Expiry::None);
+                Ok(None)
+            }
+            Value::Hash(pairs) => keyspace.update_hash(&key, true, |hash| {
+                for (field, value) in pairs {
+                    hash.insert(field, value);
+                }
+            }),
+            Value::List(elements) => {
+                keyspace.update_list(&key, true, |list| elements.iter().for_each(|element| list.push_back(element)))
+            }
+            Value::Set(members) => keyspace.update_set(&key, true, |set| {
+                for member in members {
+                    set.insert(member);
+                }
+            }),
+            Value::SortedSet(members) => keyspace.update_sorted_set(&key, true, |set| {
+                for (member, score) in members {
+                    set.insert(member, *score);
+                }
+            }),
+        };
+        debug_assert!(set.is_ok(), "a new key has no value of another type");
+        keyspace.set_deadline(&key, deadline);
+        let mut entry = Vec::new();
+        keyspace.encode(&key, &mut entry);
+        keyspace.uninstall(&key);
+        entry.into()
+    })
+}
+
+/// Returns the same entry with another deadline.
+pub fn until(entry: &[u8], deadline: UnixMillis) -> Option<Bytes> {
+    changed(entry, |keyspace, key| {
+        keyspace.set_deadline(key, Some(deadline));
+    })
+}
+
+/// Returns the same entry with these fields changed. `None` if no fields are left.
+pub fn with_fields(entry: &[u8], fields: &[ChangedField]) -> Option<Bytes> {
+    changed(entry, |keyspace, key| fields::apply(keyspace, key, fields))
+}
+
+fn changed(entry: &[u8], change: impl FnOnce(&mut Keyspace<'_>, &Key<'_>)) -> Option<Bytes> {
+    STORE.with(|store| {
+        // The time is 0, so that the entry has not expired.
+        let mut keyspace = store.lock(SLOT, 0);
+        let key = store.key(0, SLOT, b"");
+        let put = keyspace.install(&key, entry);
+        debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
+        change(&mut keyspace, &key);
+        let mut changed = Vec::new();
+        let exists = keyspace.encode(&key, &mut changed);
+        keyspace.uninstall(&key);
+        exists.then(|| changed.into())
+    })
+}
