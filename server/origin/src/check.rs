@@ -1,21 +1,22 @@
 //! `forebay check`: connects to the databases to find the faults of a configuration.
 
+pub(crate) mod feed_origin;
+
 use std::sync::Arc;
 
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived::{self, DerivedGroups, Findings};
-use crate::fault::Fault;
 use crate::feed;
-use crate::feed_origin;
 use crate::group::{GroupConfig, WriteStrategy};
-use crate::group_load::GroupLoad;
-use crate::group_writes::GroupWrites;
 use crate::load::TargetId;
+use crate::load::preload;
+use crate::load::shared::GroupLoad;
 use crate::origin::ParsedConfig;
-use crate::preload;
 use crate::session::{LoadedColumn, Session, SessionError};
 use crate::status::Role;
 use crate::targets::Target;
+use crate::write::batch::GroupWrites;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 

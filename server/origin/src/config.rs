@@ -1,11 +1,25 @@
 //! The configuration of an origin (a primary database and its read replicas), and its limits.
+//!
+//! | module | content |
+//! |---|---|
+//! | `text_file`, `document` | reading text files, and parsing TOML |
+//! | `duration` | lengths of time |
+//! | `fault`, `lines` | an error in a configuration, and its line and column |
+//! | `look_alike` | characters that only look like those of TOML and SQL |
+
+pub(crate) mod document;
+pub(crate) mod duration;
+pub(crate) mod fault;
+pub(crate) mod lines;
+pub(crate) mod look_alike;
+pub(crate) mod text_file;
 
 use std::time::Duration;
 
-use crate::breaker::BreakerConfig;
+use crate::config::fault::Fault;
 use crate::connect::Database;
-use crate::fault::Fault;
 use crate::feed::KafkaConfig;
+use crate::targets::breaker::BreakerConfig;
 
 /// The name of [`OriginConfig::feed_origin`] in faults.
 pub(crate) const FEED_ORIGIN: &str = "feed origin";

@@ -69,7 +69,7 @@ pub(crate) use footprint::Footprint;
 pub(crate) use mapping::Spelling;
 pub(crate) use outlet::GroupsWatch;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::group::Feed;
 
 /// The longest name of a feed, in bytes. The names of replication slots and of connections add a

@@ -1,10 +1,25 @@
 //! A group: a key pattern with its query, and the rules for the loaded entries.
+//!
+//! | module | content |
+//! |---|---|
+//! | `pattern`, `invalidation` | a group's keys, and the tables whose changes invalidate them |
+//! | `file`, `text` | reading and writing groups files |
+//! | `faults` | checking groups without the databases |
+//! | `served`, `dispatch` | the served groups, and finding the group of a key |
+
+pub(crate) mod dispatch;
+pub(crate) mod faults;
+pub(crate) mod file;
+pub(crate) mod invalidation;
+pub(crate) mod pattern;
+pub(crate) mod served;
+pub(crate) mod text;
 
 use std::time::Duration;
 
-use crate::fault::Fault;
-use crate::invalidation::Invalidation;
-use crate::pattern::KeyPattern;
+use crate::config::fault::Fault;
+use crate::group::invalidation::Invalidation;
+use crate::group::pattern::KeyPattern;
 
 /// Identifies one definition of a group within an [`crate::Origin`]. Ids are never used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

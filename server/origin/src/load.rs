@@ -1,4 +1,22 @@
-//! The result of a load: a value, absence, or an error.
+//! Loads keys from the database. The result of a load is a value, absence, or an error.
+//!
+//! | module | content |
+//! |---|---|
+//! | `request`, `waiting` | a caller's request, and the limit on waiting requests |
+//! | `batch`, `window` | collecting misses into queries |
+//! | `shared`, `errors` | the statements, counters and errors that all loads of a group share |
+//! | `results`, `memory` | the limits on the bytes of one query, and of all loads |
+//! | `preload` | the keys to load in advance |
+
+pub(crate) mod batch;
+pub(crate) mod errors;
+pub(crate) mod memory;
+pub(crate) mod preload;
+pub(crate) mod request;
+pub(crate) mod results;
+pub(crate) mod shared;
+pub(crate) mod waiting;
+pub(crate) mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::group::Shape;
-use crate::results::KeyProblem;
+use crate::load::results::KeyProblem;
 use crate::snapshot::Snapshot;
 
 /// The number of a database: 0 is the primary, 1 the first read replica.

@@ -7,13 +7,13 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::connect::{Database, Purpose};
 use crate::group::Shape;
-use crate::pattern::Captures;
-use crate::placeholder::Query;
+use crate::group::pattern::Captures;
+use crate::load::results::{Oversize, Results};
 use crate::postgres::{PostgresConnector, PostgresPlan, PostgresSession};
-use crate::results::{Oversize, Results};
+use crate::sql::placeholder::Query;
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
+use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
 use crate::write::{WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
 
 /// The options for connecting to one database.
 #[derive(Debug)]

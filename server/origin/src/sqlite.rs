@@ -9,6 +9,7 @@
 //! column. In a comparison with an expression, SQLite converts nothing, and `42` as an integer is
 //! the more likely meaning. Write `CAST($1 AS TEXT)` to compare the capture as text.
 
+pub(crate) mod embedded;
 mod writes;
 
 pub(crate) use writes::SqliteWrites;
@@ -28,7 +29,7 @@ use sqlx::{
 
 use crate::group::Shape;
 use crate::load::Value;
-use crate::results::{KeyProblem, Results, add_row};
+use crate::load::results::{KeyProblem, Results, add_row};
 use crate::session::{LoadQuery, LoadedColumn, MatchedKey, SessionError, refuse_other_count};
 
 /// The number of instructions that SQLite's virtual machine runs between two checks of the

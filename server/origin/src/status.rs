@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::breaker::BreakerState;
 use crate::load::TargetId;
+use crate::targets::breaker::BreakerState;
 
 /// The health and the counters of an origin at one moment.
 #[derive(Debug, Clone)]

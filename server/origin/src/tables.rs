@@ -24,8 +24,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::connect::without_password;
-use crate::fault::Fault;
 use crate::group::{GroupConfig, MAX_GROUPS};
 use crate::session::SessionError;
 use futures_util::FutureExt;

@@ -1,5 +1,7 @@
 //! The databases: chooses one for a query, and probes those that fail.
 
+pub(crate) mod breaker;
+pub(crate) mod latency;
 mod lease;
 mod opening;
 mod share;
@@ -16,13 +18,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::breaker::{Admission, Breaker, BreakerState};
 use crate::config::OriginConfig;
 use crate::connect::{Database, without_password};
-use crate::failures::Failures;
 use crate::load::TargetId;
+use crate::logging::failures::Failures;
 use crate::session::Connector;
 use crate::status::TargetStatus;
+use crate::targets::breaker::{Admission, Breaker, BreakerState};
 use share::Turns;
 use target::{Limits, State, close_all, within};
 

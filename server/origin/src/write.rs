@@ -1,11 +1,22 @@
-//! A write to the primary, and its result.
+//! Writes keys to the primary. This file has a write and its result.
+//!
+//! | module | content |
+//! |---|---|
+//! | `batch` | sending a group's writes in batches |
+//! | `plan` | a group's statements, and the errors of a write |
+//! | `vanishing`, `saved_fields` | refusing writes whose value no load would return |
+
+pub(crate) mod batch;
+pub(crate) mod plan;
+pub(crate) mod saved_fields;
+pub(crate) mod vanishing;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::group::Shape;
-use crate::log_text::shortened;
+use crate::logging::text::shortened;
 use crate::snapshot::{Snapshot, Xid};
 
 /// A change of one key in the primary.

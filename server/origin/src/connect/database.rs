@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::login::{Login, Server};
 use super::parameters::{Host, Parameters, Wanted};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::session::SessionError;
 
 /// A Postgres database on one or more hosts.

@@ -13,7 +13,7 @@ use super::parameters::{Host, Parameters};
 use super::relay;
 use super::url::without_password_in;
 use super::wire::{DialError, Wire, broken};
-use crate::invalidation::literal;
+use crate::group::invalidation::literal;
 use crate::session::SessionError;
 
 /// Version 3.0 of Postgres' protocol.

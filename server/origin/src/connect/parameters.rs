@@ -14,7 +14,7 @@ use sqlx::postgres::PgConnectOptions;
 use super::encryption::Encryption;
 use super::password::Password;
 use super::url;
-use crate::fault::nearest;
+use crate::config::fault::nearest;
 
 const DEFAULT_PORT: u16 = 5432;
 

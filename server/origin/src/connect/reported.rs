@@ -3,7 +3,7 @@
 use fallible_iterator::FallibleIterator;
 use postgres_protocol::message::backend::ErrorResponseBody;
 
-use crate::log_text::shortened;
+use crate::logging::text::shortened;
 use crate::session::SessionError;
 
 /// The fields of a message `ErrorResponse`. Long texts are cut, because Postgres quotes values.

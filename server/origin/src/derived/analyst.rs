@@ -12,9 +12,9 @@ use super::tree::Tree;
 use super::walk::{CAPTURES, Walked, walk};
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
-use crate::placeholder::Query;
 use crate::postgres::{Catalog, place_among};
 use crate::session::SessionError;
+use crate::sql::placeholder::Query;
 
 /// The time limit for the login, and for one group.
 const TIME_LIMIT: Duration = Duration::from_secs(10);

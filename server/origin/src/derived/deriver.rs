@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use super::analyst::Analyst;
 use super::keying::{Derived, Keying};
 use super::rules::{Analysis, hides_all_rows};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::group::GroupConfig;
-use crate::invalidation::{Name, TableName};
+use crate::group::invalidation::{Name, TableName};
 use crate::session::SessionError;
 
 /// The SQLSTATEs "insufficient privilege" and "lock not available".

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::group::GroupConfig;
-use crate::invalidation::Open;
+use crate::group::invalidation::Open;
 use crate::postgres::{is_printed_integer, is_printed_uuid};
 
 /// The rules of the groups that have any, by the groups' names.

@@ -7,11 +7,11 @@ use super::rules::relevant;
 use super::schema::Relation;
 use super::term::{Edge, Term};
 use super::walk::{Use, Walked};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
-use crate::group_text::quoted;
-use crate::invalidation::{Invalidation, Name, Open, TableName};
+use crate::group::invalidation::{Invalidation, Name, Open, TableName};
+use crate::group::text::quoted;
 
 const OR_AUTO: &str = "or write invalidated_by = \"auto\"";
 

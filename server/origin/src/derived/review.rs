@@ -9,7 +9,7 @@ use super::analyst::Analyst;
 use super::deriver::is_passing;
 use super::lists::{self, Findings};
 use super::rules::hides_all_rows;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::GroupsWatch;
 use crate::group::{GroupConfig, WriteStrategy};
 use crate::session::SessionError;

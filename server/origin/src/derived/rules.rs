@@ -7,10 +7,10 @@ use super::keying::Form;
 use super::paths::{Path, combinations};
 use super::term::Value;
 use super::walk::{Use, Walked};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::{Lookup, Spelling};
 use crate::group::GroupConfig;
-use crate::invalidation::{Invalidation, Name, Open, TableName};
+use crate::group::invalidation::{Invalidation, Name, Open, TableName};
 
 /// A database in SQL_ASCII has any bytes, and keys have the same.
 const ENCODING_OF_KEYS: &str =

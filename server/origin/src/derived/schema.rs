@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::tree::Tree;
 use crate::feed::Spelling;
-use crate::invalidation::TableName;
+use crate::group::invalidation::TableName;
 use crate::postgres::Catalog;
 use crate::session::SessionError;
 

@@ -18,10 +18,10 @@ use super::wal::server::server_fault;
 use super::wal::slot::ListedSlot;
 use super::wal::trial::start_briefly;
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Deriver};
-use crate::fault::Fault;
+use crate::group::invalidation::{Name, TableName};
 use crate::group::{Feed, GroupConfig};
-use crate::invalidation::{Name, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

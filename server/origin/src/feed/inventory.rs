@@ -16,7 +16,7 @@ use super::usage::Usage;
 use super::wal::slot::ListedSlot;
 use crate::config::OriginConfig;
 use crate::group::Feed;
-use crate::invalidation::{Name, literal};
+use crate::group::invalidation::{Name, literal};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

@@ -1,8 +1,8 @@
 //! Errors that another attempt does not solve.
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::group::Feed;
-use crate::invalidation::Name;
+use crate::group::invalidation::Name;
 use crate::session::SessionError;
 
 /// Describes an error that an administrator has to solve, with a hint. These errors are queries

@@ -16,8 +16,8 @@ use super::address::Address;
 use super::change::AffectedKeys;
 use super::log_once::LogOnce;
 use crate::derived::part;
-use crate::invalidation::Open;
-use crate::pattern::KeyPattern;
+use crate::group::invalidation::Open;
+use crate::group::pattern::KeyPattern;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use super::change::{Gathered, Route};
 use crate::derived::part;
+use crate::group::invalidation::{Open, TableName};
+use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig};
-use crate::invalidation::{Open, TableName};
-use crate::pattern::KeyPattern;
 
 /// A table as a feed describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]

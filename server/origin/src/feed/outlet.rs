@@ -18,8 +18,8 @@ use super::lasting::lasting_fault;
 use super::log_once::LogOnce;
 use super::status::{FeedState, Health, count};
 use super::tables::Survey;
+use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Deriver};
-use crate::fault::Fault;
 use crate::group::{Feed, GroupConfig};
 use crate::session::SessionError;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::change::{Affected, AffectedKeys, Position};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 
 /// The state of a feed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

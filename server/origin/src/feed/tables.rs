@@ -12,11 +12,11 @@ use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, SUM, Uses, words_of};
 use super::mapping::{ColumnFact, Facts, Mapping};
+use crate::config::fault::{Fault, nearest};
 use crate::derived::{Derived, DerivedGroups, Deriver, is_passing};
-use crate::fault::{Fault, nearest};
+use crate::group::invalidation::{Invalidation, TableName};
+use crate::group::text::quoted;
 use crate::group::{Feed, GroupConfig};
-use crate::group_text::quoted;
-use crate::invalidation::{Invalidation, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 use found::{Found, FoundColumn};

@@ -11,16 +11,16 @@ use tokio::task::JoinSet;
 
 use super::Origin;
 use super::parsed_config::group_load;
-use crate::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Keying};
-use crate::fault::Fault;
+use crate::group::faults::faults_of;
+use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
-use crate::group_faults::faults_of;
-use crate::group_load::GroupLoad;
-use crate::group_writes::GroupWrites;
-use crate::groups::{Groups, Queue, Rules, Served};
+use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
+use crate::load::shared::GroupLoad;
 use crate::targets::AllowedTargets;
+use crate::write::batch::GroupWrites;
 
 /// The tasks that turn loads into queries ([`Batcher`]), and the state for changing the groups. A
 /// function that changes the groups holds the lock of this struct.

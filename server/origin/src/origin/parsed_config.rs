@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::config::fault::Fault;
 use crate::config::{OriginConfig, place_of_target};
-use crate::fault::Fault;
 use crate::group::GroupConfig;
-use crate::group_faults::faults_of;
-use crate::group_load::GroupLoad;
-use crate::load_memory::LoadMemory;
+use crate::group::faults::faults_of;
+use crate::load::memory::LoadMemory;
+use crate::load::shared::GroupLoad;
 use crate::session::Connector;
 use crate::targets::Targets;
 

@@ -7,8 +7,8 @@ use sqlx::postgres::{PgConnection, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Connection, Executor, Row};
 
 use crate::connect::{Database, Purpose, Reported, classified};
-use crate::invalidation::literal;
-use crate::log_text::shortened;
+use crate::group::invalidation::literal;
+use crate::logging::text::shortened;
 use crate::session::SessionError;
 
 /// An open connection. Each call is one message of the simple protocol and one transaction, so that

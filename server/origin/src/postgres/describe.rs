@@ -3,8 +3,8 @@
 use super::columns::Column;
 use super::exchange::{Description, Step};
 use super::session::PostgresSession;
-use crate::placeholder::Query;
 use crate::session::SessionError;
+use crate::sql::placeholder::Query;
 
 /// The types with the oids in the array `$1`, in that order. See [`Type`].
 const TYPES: &str = "

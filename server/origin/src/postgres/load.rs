@@ -18,7 +18,7 @@ use super::exchange::{ExchangeError, Reply, Step};
 use super::plan::{Parameter, PostgresPlan, Wrapped};
 use super::rows::{PLACE_BYTES, RowReader, place_of};
 use super::session::PostgresSession;
-use crate::results::{Found, KeyProblem, Results};
+use crate::load::results::{Found, KeyProblem, Results};
 use crate::session::{MatchedKey, SessionError};
 
 /// A key to load, and its index in the [`Results`].

@@ -17,8 +17,8 @@ use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
 use crate::group::Shape;
-use crate::placeholder::Query;
 use crate::session::{MatchedKey, SessionError};
+use crate::sql::placeholder::Query;
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.

@@ -16,7 +16,7 @@ use super::exchange::Description;
 use super::plan::Load;
 use crate::group::Shape;
 use crate::load::Value;
-use crate::results::{Found, KeyProblem, Results, add_row};
+use crate::load::results::{Found, KeyProblem, Results, add_row};
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 

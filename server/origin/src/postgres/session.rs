@@ -11,7 +11,7 @@ use super::exchange::Progress;
 use super::prepared::{Prepared, Statement};
 use super::writes::ClockReading;
 use crate::connect::{Database, Purpose, Wire, classified};
-use crate::invalidation::literal;
+use crate::group::invalidation::literal;
 use crate::session::SessionError;
 
 /// An open connection.

@@ -8,7 +8,7 @@ use super::exchange::ExchangeError;
 use super::write_statements::TOO_LATE;
 use crate::connect::Reported;
 use crate::write::Obstacle;
-use crate::write_plan::Failure;
+use crate::write::plan::Failure;
 
 /// The SQLSTATE classes with which Postgres reports faults of a statement, of the schema or of the
 /// server. All other classes are about a value, or were chosen by a trigger.

@@ -23,10 +23,10 @@ use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
 use super::write_errors::{LOCKED, NOT_ONLY_OF_VALUES};
-use crate::invalidation::literal;
-use crate::placeholder::Query;
+use crate::group::invalidation::literal;
 use crate::session::SessionError;
-use crate::write_plan::PreparedWrite;
+use crate::sql::placeholder::Query;
+use crate::write::plan::PreparedWrite;
 
 /// SQL cannot raise an error. So the gate fails by using this word as the timeout, and the error
 /// message repeats the word.

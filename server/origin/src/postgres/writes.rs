@@ -10,11 +10,11 @@ use super::exchange::{Answer, Step};
 use super::session::{PostgresSession, milliseconds};
 use super::write_errors::{LOCKED, write_failure};
 use super::write_statements::{CLOCK, GATE, LOCK_TIMEOUT, Statements, WriteStatement};
-use crate::placeholder::Query;
 use crate::session::SessionError;
 use crate::snapshot::{Snapshot, Xid};
+use crate::sql::placeholder::Query;
+use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WriteQueries};
 use crate::write::{Obstacle, WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WriteLimits, WriteQueries};
 
 /// The age at which the database's clock is read again. Two clocks drift apart by some milliseconds
 /// at most in this time.

@@ -6,10 +6,10 @@ use std::time::Instant;
 use sqlx::{AssertSqlSafe, Executor, SqlSafeStr, SqlStr};
 
 use super::{SqliteSession, integer, primary_code, session_error};
-use crate::placeholder::Query;
 use crate::session::SessionError;
+use crate::sql::placeholder::Query;
+use crate::write::plan::{Failure, PreparedWrite, WriteQueries};
 use crate::write::{WriteError, Written};
-use crate::write_plan::{Failure, PreparedWrite, WriteQueries};
 
 /// Errors that a retry would not solve, by their primary result codes: 18 too big, 19 a constraint,
 /// 20 a type mismatch.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::PLACE;
 use super::table_group::TableGroup;
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived::is_blind_spot;
-use crate::fault::Fault;
 use crate::feed;
+use crate::group::text::length;
 use crate::group::{Feed, GroupConfig};
-use crate::group_text::length;
 use crate::session::SessionError;
 
 /// The ttl of entries whose table no change feed follows. It is short enough that an UPDATE is

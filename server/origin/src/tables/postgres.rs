@@ -7,7 +7,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::relation::{Column, FeedAccess, Kind, Relation};
-use crate::invalidation::literal;
+use crate::group::invalidation::literal;
 use crate::postgres::{Catalog, session_error};
 use crate::session::SessionError;
 

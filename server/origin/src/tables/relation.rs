@@ -1,9 +1,9 @@
 //! A table as its database describes it, and the reasons why a table cannot be served.
 
 use super::PLACE;
-use crate::fault::Fault;
-use crate::invalidation::TableName;
-use crate::pattern::MAX_CAPTURES;
+use crate::config::fault::Fault;
+use crate::group::invalidation::TableName;
+use crate::group::pattern::MAX_CAPTURES;
 
 /// The characters that separate the parts of a key, as in `shop.orders:{id}`. So the name of a
 /// served table cannot contain them.

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use super::exclusion::Exclusion;
 use super::{PLACE, Relation, ServedTables};
-use crate::fault::{Fault, nearest};
-use crate::invalidation::{Invalidation, InvalidationError, TableName};
+use crate::config::fault::{Fault, nearest};
+use crate::group::invalidation::{Invalidation, InvalidationError, TableName};
 
 /// The word that selects every table.
 const ALL: &str = "all";

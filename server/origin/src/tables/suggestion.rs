@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use super::ServedTables;
-use crate::group_text::to_toml;
+use crate::group::text::to_toml;
 
 /// The comment at the top of the file.
 const HEAD: &str = "\

@@ -2,11 +2,11 @@
 
 use super::relation::{Column, OWN_GROUP, Relation};
 use super::{PLACE, UNFOLLOWED_TTL};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::Spelling;
+use crate::group::invalidation::Invalidation;
+use crate::group::pattern::{KeyPattern, PatternError};
 use crate::group::{GroupConfig, Shape};
-use crate::invalidation::Invalidation;
-use crate::pattern::{KeyPattern, PatternError};
 
 /// Types whose values never contain a `:`. A key pattern ends in `{id}` for these types. It ends in
 /// `{id*}`, which also matches colons, for all others.
@@ -196,7 +196,7 @@ impl Column {
 mod tests {
     use super::super::relation::tests::{column, relation};
     use super::*;
-    use crate::group_file::parse_groups;
+    use crate::group::file::parse_groups;
 
     fn made(relation: &Relation) -> GroupConfig {
         group(relation, &[]).unwrap_or_else(|fault| panic!("{fault}"))

@@ -5,7 +5,7 @@
 //!
 //! Leases replace sqlx's pool. If a database refuses connections, that pool tries again and again
 //! until the acquire timeout. So every miss during an outage would wait, and the circuit breaker
-//! ([`crate::breaker`]) would not see the failures.
+//! ([`crate::targets::breaker`]) would not see the failures.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use super::Targets;
 use super::share::Held;
 use super::target::{Connection, Target, within};
-use crate::breaker::{BreakerState, Pass, QueryOutcome};
-use crate::failures::Report;
 use crate::load::TargetId;
-use crate::log_text::on_one_line;
+use crate::logging::failures::Report;
+use crate::logging::text::on_one_line;
 use crate::session::SessionError;
+use crate::targets::breaker::{BreakerState, Pass, QueryOutcome};
 
 /// A connection that was idle for longer is pinged before it is used.
 pub(super) const TRUSTED_IDLE: Duration = Duration::from_secs(1);

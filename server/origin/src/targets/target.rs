@@ -9,14 +9,14 @@ use tokio::sync::{Notify, oneshot};
 
 use super::lease::TRUSTED_IDLE;
 use super::share::Share;
-use crate::breaker::{Admission, Breaker, BreakerState, Pass};
 use crate::connect::Purpose;
-use crate::failures::Failures;
-use crate::latency::Latency;
 use crate::load::TargetId;
-use crate::log_text::on_one_line;
+use crate::logging::failures::Failures;
+use crate::logging::text::on_one_line;
 use crate::session::{Connector, Session, SessionError};
 use crate::status::{Role, TargetStatus};
+use crate::targets::breaker::{Admission, Breaker, BreakerState, Pass};
+use crate::targets::latency::Latency;
 
 /// After the server has refused a connection, no further one is opened for this long. Each attempt
 /// costs the server a process.

@@ -16,7 +16,7 @@ use super::broker::Broker;
 use super::config::KafkaConfig;
 use super::offsets::{ByPartition, Logs, OffsetRange, Ranges, TopicPartition};
 use super::requests::NO_EPOCH;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use layout::Layout;
 use reader::Trial;
 pub(super) use reader::{PartitionReader, Responses};

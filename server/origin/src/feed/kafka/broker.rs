@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use super::config::{KafkaConfig, KafkaTls};
 use super::requests::{ApiVersions, Request, SupportedVersions, in_words};
 use super::wire::{Reader, Writer};
+use crate::config::fault::Fault;
 use crate::connect::tls::{self, Pem, TlsFiles, Verify};
-use crate::fault::Fault;
 
 /// The client id that brokers see.
 const CLIENT: &str = "forebay";

@@ -11,9 +11,9 @@ use super::message::Message;
 use super::offsets::{ByPartition, Logs};
 use super::publications::advice_on_partitions;
 use super::records::batches;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::tables::{Survey, Table};
-use crate::invalidation::{Name, TableName};
+use crate::group::invalidation::{Name, TableName};
 use crate::session::SessionError;
 
 /// The number of offsets at the end of each partition that are read to see the format. The last

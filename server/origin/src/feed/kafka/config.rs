@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 
 /// The topics that report changes, and the settings of the connections to their brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]

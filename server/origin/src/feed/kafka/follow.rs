@@ -18,7 +18,7 @@ use super::offsets::{Logs, Offsets, Ranges, TopicMemory, ends_of, from_memory, r
 use super::publications::partitions;
 use super::row::{Tables, describe_old_rows};
 use super::tombstones::Deletes;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::catalog_watch::CatalogWatch;

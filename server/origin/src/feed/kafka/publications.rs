@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use sqlx::postgres::PgConnection;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::tables::Survey;
-use crate::invalidation::{Name, TableName};
+use crate::group::invalidation::{Name, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

@@ -23,7 +23,7 @@ use crate::feed::mapping::{
     BoundRelation, Cell, Column, Facts, Mapped, Mapping, OldRow, Relation, RowChange, Spelling,
 };
 use crate::feed::tables::{Survey, Table};
-use crate::invalidation::TableName;
+use crate::group::invalidation::TableName;
 use crate::snapshot::Xid;
 
 /// Debezium writes this in place of a large value that an update has not changed.

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::unix::pipe::Receiver;
 
 use super::config::KafkaToken;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 
 /// The most bytes that are read of a file or of a command's output. Tokens have a few kilobytes.
 const LARGEST_OUTPUT: u64 = 64 << 10;

@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 use super::payload::Payload;
 use super::probe::{Probed, probe};
 use super::triggers::{self, Completed};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::catalog_watch::CatalogWatch;

@@ -30,7 +30,7 @@ use crc::{CRC_32_ISCSI, Crc};
 use serde_json::json;
 
 use crate::feed::tables::Table;
-use crate::invalidation::{Name, TableName, literal};
+use crate::group::invalidation::{Name, TableName, literal};
 use present::{Function, Trigger};
 
 /// The largest notification in bytes. Postgres refuses 8,000.

@@ -7,8 +7,8 @@ use sqlx::postgres::PgRow;
 
 use crate::feed::mapping::Spelling;
 use crate::group::Feed;
-use crate::group_text::quoted;
-use crate::invalidation::{Invalidation, TableName};
+use crate::group::invalidation::{Invalidation, TableName};
+use crate::group::text::quoted;
 
 /// A table as the database describes it.
 #[derive(Debug)]

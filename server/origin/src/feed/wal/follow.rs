@@ -19,7 +19,7 @@ use super::server::{Watched, server_fault};
 use super::session::ReplicationSession;
 use super::slot::{ListedSlot, Slot, terminate};
 use super::transaction::Transactions;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::change::{FeedMemory, Gap, Position};

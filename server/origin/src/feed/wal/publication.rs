@@ -8,12 +8,12 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::published::Published;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::lasting::is_passing;
 use crate::feed::tables::{Survey, Table};
 use crate::feed::usage::Usage;
 use crate::group::Feed;
-use crate::invalidation::{Name, TableName, literal};
+use crate::group::invalidation::{Name, TableName, literal};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

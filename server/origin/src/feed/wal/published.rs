@@ -8,7 +8,7 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::publication::MARK;
-use crate::invalidation::TableName;
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

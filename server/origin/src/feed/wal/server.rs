@@ -3,7 +3,7 @@
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::change::Position;
 use crate::postgres::session_error;
 use crate::session::SessionError;

@@ -9,7 +9,7 @@ use sqlx::postgres::PgConnection;
 use super::publication::{Publication, by_admin};
 use super::session::ReplicationSession;
 use super::slot::ListedSlot;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::address::{Address, USE_FEED_ORIGIN};
 use crate::feed::lasting::lasting_fault;
 use crate::feed::tables::Survey;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::kafka::broker::Broker;
 use crate::feed::kafka::config::KafkaConfig;
 use crate::feed::kafka::offsets::TopicPartition;

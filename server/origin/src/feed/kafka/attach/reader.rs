@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::layout::refusal;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::kafka::broker::Broker;
 use crate::feed::kafka::offsets::{ByPartition, OffsetRange, TopicPartition};
 use crate::feed::kafka::requests::{

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::Broker;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::kafka::config::{KafkaLogin, KafkaPassword, KafkaToken};
 use crate::feed::kafka::requests::{SaslAuthenticate, SaslHandshake, UNEXPECTED_SASL, UNSUPPORTED_MECHANISM, in_words};
 use crate::feed::kafka::sasl::Sasl;

@@ -10,7 +10,7 @@ use sqlx::postgres::PgConnection;
 use tokio::sync::watch;
 
 use super::Follower;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::change::Position;
 use crate::feed::kafka::lag::Lag;
 use crate::feed::status::Health;

@@ -2,8 +2,8 @@ use super::*;
 use crate::feed::change::AffectedKeys;
 use crate::feed::kafka::message::NamedXid;
 use crate::feed::mapping::ColumnFact;
+use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Shape};
-use crate::pattern::KeyPattern;
 
 /// The next transaction id at the time when the feed looks up the tables.
 const LOOKED_UP_AT: Xid = Xid(100);

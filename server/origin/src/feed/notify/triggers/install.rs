@@ -7,12 +7,12 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::{Present, Triggers, script};
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::lasting::{is_passing, lasting_fault};
 use crate::feed::tables::Table;
 use crate::feed::usage::Usage;
 use crate::group::Feed;
-use crate::invalidation::TableName;
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

@@ -6,7 +6,7 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Row};
 
 use super::{FORMER_MARK, KINDS, MARK, Triggers, notify};
-use crate::invalidation::{Name, TableName};
+use crate::group::invalidation::{Name, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 

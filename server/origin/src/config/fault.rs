@@ -1,0 +1,136 @@
+//! A fault of a configuration: its place, the problem, and how to correct it.
+
+use std::fmt;
+
+use crate::logging::text::on_one_line;
+
+/// One fault of a configuration.
+///
+/// Functions collect faults instead of returning the first one, so that the user sees all of them
+/// at once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fault {
+    /// The file as the user named it. Empty for a fault outside of files, such as in a flag.
+    pub file: String,
+    /// The line, from 1. 0 without a file.
+    pub line: usize,
+    /// The column in characters, from 1. 0 without a file.
+    pub column: usize,
+    /// The setting, such as `group "product".ttl` or `origin`.
+    pub place: String,
+    pub problem: String,
+    /// How to correct it. Empty if the problem already says that.
+    pub hint: String,
+}
+
+impl Fault {
+    /// A fault outside of files.
+    pub fn unplaced(place: impl Into<String>, problem: impl Into<String>, hint: impl Into<String>) -> Self {
+        Fault {
+            file: String::new(),
+            line: 0,
+            column: 0,
+            place: place.into(),
+            problem: problem.into(),
+            hint: hint.into(),
+        }
+    }
+}
+
+impl Fault {
+    /// The text of a fault that does not stop the command.
+    pub fn as_warning(&self) -> String {
+        self.with_level("warning")
+    }
+
+    /// The text for the log, on one line. The log adds the level.
+    pub fn as_log_line(&self) -> String {
+        let hint = if self.hint.is_empty() { String::new() } else { format!(" (hint: {})", self.hint) };
+        on_one_line(&format!("{}{}: {}{hint}", self.position(), self.place, self.problem))
+    }
+
+    fn position(&self) -> String {
+        match self.file.is_empty() {
+            true => String::new(),
+            false => format!("{}:{}:{}: ", self.file, self.line, self.column),
+        }
+    }
+
+    fn with_level(&self, level: &str) -> String {
+        let position = self.position();
+        let hint = if self.hint.is_empty() { String::new() } else { format!("\n  hint: {}", self.hint) };
+        format!("{position}{level}: {}: {}{hint}", self.place, self.problem)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.with_level("error"))
+    }
+}
+
+impl std::error::Error for Fault {}
+
+/// The known word that is most similar to `wrong`, if one is similar enough to be meant.
+pub fn nearest<'w>(wrong: &str, known: &[&'w str]) -> Option<&'w str> {
+    let tolerance = (wrong.chars().count() / 3).max(1);
+    known
+        .iter()
+        .map(|word| (edit_distance(wrong, word), *word))
+        .filter(|(distance, _)| *distance <= tolerance)
+        .min()
+        .map(|(_, word)| word)
+}
+
+/// The Levenshtein distance in characters.
+fn edit_distance(left: &str, right: &str) -> usize {
+    let right: Vec<char> = right.chars().collect();
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for (i, l) in left.chars().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, r) in right.iter().enumerate() {
+            let substituted = diagonal + usize::from(l != *r);
+            diagonal = row[j + 1];
+            row[j + 1] = substituted.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[right.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_similar_word_is_suggested() {
+        let known = ["ttl", "ttl_jitter", "absent_ttl", "load"];
+        assert_eq!(nearest("tll", &known), Some("ttl"));
+        assert_eq!(nearest("absentttl", &known), Some("absent_ttl"));
+        assert_eq!(nearest("colour", &known), None);
+    }
+
+    #[test]
+    fn edit_distance_is_levenshteins() {
+        assert_eq!(edit_distance("kitten", "sitting"), 3);
+        assert_eq!(edit_distance("", "abc"), 3);
+        assert_eq!(edit_distance("same", "same"), 0);
+    }
+
+    #[test]
+    fn a_fault_is_formatted_like_a_compiler_error() {
+        let fault = Fault {
+            file: "groups.toml".into(),
+            line: 3,
+            column: 8,
+            place: "group \"product\".ttl".into(),
+            problem: "`10 parsecs` is not a length of time".into(),
+            hint: "write a number and a unit, such as \"10m\"".into(),
+        };
+        assert_eq!(
+            fault.to_string(),
+            "groups.toml:3:8: error: group \"product\".ttl: `10 parsecs` is not a length of time\n  \
+             hint: write a number and a unit, such as \"10m\""
+        );
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks groups without the databases.
+
+use crate::config::OriginConfig;
+use crate::config::fault::Fault;
+use crate::group::text::quoted;
+use crate::group::{Feed, GroupConfig, MAX_GROUPS, Reads, Shape, WriteStrategy};
+use crate::sql::placeholder::Query;
+
+/// The faults of groups that can be found without the databases.
+pub(crate) fn faults_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    fault_group_set(groups, &mut faults);
+    for group in groups {
+        fault_statements(group, &mut faults);
+        fault_load_many(group, &mut faults);
+        faults.extend(fault_of_arrays(config, group));
+        fault_invalidations(group, &mut faults);
+        faults.extend(fault_reads(group));
+        fault_writes(group, &mut faults);
+    }
+    faults
+}
+
+/// `load_many` gets arrays, which SQLite does not have.
+fn fault_of_arrays(config: &OriginConfig, group: &GroupConfig) -> Option<Fault> {
+    let is_sqlite = config.url.starts_with("sqlite:");
+    (is_sqlite && group.load_many.is_some()).then(|| {
+        let problem = "its parameters would be arrays, which SQLite does not have";
+        let hint = "leave it out; SQLite runs in this process, so a query for each key costs no round trip";
+        group.fault("load_many", problem, hint)
+    })
+}
+
+/// Finds conflicts between groups.
+pub(crate) fn fault_group_set(groups: &[GroupConfig], faults: &mut Vec<Fault>) {
+    if let Some(group) = groups.get(MAX_GROUPS) {
+        faults.push(group.fault("name", format!("there are more than {MAX_GROUPS} groups"), "combine some of them"));
+    }
+    for (index, group) in groups.iter().enumerate() {
+        let earlier = &groups[..index];
+        if earlier.iter().any(|other| other.name == group.name) {
+            faults.push(group.fault("name", "another group has the same name", "give each group its own name"));
+        }
+        if let Some(other) = earlier.iter().find(|other| other.key.covers(&group.key)) {
+            faults.push(group.fault(
+                "key",
+                format!(
+                    "all keys of `{}` belong to the earlier group \"{}\", whose key is `{}`",
+                    group.key, other.name, other.key
+                ),
+                "write the group with the more specific pattern first, or remove one of them",
+            ));
+        }
+    }
+}
+
+/// Checks a group's statements without the database.
+pub(crate) fn fault_statements(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    let captures = group.key.names().len();
+    let statements = [
+        ("load", Some(&group.load), captures),
+        ("load_many", group.load_many.as_ref(), captures),
+        ("save", group.save.as_ref(), captures + 1),
+        ("remove", group.remove.as_ref(), captures),
+    ];
+    for (setting, sql, parameters) in statements {
+        let Some(sql) = sql else { continue };
+        match Query::parse(sql) {
+            Err(error) => faults.push(group.fault(setting, format!("it is not an SQL statement: {error}"), "")),
+            Ok(query) if query.highest() > parameters => {
+                faults.push(group.fault(
+                    setting,
+                    format!("it uses ${}, but there {}", query.highest(), are_parameters(parameters)),
+                    format!("the captures of `{}` are $1, $2 … in order{}", group.key, value_follows(setting)),
+                ));
+            }
+            Ok(query) if setting == "load" && captures > 0 && query.highest() == 0 => {
+                faults.push(group.fault(
+                    setting,
+                    format!("it uses no capture of `{}`, so every key would have the same value", group.key),
+                    "write $1 where the first capture belongs",
+                ));
+            }
+            Ok(_) => {}
+        }
+    }
+}
+
+/// Checks a group's `load_many` without the database.
+pub(crate) fn fault_load_many(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    let Some(many) = &group.load_many else { return };
+    if group.as_.has_many_rows() {
+        let problem = format!("it has no effect on values of the type `{}`", group.as_.as_str());
+        return faults.push(group.fault("load_many", problem, "leave it out; `load` is used for many keys at once"));
+    }
+    if group.key.names().len() == 0 {
+        let problem = format!("`{}` is a single key, so there are never several to load", group.key);
+        return faults.push(group.fault("load_many", problem, "leave it out"));
+    }
+    // `fault_statements` reports statements that cannot be parsed.
+    let (Ok(one), Ok(many)) = (Query::parse(&group.load), Query::parse(many)) else { return };
+    let (one, many) = (one.used(), many.used());
+    if let Some(left_out) = one.iter().find(|number| !many.contains(number)) {
+        let problem = format!("it does not use ${left_out}, which `load` uses");
+        let hint = format!("write … = ANY(${left_out}), because ${left_out} is an array here");
+        faults.push(group.fault("load_many", problem, hint));
+    }
+    if let Some(added) = many.iter().find(|number| !one.contains(number)) {
+        let problem = format!("it uses ${added}, which `load` does not use");
+        faults.push(group.fault("load_many", problem, "`load` and `load_many` must return the same value for a key"));
+    }
+}
+
+/// Checks a group's `invalidated_by` and `feed` without the database.
+pub(crate) fn fault_invalidations(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    let mut refuse = |setting, problem: String, hint: String| faults.push(group.fault(setting, problem, hint));
+    let captures = group.key.names().len();
+    for (place, table) in group.invalidated_by.iter().enumerate() {
+        if !table.columns.is_empty() && table.width() != captures {
+            let names: Vec<&str> = group.key.names().collect();
+            let hint = match captures {
+                0 => format!("write {}", quoted(&table.table)),
+                _ => format!(
+                    "write a column or a * for each of {}; or write {} alone, so that any change invalidates all keys of the group",
+                    names.join(", "),
+                    quoted(&table.table)
+                ),
+            };
+            refuse(
+                "invalidated_by",
+                format!(
+                    "`{table}` names {}, but `{}` has {}",
+                    counted(table.width(), "column"),
+                    group.key,
+                    counted(captures, "capture")
+                ),
+                hint,
+            );
+        }
+        let is_known = group.invalidated_by[..place].contains(table);
+        if is_known {
+            refuse("invalidated_by", format!("it names `{table}` twice"), "remove one of them".to_owned());
+        }
+    }
+    // If the file has an `invalidated_by` that could not be read, that is reported already.
+    let names_no_table = group.change_feed().is_none() && !group.places.has("invalidated_by");
+    if let Some(feed) = group.feed.filter(|_| names_no_table) {
+        refuse(
+            "feed",
+            format!("`{}` has no effect without `invalidated_by`", feed.as_str()),
+            "name the tables that the query reads, such as invalidated_by = [\"products(id)\"], or leave feed out"
+                .to_owned(),
+        );
+    }
+}
+
+/// Refuses `reads = "current"` beside a setting with which a read could miss a commit.
+pub(crate) fn fault_reads(group: &GroupConfig) -> Option<Fault> {
+    let (problem, hint) = match (group.reads, group.change_feed()) {
+        (Reads::Cached, _) => return None,
+        (Reads::Current, None) if !group.places.has("invalidated_by") => (
+            "`current` needs `invalidated_by`, because a read waits for the feed that reports the changes",
+            "write invalidated_by = \"auto\"",
+        ),
+        (Reads::Current, Some(Feed::Kafka)) => (
+            "`current` does not work with Kafka, which cannot tell whether it has all commits",
+            "write feed = \"wal\" or \"notify\"",
+        ),
+        (Reads::Current, _) if group.stale_if_error.is_some() => {
+            ("`current` forbids the old values that `stale_if_error` allows", "leave one of them out")
+        }
+        (Reads::Current, _) => return None,
+    };
+    Some(group.fault("reads", problem, hint))
+}
+
+/// Checks a group's `write`, `save` and `remove` without the database.
+pub(crate) fn fault_writes(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    if group.write != WriteStrategy::None && group.as_ == Shape::JsonArray {
+        let hint = "write the rows by a group with as = \"json\", whose key names one row";
+        return faults.push(group.fault("write", "a `json_array` cannot be written", hint));
+    }
+    if group.write == WriteStrategy::None {
+        return;
+    }
+    let captures = group.key.names().len();
+    let value = captures + 1;
+    let Some(save) = &group.save else {
+        let keys: String = (1..=captures).map(|place| format!("${place} and ")).collect();
+        return faults.push(group.fault(
+            "write",
+            format!("`{}` needs the statement `save`", group.write.as_str()),
+            format!("add save = \"INSERT … ON CONFLICT … DO UPDATE …\" with {keys}the value as ${value}"),
+        ));
+    };
+    // `fault_statements` reports statements that cannot be parsed.
+    let Ok(used) = Query::parse(save).map(|query| query.used()) else { return };
+    if !used.contains(&value) {
+        faults.push(group.fault("save", format!("it does not use the value, which is ${value}"), ""));
+    }
+    let remove = group.remove.as_ref().and_then(|remove| Query::parse(remove).ok()).map(|query| query.used());
+    for (setting, used) in [("save", Some(used)), ("remove", remove)] {
+        let lost = used.and_then(|used| (1..=captures).find(|place| !used.contains(place)));
+        if let Some(place) = lost {
+            let problem = format!("it does not use ${place}, so it would also write rows of other keys");
+            faults.push(group.fault(
+                setting,
+                problem,
+                format!("the captures of `{}` are $1, $2 … in order", group.key),
+            ));
+        }
+    }
+}
+
+fn counted(count: usize, thing: &str) -> String {
+    format!(
+        "{} {thing}{}",
+        if count == 0 { "no".to_owned() } else { count.to_string() },
+        if count == 1 { "" } else { "s" }
+    )
+}
+
+fn are_parameters(count: usize) -> String {
+    match count {
+        0 => "are no parameters".to_owned(),
+        1 => "is only $1".to_owned(),
+        _ => format!("are only $1 to ${count}"),
+    }
+}
+
+fn value_follows(setting: &str) -> &'static str {
+    if setting == "save" { ", and the value is the next parameter" } else { "" }
+}

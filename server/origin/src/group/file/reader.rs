@@ -1,0 +1,390 @@
+//! Reads one `[[group]]` table.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeArray, DeTable, DeValue};
+
+use super::Abilities;
+use crate::config::duration;
+use crate::config::fault::{Fault, nearest};
+use crate::config::lines::{Lines, Span};
+use crate::group::faults::{fault_invalidations, fault_load_many, fault_reads, fault_statements, fault_writes};
+use crate::group::invalidation::{Invalidation, InvalidationError};
+use crate::group::pattern::KeyPattern;
+use crate::group::{Feed, GroupConfig, Places, Reads, Refresh, Shape, WriteStrategy};
+
+/// The settings of a group.
+pub(super) const SETTINGS: [&str; 18] = [
+    "name",
+    "key",
+    "load",
+    "load_many",
+    "as",
+    "ttl",
+    "ttl_jitter",
+    "absent_ttl",
+    "refresh",
+    "preload",
+    "stale_if_error",
+    "write",
+    "save",
+    "remove",
+    "invalidated_by",
+    "feed",
+    "reads",
+    "min_acks",
+];
+
+/// Reads one table. If a setting is wrong, it adds a fault and reads the next setting.
+pub(super) struct GroupReader<'r, 'i> {
+    table: &'r DeTable<'i>,
+    span: Span,
+    name: Option<String>,
+    lines: &'r Lines<'r>,
+    faults: &'r mut Vec<Fault>,
+}
+
+impl<'r, 'i> GroupReader<'r, 'i> {
+    pub(super) fn new(table: &'r DeTable<'i>, span: Span, lines: &'r Lines<'r>, faults: &'r mut Vec<Fault>) -> Self {
+        let mut reader = GroupReader { table, span, name: None, lines, faults };
+        reader.name = reader.text("name").map(Cow::into_owned);
+        reader
+    }
+
+    /// Reads the group. `None` if `name`, `key` or `load` is missing or cannot be read. With other
+    /// faults, it still returns a group, so that other checks find more faults.
+    pub(super) fn read(mut self, abilities: Abilities) -> Option<GroupConfig> {
+        self.refuse_unknown_settings();
+        let name = self.required("name")?.into_owned();
+        if name.is_empty() {
+            self.refuse("name", "it is empty", "write the name that logs and metrics use for the group");
+        }
+        let key = self.key();
+        let load = self.required("load").map(Cow::into_owned);
+        let load_many = self.text("load_many").map(Cow::into_owned);
+        let as_ = self.shape();
+        let ttl = self.ttl();
+        let ttl_jitter = self.ttl_jitter();
+        let absent_ttl = self.absent_ttl();
+        let refresh = self.refresh();
+        let stale_if_error = self.duration("stale_if_error").filter(|length| !length.is_zero());
+        let write = self.write(abilities);
+        let preload = self.text("preload").map(Cow::into_owned);
+        let save = self.text("save").map(Cow::into_owned);
+        let remove = self.text("remove").map(Cow::into_owned);
+        let is_auto = self.is_auto();
+        let invalidated_by = if is_auto { Vec::new() } else { self.invalidated_by() };
+        let feed = self.feed();
+        let reads = self.reads();
+        self.refuse_unavailable(abilities);
+        let mut group = GroupConfig::new(name, key?, load?, as_);
+        group.load_many = load_many;
+        group.ttl = ttl;
+        group.ttl_jitter = ttl_jitter;
+        group.absent_ttl = absent_ttl;
+        group.refresh = refresh;
+        group.stale_if_error = stale_if_error;
+        group.write = write;
+        group.save = save;
+        group.preload = preload;
+        group.remove = remove;
+        (group.invalidated_by, group.is_auto) = (invalidated_by, is_auto);
+        group.feed = feed;
+        group.reads = reads;
+        group.places = self.places();
+        fault_statements(&group, self.faults);
+        fault_load_many(&group, self.faults);
+        fault_invalidations(&group, self.faults);
+        self.faults.extend(fault_reads(&group));
+        // Without this feature, the setting `write` is refused already.
+        if abilities.writes {
+            fault_writes(&group, self.faults);
+        }
+        Some(group)
+    }
+
+    fn refuse_unknown_settings(&mut self) {
+        for setting in self.table.keys() {
+            let name = setting.get_ref().as_ref();
+            if SETTINGS.contains(&name) {
+                continue;
+            }
+            let hint = match nearest(name, &SETTINGS) {
+                Some(meant) => format!("did you mean `{meant}`?"),
+                None => {
+                    let available = SETTINGS.iter().filter(|setting| **setting != "min_acks").copied();
+                    format!(
+                        "the settings of a group are {}; settings of the node do not belong below [[group]]",
+                        available.collect::<Vec<_>>().join(", ")
+                    )
+                }
+            };
+            let place = self.place_of(name);
+            self.faults.push(self.lines.fault(setting.span(), place, "there is no such setting", hint));
+        }
+    }
+
+    /// Refuses settings of features that the caller does not have.
+    fn refuse_unavailable(&mut self, abilities: Abilities) {
+        for setting in ["invalidated_by", "feed"] {
+            if !abilities.feeds && self.value(setting).is_some() {
+                self.refuse(
+                    setting,
+                    "change feeds are not available yet",
+                    "leave it out and set a ttl, so that a changed row is visible when its entry expires",
+                );
+            }
+        }
+        if self.value("min_acks").is_some() {
+            self.refuse("min_acks", "acknowledgements by replicas are not available yet", "leave it out");
+        }
+    }
+
+    fn key(&mut self) -> Option<KeyPattern> {
+        let text = self.required("key")?;
+        match KeyPattern::parse(&text) {
+            Ok(pattern) => Some(pattern),
+            Err(error) => {
+                self.refuse("key", error.to_string(), error.hint());
+                None
+            }
+        }
+    }
+
+    /// The shape. If it is missing or wrong, this adds a fault and returns `Shape::String`, so that
+    /// the group's other faults are reported as well.
+    fn shape(&mut self) -> Shape {
+        let Some(name) = self.required("as") else { return Shape::String };
+        Shape::of(&name.to_ascii_lowercase()).unwrap_or_else(|| {
+            let hint = "string, json, json_array, hash, list, set and zset are available";
+            self.refuse("as", format!("`{name}` is not a type of value"), hint);
+            Shape::String
+        })
+    }
+
+    fn ttl(&mut self) -> Option<Duration> {
+        let ttl = self.duration("ttl")?;
+        if ttl.is_zero() {
+            self.refuse("ttl", "entries would expire at once", "leave ttl out to keep entries until they are evicted");
+        }
+        Some(ttl)
+    }
+
+    fn ttl_jitter(&mut self) -> f64 {
+        let share = match self.value("ttl_jitter") {
+            None => return GroupConfig::DEFAULT_TTL_JITTER,
+            Some(DeValue::Float(number)) => number.as_str().parse().ok(),
+            Some(DeValue::Integer(number)) => number.as_str().parse().ok(),
+            Some(_) => None,
+        };
+        match share.filter(|share| (0.0..1.0).contains(share)) {
+            Some(share) => share,
+            None => {
+                self.refuse(
+                    "ttl_jitter",
+                    "it is not a share of the ttl",
+                    "write a number from 0 to below 1, such as 0.1",
+                );
+                GroupConfig::DEFAULT_TTL_JITTER
+            }
+        }
+    }
+
+    fn absent_ttl(&mut self) -> Option<Duration> {
+        match self.value("absent_ttl") {
+            None => Some(GroupConfig::DEFAULT_ABSENT_TTL),
+            Some(_) => self.duration("absent_ttl").filter(|length| !length.is_zero()),
+        }
+    }
+
+    fn refresh(&mut self) -> Refresh {
+        match self.word("refresh").as_deref() {
+            None | Some("off") => Refresh::Off,
+            Some("early") => {
+                if self.value("ttl").is_none() {
+                    self.refuse(
+                        "refresh",
+                        "it has no effect without a ttl, because entries do not expire",
+                        "set a ttl",
+                    );
+                }
+                Refresh::Early
+            }
+            Some("on_change") => {
+                if self.value("invalidated_by").is_none() {
+                    self.refuse(
+                        "refresh",
+                        "it has no effect without `invalidated_by`",
+                        "write invalidated_by = \"auto\"",
+                    );
+                }
+                Refresh::OnChange
+            }
+            Some(other) => {
+                let problem = format!("`{other}` is not a way to refresh");
+                self.refuse("refresh", problem, "write \"off\", \"early\" or \"on_change\"");
+                Refresh::Off
+            }
+        }
+    }
+
+    fn reads(&mut self) -> Reads {
+        match self.word("reads").as_deref() {
+            None | Some("cached") => Reads::Cached,
+            Some("current") => Reads::Current,
+            Some(other) => {
+                self.refuse("reads", format!("`{other}` is not a way to read"), "write \"cached\" or \"current\"");
+                Reads::Cached
+            }
+        }
+    }
+
+    fn write(&mut self, abilities: Abilities) -> WriteStrategy {
+        let strategy = match self.word("write").as_deref() {
+            None | Some("none") => return WriteStrategy::None,
+            Some("through") => WriteStrategy::Through,
+            Some("behind") => WriteStrategy::Behind,
+            Some("around") => WriteStrategy::Around,
+            Some(other) => {
+                let problem = format!("`{other}` is not a write strategy");
+                self.refuse("write", problem, "write \"none\", \"through\", \"behind\" or \"around\"");
+                return WriteStrategy::None;
+            }
+        };
+        if !abilities.writes {
+            let problem = format!("write = \"{}\" is not available yet", strategy.as_str());
+            self.refuse("write", problem, "leave it out; clients' writes then change only the cache");
+        }
+        strategy
+    }
+
+    /// A setting whose value is one of some words, in any case.
+    fn word(&mut self, setting: &'static str) -> Option<String> {
+        self.text(setting).map(|text| text.to_ascii_lowercase())
+    }
+
+    fn is_auto(&mut self) -> bool {
+        matches!(self.value("invalidated_by"), Some(DeValue::String(text)) if text.eq_ignore_ascii_case("auto"))
+    }
+
+    fn invalidated_by(&mut self) -> Vec<Invalidation> {
+        let texts = match self.value("invalidated_by") {
+            None => return Vec::new(),
+            Some(DeValue::Array(list)) => texts(list),
+            Some(_) => None,
+        };
+        let Some(texts) = texts else {
+            self.refuse(
+                "invalidated_by",
+                "it is not a list of tables",
+                "write \"auto\"; or [\"products(id)\"] with a column for each {…} in `key`, in the same order, or [\"products\"]",
+            );
+            return Vec::new();
+        };
+        let mut tables = Vec::with_capacity(texts.len());
+        for text in texts {
+            match text.parse() {
+                Ok(table) => tables.push(table),
+                Err(error) => {
+                    self.refuse("invalidated_by", format!("`{text}`: {error}"), InvalidationError::hint(&error))
+                }
+            }
+        }
+        tables
+    }
+
+    fn feed(&mut self) -> Option<Feed> {
+        match self.word("feed")?.as_str() {
+            "wal" => Some(Feed::Wal),
+            "notify" => Some(Feed::Notify),
+            "kafka" => Some(Feed::Kafka),
+            other => {
+                let problem = format!("`{other}` is not a change feed");
+                self.refuse("feed", problem, "write \"wal\", \"notify\" or \"kafka\"");
+                None
+            }
+        }
+    }
+
+    fn duration(&mut self, setting: &'static str) -> Option<Duration> {
+        let text = self.text(setting)?;
+        let length = duration::parse(&text);
+        if length.is_none() {
+            let problem = format!("`{text}` is not a length of time");
+            self.refuse(setting, problem, "write numbers with units us, ms, s, m, h or d, such as \"10m\"");
+        }
+        length
+    }
+
+    fn required(&mut self, setting: &'static str) -> Option<Cow<'r, str>> {
+        if self.value(setting).is_none() {
+            let place = self.place_of(setting);
+            let problem = "it is missing";
+            self.faults.push(self.lines.fault(
+                self.span.clone(),
+                place,
+                problem,
+                format!("every group needs {setting} = …"),
+            ));
+            return None;
+        }
+        self.text(setting)
+    }
+
+    fn text(&mut self, setting: &'static str) -> Option<Cow<'r, str>> {
+        match self.value(setting)? {
+            DeValue::String(text) => Some(Cow::Borrowed(text.as_ref())),
+            _ => {
+                self.refuse(setting, "it is not a text", "write it in quotes");
+                None
+            }
+        }
+    }
+
+    fn value(&self, setting: &str) -> Option<&'r DeValue<'i>> {
+        self.entry(setting).map(Spanned::get_ref)
+    }
+
+    fn entry(&self, setting: &str) -> Option<&'r Spanned<DeValue<'i>>> {
+        self.table.iter().find(|(name, _)| name.get_ref() == setting).map(|(_, value)| value)
+    }
+
+    /// Adds a fault at the value of `setting`, unless another check has added it already.
+    fn refuse(&mut self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) {
+        let at = self.entry(setting).map_or(self.span.clone(), Spanned::span);
+        let fault = self.lines.fault(at, self.place_of(setting), problem, hint);
+        if !self.faults.contains(&fault) {
+            self.faults.push(fault);
+        }
+    }
+
+    fn place_of(&self, setting: &str) -> String {
+        match &self.name {
+            Some(name) => format!("group \"{name}\".{setting}"),
+            None => format!("group.{setting}"),
+        }
+    }
+
+    fn places(&self) -> Places {
+        let place = |setting: &&'static str| {
+            let value = self.entry(setting)?;
+            Some((*setting, self.lines.place_of(value.span().start)))
+        };
+        Places {
+            file: self.lines.file().to_owned(),
+            table: self.lines.place_of(self.span.start),
+            settings: SETTINGS.iter().filter_map(place).collect(),
+        }
+    }
+}
+
+fn texts<'a>(list: &'a DeArray<'_>) -> Option<Vec<&'a str>> {
+    list.iter()
+        .map(|item| match item.get_ref() {
+            DeValue::String(text) => Some(text.as_ref()),
+            _ => None,
+        })
+        .collect()
+}

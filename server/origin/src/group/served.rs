@@ -1,0 +1,246 @@
+//! The served groups, as one immutable value that is replaced as a whole while loads are under way.
+//!
+//! **Invariant.** *A group's id stands for one definition (name, key, query and shape) for the
+//! lifetime of the origin.*
+//!
+//! 1. A group with a new definition gets an id that was never used before. If only other settings
+//!    of a group change, it keeps its id.
+//! 2. An invalidated group gets a new id as well ([`crate::Origin::invalidate_groups`]).
+//! 3. So a caller that keeps the id during a load can ask [`crate::Origin::rules`] if the loaded
+//!    value still belongs to the key's group.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use crate::derived::{Derived, Keying};
+use crate::group::dispatch::{Dispatch, GroupMatch};
+use crate::group::pattern::Misfit;
+use crate::group::{Feed, Group, GroupConfig, GroupId, WriteStrategy};
+use crate::load::request::LoadRequest;
+use crate::load::shared::GroupLoad;
+use crate::status::GroupStatus;
+use crate::targets::AllowedTargets;
+use crate::write::batch::GroupWrites;
+
+/// All groups at one moment.
+#[derive(Debug)]
+pub struct Groups {
+    version: u64,
+    dispatch: Dispatch,
+    served: Vec<Arc<Served>>,
+    by_id: HashMap<GroupId, usize>,
+    /// For each feed, the place of the first group that uses it.
+    feed_users: [Option<usize>; 3],
+}
+
+/// A group, and a number that marks the entries that it has loaded.
+#[derive(Debug, Clone)]
+pub struct Rules {
+    pub group: Arc<Group>,
+    /// The mark of the group's entries: the sum of [`GroupConfig::fingerprint`] and the number of
+    /// times that the group was invalidated. An entry with another mark is outdated.
+    pub definition: u16,
+    /// The longest lifetime of new entries, while no feed reports the group's changes.
+    pub unfollowed_ttl: Option<Duration>,
+    /// The rules of `invalidated_by` that the cluster has agreed on, if the group needs any.
+    pub derived: Option<Arc<Derived>>,
+}
+
+/// One group with its loads, its writes and its queues.
+#[derive(Debug)]
+pub(crate) struct Served {
+    pub(crate) id: GroupId,
+    /// The id that the group had before its first invalidation.
+    pub(crate) first_id: GroupId,
+    pub(crate) rules: Rules,
+    pub(crate) load: Arc<GroupLoad>,
+    /// `None` if it has no statement for writes.
+    pub(crate) writes: Option<Arc<GroupWrites>>,
+    pub(crate) queue: Arc<Queue>,
+    /// For loads that only the primary may answer. The same as `queue` if the database has no read
+    /// replicas.
+    pub(crate) primary_queue: Arc<Queue>,
+}
+
+/// The sender to a group's [`Batcher`](crate::load::batch::Batcher), the task that turns loads into
+/// queries. The task ends when the queue is closed.
+#[derive(Debug)]
+pub(crate) struct Queue(Mutex<Option<mpsc::Sender<Vec<LoadRequest>>>>);
+
+impl Queue {
+    pub(crate) fn new(sender: mpsc::Sender<Vec<LoadRequest>>) -> Self {
+        Queue(Mutex::new(Some(sender)))
+    }
+
+    /// Sends loads to the batcher. If the batcher has ended, the message is dropped, and its loads
+    /// end with [`crate::LoadError::Closed`]. The queue is never full, because its capacity is the
+    /// limit on waiting loads.
+    pub(crate) fn send(&self, message: Vec<LoadRequest>) {
+        // A refused message is dropped after the lock is released, because that answers its loads.
+        let _refused = match &*self.0.lock() {
+            Some(sender) => sender.try_send(message).map_err(mpsc::error::TrySendError::into_inner),
+            None => Err(message),
+        };
+    }
+
+    pub(crate) fn close(&self) {
+        self.0.lock().take();
+    }
+}
+
+impl Rules {
+    /// `generation` is the number of times that the group was invalidated. With a new generation,
+    /// all older entries are outdated.
+    pub(crate) fn of(group: GroupConfig, generation: u16) -> Self {
+        let definition = group.fingerprint().wrapping_add(generation);
+        Rules { definition, group: Arc::new(group), unfollowed_ttl: None, derived: None }
+    }
+
+    /// `None` if changes name each key of the group by its whole name.
+    pub fn keying(&self) -> Option<&Keying> {
+        self.derived.as_ref().map(|derived| &derived.keying).filter(|keying| !keying.is_plain())
+    }
+
+    /// The lifetime of a new entry with a value. `None`: until it is evicted or invalidated.
+    pub fn ttl(&self) -> Option<Duration> {
+        self.group.ttl.into_iter().chain(self.unfollowed_ttl).min()
+    }
+
+    /// How long the cache remembers that a key has no row. `None`: not at all.
+    pub fn absent_ttl(&self) -> Option<Duration> {
+        self.group.absent_ttl.map(|ttl| self.unfollowed_ttl.map_or(ttl, |longest| ttl.min(longest)))
+    }
+}
+
+impl Served {
+    pub(crate) fn name(&self) -> &str {
+        &self.rules.group.name
+    }
+
+    /// The same loads, writes and queues, under another id and with other rules.
+    pub(crate) fn with(&self, id: GroupId, rules: Rules) -> Served {
+        let (load, writes) = (Arc::clone(&self.load), self.writes.clone());
+        let (queue, primary_queue) = (Arc::clone(&self.queue), Arc::clone(&self.primary_queue));
+        Served { id, first_id: self.first_id, rules, load, writes, queue, primary_queue }
+    }
+
+    pub(crate) fn queue_for(&self, allowed: AllowedTargets) -> &Queue {
+        match allowed {
+            AllowedTargets::All => &self.queue,
+            AllowedTargets::Primary => &self.primary_queue,
+        }
+    }
+
+    /// Ends the batchers after the loads that were already sent.
+    pub(crate) fn close(&self) {
+        self.queue.close();
+        self.primary_queue.close();
+    }
+}
+
+impl Groups {
+    pub(crate) fn new(version: u64, served: Vec<Arc<Served>>) -> Self {
+        let patterns = served.iter().map(|served| (served.id, served.rules.group.key.clone()));
+        let user_of = |feed| served.iter().position(|served| served.rules.group.change_feed() == Some(feed));
+        Groups {
+            version,
+            feed_users: [Feed::Wal, Feed::Notify, Feed::Kafka].map(user_of),
+            dispatch: Dispatch::new(patterns),
+            by_id: served.iter().enumerate().map(|(place, served)| (served.id, place)).collect(),
+            served,
+        }
+    }
+
+    /// The version of the groups that the cluster's nodes share. 0 for the groups that the origin
+    /// was started with.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Finds the group of `key` without an allocation. For a key without a group, this takes a few
+    /// nanoseconds.
+    pub fn matches<'k>(&self, key: &'k [u8]) -> Option<GroupMatch<'k>> {
+        self.dispatch.find(key)
+    }
+
+    /// The rules of the group of `key`.
+    pub fn rules_of(&self, key: &[u8]) -> Option<&Rules> {
+        let id = self.matches(key)?.group;
+        self.served(id).map(|served| &served.rules)
+    }
+
+    /// For a key without a group: the group whose pattern almost matches, and the reason for the
+    /// mismatch.
+    pub fn nearest(&self, key: &[u8]) -> Option<(&Group, Misfit)> {
+        let misfits = self.iter().filter_map(|group| Some((group, group.key.misfit(key)?)));
+        // Prefers the longest prefix, then the most matching captures, then the order of the file.
+        misfits.min_by_key(|(group, misfit)| Reverse((group.key.prefix().len(), misfit.matching)))
+    }
+
+    /// All groups in their order.
+    pub fn iter(&self) -> impl Iterator<Item = &Group> {
+        self.served.iter().map(|served| &*served.rules.group)
+    }
+
+    /// The first group whose changes this feed reports.
+    pub fn user_of(&self, feed: Feed) -> Option<&Group> {
+        self.feed_users[feed as usize].map(|place| &*self.served[place].rules.group)
+    }
+
+    /// The rules of all groups in their order.
+    pub fn rules(&self) -> impl Iterator<Item = &Rules> {
+        self.served.iter().map(|served| &served.rules)
+    }
+
+    /// The names of the groups whose changes no feed reports, although they name tables.
+    pub fn unfollowed(&self) -> impl Iterator<Item = &str> {
+        self.served.iter().filter(|served| served.rules.unfollowed_ttl.is_some()).map(|served| served.name())
+    }
+
+    /// All groups in their order, each with its current counters.
+    pub fn with_status(&self) -> impl Iterator<Item = (&Group, GroupStatus)> {
+        self.served.iter().map(|served| (&*served.rules.group, served.load.status()))
+    }
+
+    pub fn len(&self) -> usize {
+        self.served.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.served.is_empty()
+    }
+
+    /// True if any group has `write = "behind"`.
+    pub fn has_write_behind(&self) -> bool {
+        self.iter().any(|group| group.write == WriteStrategy::Behind)
+    }
+
+    pub(crate) fn all(&self) -> &[Arc<Served>] {
+        &self.served
+    }
+
+    pub(crate) fn served(&self, id: GroupId) -> Option<&Arc<Served>> {
+        self.by_id.get(&id).map(|place| &self.served[*place])
+    }
+
+    /// The group that had `id` when it was the group of `key`, even if it was invalidated since.
+    pub(crate) fn successor(&self, id: GroupId, key: &[u8]) -> Option<&Arc<Served>> {
+        self.served(id).or_else(|| self.served(self.matches(key)?.group).filter(|served| served.first_id <= id))
+    }
+
+    /// The current group with the same name and definition. Its plan, queues and id can be kept.
+    pub(crate) fn unchanged(&self, group: &GroupConfig) -> Option<&Arc<Served>> {
+        self.served
+            .iter()
+            .find(|served| served.rules.group.name == group.name && served.rules.group.is_defined_as(group))
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&Arc<Served>> {
+        self.served.iter().find(|served| served.rules.group.name == name)
+    }
+}

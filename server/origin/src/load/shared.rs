@@ -1,0 +1,242 @@
+//! The state that all loads of one group share: the query, its prepared statements ([`Plan`]), and
+//! the counters.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::group::{GroupConfig, Shape};
+use crate::load::errors::GroupErrors;
+use crate::load::memory::LoadMemory;
+use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
+use crate::load::{LoadError, Value};
+use crate::logging::text::shortened;
+use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, Plan, Session, SessionError};
+use crate::sql::placeholder::{Query, QueryError};
+use crate::status::{BATCH_SIZE_BOUNDS, GroupStatus};
+use crate::targets::Share;
+
+/// The age at which a plan is renewed. Loads notice changes of their tables at once, but not a new
+/// function or operator that fits the query better.
+const PLAN_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The values of one group that may be larger than a batch at the same time, while they are read.
+const LARGE_VALUES: usize = 2;
+
+/// Above this many bytes, a key's reply may not fit into its client's socket.
+const LARGE_ROWS: usize = 64 << 10;
+
+const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get all of them, write as = \"json_array\". To get one of them, add LIMIT 1";
+
+/// One group's loads.
+#[derive(Debug)]
+pub(crate) struct GroupLoad {
+    pub(crate) name: Arc<str>,
+    load: LoadQuery,
+    plan: Mutex<Option<(Instant, Arc<Plan>)>>,
+    /// True if the log already has the warning that each key needs a query of its own.
+    warned_of_single_queries: AtomicBool,
+    pub(crate) memory: Arc<LoadMemory>,
+    /// The bytes that the rows of a key have had lately.
+    bytes_per_key: AtomicUsize,
+    large_values: Semaphore,
+    /// The connections that the group's loads and writes hold.
+    pub(crate) share: Arc<Share>,
+    pub(crate) waiting: Arc<AtomicUsize>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) errors: Arc<GroupErrors>,
+}
+
+impl GroupLoad {
+    /// Continues the counters of `former`, the previous group with the same name.
+    pub(crate) fn new(
+        group: &GroupConfig,
+        former: Option<&GroupLoad>,
+        memory: Arc<LoadMemory>,
+    ) -> Result<Self, QueryError> {
+        Ok(GroupLoad {
+            name: group.name.as_str().into(),
+            load: load_query(group)?,
+            plan: Mutex::new(None),
+            warned_of_single_queries: AtomicBool::new(false),
+            memory,
+            bytes_per_key: AtomicUsize::new(0),
+            large_values: Semaphore::new(LARGE_VALUES),
+            share: former.map(|former| Arc::clone(&former.share)).unwrap_or_default(),
+            waiting: former.map(|former| Arc::clone(&former.waiting)).unwrap_or_default(),
+            counters: former.map(|former| Arc::clone(&former.counters)).unwrap_or_default(),
+            errors: former.map(|former| Arc::clone(&former.errors)).unwrap_or_default(),
+        })
+    }
+
+    /// A plan that refuses only those of `keys` that no row can have now. A key that an older plan
+    /// refuses may fit after a change of its column's type.
+    pub(crate) async fn plan_for(
+        &self,
+        session: &mut Session,
+        keys: &[&MatchedKey],
+    ) -> Result<Arc<Plan>, SessionError> {
+        match self.known_plan() {
+            Some(plan) if keys.iter().all(|key| plan.accepts(key)) => Ok(plan),
+            _ => Box::pin(self.current_plan(session)).await,
+        }
+    }
+
+    /// A plan for the schema that the database has now.
+    pub(crate) async fn current_plan(&self, session: &mut Session) -> Result<Arc<Plan>, SessionError> {
+        match self.known_plan() {
+            Some(plan) if session.is_current(&plan).await? => Ok(plan),
+            _ => self.new_plan(session).await,
+        }
+    }
+
+    /// Replaces the plan.
+    pub(crate) async fn new_plan(&self, session: &mut Session) -> Result<Arc<Plan>, SessionError> {
+        *self.plan.lock() = None;
+        let plan = session.plan(&self.load).await.map_err(|(setting, error)| match setting {
+            "load" => error,
+            _ => error.about(setting),
+        });
+        let plan = Arc::new(plan?);
+        let is_single = !plan.is_batched() && self.load.query.highest() > 0;
+        if is_single && !self.warned_of_single_queries.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                group = %self.name,
+                "the query cannot load several keys at once, so each key needs a query of its own"
+            );
+        }
+        *self.plan.lock() = Some((Instant::now(), Arc::clone(&plan)));
+        Ok(plan)
+    }
+
+    /// Checks the queries without keeping the plan. Returns the columns of `load`.
+    ///
+    /// # Errors
+    /// Returns the error with the name of the setting that caused it.
+    pub(crate) async fn describe(
+        &self,
+        session: &mut Session,
+    ) -> Result<Vec<LoadedColumn>, (&'static str, SessionError)> {
+        let plan = session.plan(&self.load).await?;
+        session.try_plan(&plan).await?;
+        session.columns(&plan).await.map_err(|error| ("load", error))
+    }
+
+    /// The value of a key, when all its rows are read.
+    pub(crate) fn finish(&self, value: Option<Value>) -> Option<Value> {
+        if self.load.shape == Shape::JsonArray { Some(Value::json_array(value)) } else { value }
+    }
+
+    /// False if each key needs a query of its own. `None` before the first plan.
+    pub(crate) fn is_batched(&self) -> Option<bool> {
+        self.plan.lock().as_ref().map(|(_, plan)| plan.is_batched())
+    }
+
+    /// The limits of a query that may take this long.
+    pub(crate) fn limits(&self, time: Duration) -> QueryLimits<'_> {
+        QueryLimits { time, value_bytes: self.memory.max_value(), large_values: &self.large_values }
+    }
+
+    /// The number of keys whose rows probably fill half of the largest batch.
+    pub(crate) fn keys_that_fit(&self) -> usize {
+        let half = largest_batch(self.memory.max_value()) / 2;
+        (half / self.bytes_per_key.load(Ordering::Relaxed).max(1)).max(1)
+    }
+
+    pub(crate) fn has_large_rows(&self) -> bool {
+        self.bytes_per_key.load(Ordering::Relaxed) > LARGE_ROWS
+    }
+
+    /// Notes the size of a result. The estimate rises at once, and falls by half with each query.
+    pub(crate) fn note_size(&self, bytes: usize, keys: usize) {
+        let former = self.bytes_per_key.load(Ordering::Relaxed);
+        self.bytes_per_key.store((bytes / keys.max(1)).max(former / 2), Ordering::Relaxed);
+    }
+
+    fn known_plan(&self) -> Option<Arc<Plan>> {
+        let plan = self.plan.lock();
+        plan.as_ref().filter(|(made, _)| made.elapsed() < PLAN_LIFETIME).map(|(_, plan)| Arc::clone(plan))
+    }
+
+    /// Counts an error that a caller gets.
+    pub(crate) fn note_error(&self, error: &LoadError) {
+        self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        self.errors.remember(error);
+    }
+
+    pub(crate) fn load_error(&self, error: &SessionError) -> LoadError {
+        let group = Arc::clone(&self.name);
+        match error {
+            SessionError::Unreachable(reason) => LoadError::Down { reason: reason.as_str().into() },
+            SessionError::Unfit { problem, .. } => LoadError::Shape { group, problem: shortened(problem).into() },
+            other => LoadError::Query { group, message: shortened(&other.to_string()).into() },
+        }
+    }
+
+    pub(crate) fn key_error(&self, problem: KeyProblem) -> LoadError {
+        let group = Arc::clone(&self.name);
+        match problem {
+            KeyProblem::Shape(problem) => LoadError::Shape { group, problem: shortened(&problem).into() },
+            KeyProblem::SeveralRows => LoadError::Shape { group, problem: SEVERAL_ROWS.into() },
+            KeyProblem::Query(message) => LoadError::Query { group, message: shortened(&message).into() },
+        }
+    }
+
+    pub(crate) fn status(&self) -> GroupStatus {
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let counters = &self.counters;
+        GroupStatus {
+            name: self.name.to_string(),
+            batched: self.is_batched(),
+            loads: count(&counters.loads),
+            waiting: self.waiting.load(Ordering::Relaxed),
+            absent_unasked: count(&counters.absent_unasked),
+            queries: count(&counters.queries),
+            keys: count(&counters.keys),
+            batch_sizes: std::array::from_fn(|size| count(&counters.batch_sizes[size])),
+            errors: count(&counters.errors),
+            last_error: self.errors.latest(),
+            failing_for: self.errors.failing_for(),
+        }
+    }
+}
+
+fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
+    let captures = || group.key.names().map(str::to_owned).collect();
+    let many = match &group.load_many {
+        Some(many) => Some(ManyQuery { query: Query::parse(many)?, captures: captures() }),
+        None => None,
+    };
+    Ok(LoadQuery { query: Query::parse(&group.load)?, many, shape: group.as_ })
+}
+
+/// One group's counters since the start.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    loads: AtomicU64,
+    absent_unasked: AtomicU64,
+    queries: AtomicU64,
+    keys: AtomicU64,
+    batch_sizes: [AtomicU64; BATCH_SIZE_BOUNDS.len()],
+    errors: AtomicU64,
+}
+
+impl Counters {
+    pub(crate) fn count_load(&self) {
+        self.loads.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_absent_without_query(&self) {
+        self.absent_unasked.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_query(&self, keys: usize, statements: usize) {
+        let size = BATCH_SIZE_BOUNDS.partition_point(|bound| *bound < keys).min(BATCH_SIZE_BOUNDS.len() - 1);
+        self.batch_sizes[size].fetch_add(1, Ordering::Relaxed);
+        self.queries.fetch_add(statements as u64, Ordering::Relaxed);
+        self.keys.fetch_add(keys as u64, Ordering::Relaxed);
+    }
+}

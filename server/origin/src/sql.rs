@@ -1,0 +1,3 @@
+//! Scans and writes the text of SQL statements, for Postgres and SQLite.
+
+pub(crate) mod placeholder;

@@ -1,0 +1,369 @@
+//! Sends the writes of one group in batches. All writes of the group share its prepared statements
+//! ([`WritePlan`]).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::group::{GroupConfig, Shape};
+use crate::load::shared::GroupLoad;
+use crate::session::{MatchedKey, Session, SessionError};
+use crate::sql::placeholder::{Query, QueryError};
+use crate::targets::{AllowedTargets, Targets};
+use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
+use crate::write::vanishing::{KnownFields, refuse_unsaved};
+use crate::write::{Obstacle, Write, WriteChange, WriteError, Written};
+
+/// The most writes in one batch. Postgres usually gets a batch as one statement.
+const MAX_WRITES_OF_STATEMENT: usize = 500;
+
+/// The most bytes of keys and values in one batch, unless a single write is larger.
+const MAX_BYTES_OF_STATEMENT: usize = 4 << 20;
+
+/// The age at which a plan is renewed. Writes notice most changes of the schema at once, but not a
+/// dropped column of a hash.
+const PLAN_LIFETIME: Duration = Duration::from_secs(60);
+
+/// How long this node waits for a write after the database's statement timeout. So the database can
+/// cancel the statement and report that. If this node gave up first, it would not know whether the
+/// write was made.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// The write side of one group.
+#[derive(Debug)]
+pub(crate) struct GroupWrites {
+    /// The type of the group's values.
+    shape: Shape,
+    queries: WriteQueries,
+    plan: Mutex<Option<Arc<Planned>>>,
+    pub(crate) fields: KnownFields,
+}
+
+/// The facts that a group's writes have learnt from the database.
+#[derive(Debug)]
+struct Planned {
+    at: Instant,
+    statements: WritePlan,
+}
+
+/// The surroundings of one call of [`GroupWrites::write`].
+#[derive(Clone, Copy)]
+pub(crate) struct Sending<'s> {
+    pub(crate) targets: &'s Arc<Targets>,
+    /// The time limit for getting a connection, and again for each batch.
+    pub(crate) limit: Duration,
+    pub(crate) load: &'s GroupLoad,
+    /// As [`WriteLimits::lock_wait`].
+    pub(crate) lock_wait: Option<Duration>,
+    /// Is called before each batch. The batch fails if the result is false.
+    pub(crate) may_begin: &'s (dyn Fn() -> bool + Sync),
+}
+
+/// The result of each write.
+pub(crate) type WriteResults = Vec<Result<Written, WriteError>>;
+
+impl GroupWrites {
+    /// `None` for a group that has no statement for writes.
+    pub(crate) fn of(group: &GroupConfig) -> Result<Option<Arc<Self>>, QueryError> {
+        let captures = group.key.names().len();
+        let read = |sql: &Option<String>| sql.as_deref().map(Query::parse).transpose();
+        let (save, remove) = (read(&group.save)?, read(&group.remove)?);
+        let queries = WriteQueries { save, remove, captures };
+        let has_any = queries.save.is_some() || queries.remove.is_some();
+        let fields = KnownFields::new(group.as_, &queries);
+        Ok(has_any.then(|| Arc::new(GroupWrites { shape: group.as_, queries, plan: Mutex::new(None), fields })))
+    }
+
+    pub(crate) fn is_like(&self, other: &GroupWrites) -> bool {
+        self.shape == other.shape && self.queries == other.queries
+    }
+
+    /// Prepares each statement without remembering the plan. Returns the errors, each with its
+    /// setting.
+    pub(crate) async fn describe(&self, session: &mut Session) -> Vec<(&'static str, SessionError)> {
+        let WriteQueries { save, remove, captures } = self.queries.clone();
+        let alone = [WriteQueries { save, remove: None, captures }, WriteQueries { save: None, remove, captures }];
+        let mut wrong = Vec::new();
+        for queries in alone {
+            wrong.extend(session.plan_writes(&queries).await.err());
+        }
+        wrong
+    }
+
+    /// The error of a change that sets only unknown fields. `None` also if the database does not
+    /// name its columns in time.
+    pub(crate) async fn refusal_of_all_fields(&self, sending: Sending<'_>, change: &WriteChange) -> Option<WriteError> {
+        let is_unknown = |(name, value): &(Bytes, Option<Bytes>)| value.is_some() && self.fields.is_unknown(name);
+        let are_all_unknown = || !change.fields().is_empty() && change.fields().iter().all(is_unknown);
+        if !are_all_unknown() {
+            return None;
+        }
+        let learning = async {
+            let mut lease = sending.targets.lease(&sending.load.share, AllowedTargets::Primary).await.ok()?;
+            let mut connection = lease.connection().await.ok()?;
+            let learnt = self.fields.learn_columns(&mut connection.session, sending.load).await;
+            match &learnt {
+                Err(error @ SessionError::Unreachable(_)) => lease.failed(error),
+                _ => lease.answered(connection),
+            }
+            learnt.ok()
+        };
+        tokio::time::timeout(sending.limit, learning).await.ok()??;
+        are_all_unknown().then(|| self.fields.refusal(&[change.fields()[0].0.clone()]))?
+    }
+
+    /// Makes changes in the primary, in order, and returns the result of each. The writes are sent
+    /// in batches. A write that the database refuses does not stop the others. After any other
+    /// failure, the remaining writes are not tried.
+    pub(crate) async fn write(
+        &self,
+        sending: Sending<'_>,
+        writes: Vec<Result<(MatchedKey, WriteChange), WriteError>>,
+    ) -> WriteResults {
+        let mut results: Vec<Option<Result<Written, WriteError>>> = Vec::with_capacity(writes.len());
+        let mut prepared = Vec::with_capacity(writes.len());
+        for write in writes {
+            match write.and_then(|(matched, change)| self.prepare(matched, change)) {
+                Ok(write) => {
+                    prepared.push(write);
+                    results.push(None);
+                }
+                Err(error) => results.push(Some(Err(error))),
+            }
+        }
+        let mut done = self.write_prepared(sending, prepared).await.into_iter();
+        let missing = || Err(WriteError::try_again("the write was not sent"));
+        results.into_iter().map(|result| result.unwrap_or_else(|| done.next().unwrap_or_else(missing))).collect()
+    }
+
+    fn prepare(&self, matched: MatchedKey, change: WriteChange) -> Result<PreparedWrite, WriteError> {
+        let set_fields = change.fields().iter().filter(|(_, value)| value.is_some()).map(|(name, _)| name.clone());
+        let write = PreparedWrite { matched, value: None, set_fields: set_fields.collect(), leaves_value: false };
+        match (change, &self.queries) {
+            (WriteChange::Save(value), WriteQueries { save: Some(save), .. }) => {
+                // A CALL reports no number of rows.
+                let leaves_value = !value.may_leave_nothing(self.shape) && !save.begins_with("call");
+                Ok(PreparedWrite { value: Some(value.into_parameter(self.shape)?), leaves_value, ..write })
+            }
+            (WriteChange::Remove, WriteQueries { remove: Some(_), .. }) => Ok(write),
+            _ => Err(WriteError::NoStatement),
+        }
+    }
+
+    async fn write_prepared(&self, sending: Sending<'_>, writes: Vec<PreparedWrite>) -> WriteResults {
+        let mut results = Vec::with_capacity(writes.len());
+        while results.len() < writes.len() {
+            let rest = &writes[results.len()..];
+            let part = &rest[..first_part(rest)];
+            let mut sent = self.write_part(sending, part).await;
+            if sent.needs_new_connection() {
+                sent = self.write_part(sending, part).await;
+            }
+            results.extend(sent.results);
+            if sent.failure.is_some() {
+                results.resize(writes.len(), Err(WriteError::try_again("an earlier write failed")));
+            }
+        }
+        results
+    }
+
+    async fn write_part(&self, sending: Sending<'_>, part: &[PreparedWrite]) -> Sent {
+        let Sending { targets, limit, load, lock_wait, may_begin } = sending;
+        let leasing = tokio::time::timeout(limit, targets.lease(&load.share, AllowedTargets::Primary));
+        let leased = leasing.await.unwrap_or_else(|_| Err(format!("the primary was busy for {limit:?}").into()));
+        let mut lease = match leased {
+            Ok(lease) => lease,
+            Err(reason) => return Sent::failed(part.len(), Failure::try_again(&reason)),
+        };
+        let mut connection = match lease.connection().await {
+            Ok(connection) => connection,
+            Err(error) => return Sent::failed(part.len(), Failure::before(error)),
+        };
+        if !may_begin() {
+            lease.answered(connection);
+            return Sent::failed(part.len(), Failure::try_again("the write was cancelled before it was sent"));
+        }
+        let began = Instant::now();
+        let deadline = began + limit;
+        let writing = self.write_by(&mut connection.session, load, part, WriteLimits { until: deadline, lock_wait });
+        let late = |_| Sent::failed(part.len(), Failure::unknown(format!("no answer within {limit:?}")));
+        let sent = tokio::time::timeout_at((deadline + GRACE).into(), writing).await.unwrap_or_else(late);
+        match &sent.failure {
+            Some(Failure { error, is_broken: true, .. }) => lease.failed(&SessionError::Unreachable(error.to_string())),
+            Some(Failure { is_read_only: true, .. }) => lease.found_read_only(),
+            _ => {
+                lease.measured(began.elapsed(), 1);
+                lease.answered(connection);
+            }
+        }
+        sent
+    }
+
+    /// Sends the writes with the known plan, and once more with a new plan if it was outdated.
+    async fn write_by(
+        &self,
+        session: &mut Session,
+        load: &GroupLoad,
+        part: &[PreparedWrite],
+        limits: WriteLimits,
+    ) -> Sent {
+        let known = self.plan.lock().clone().filter(|known| known.at.elapsed() < PLAN_LIFETIME);
+        if let Some(known) = known {
+            let refuses_some = part.iter().any(|write| known.statements.refuses(write).is_some());
+            match if refuses_some { session.are_writes_current(&known.statements).await } else { Ok(true) } {
+                Ok(true) => match self.send(session, load, &known, part, limits).await {
+                    sent if sent.needs_new_plan() => {}
+                    sent => return sent,
+                },
+                Ok(false) => {}
+                Err(error) => return Sent::failed(part.len(), Failure::before(error)),
+            }
+        }
+        match self.new_plan(session).await {
+            Ok(plan) => self.send(session, load, &plan, part, limits).await,
+            Err(error) => Sent::failed(part.len(), Failure::before(error)),
+        }
+    }
+
+    async fn send(
+        &self,
+        session: &mut Session,
+        load: &GroupLoad,
+        plan: &Planned,
+        part: &[PreparedWrite],
+        limits: WriteLimits,
+    ) -> Sent {
+        let mut unfit = match self.fields.refusals(session, load, part).await {
+            Ok(refusals) => refusals,
+            Err(error) => return Sent::failed(part.len(), Failure::before(error)),
+        };
+        for (unfit, write) in unfit.iter_mut().zip(part) {
+            *unfit = unfit.take().or_else(|| plan.statements.refuses(write));
+        }
+        let fit = part.iter().zip(&unfit).filter(|(_, unfit)| unfit.is_none()).map(|(write, _)| write.clone());
+        let fit: Vec<PreparedWrite> = fit.collect();
+        let mut sent = write_all_or_parts(session, &plan.statements, &fit, limits).await;
+        if sent.failure.is_some() {
+            // The schema may have changed.
+            *self.plan.lock() = None;
+        }
+        let unanswered = refuse_unsaved(session, load, &fit, &mut sent.results, limits.until).await.err();
+        let mut given = sent.results.into_iter();
+        let results = unfit.into_iter().filter_map(|unfit| unfit.map(Err).or_else(|| given.next())).collect();
+        Sent { results, failure: unanswered.or(sent.failure) }
+    }
+
+    async fn new_plan(&self, session: &mut Session) -> Result<Arc<Planned>, SessionError> {
+        let statements = session.plan_writes(&self.queries).await.map_err(|(_, error)| error)?;
+        self.fields.doubt_columns();
+        let plan = Arc::new(Planned { at: Instant::now(), statements });
+        *self.plan.lock() = Some(Arc::clone(&plan));
+        Ok(plan)
+    }
+}
+
+/// The result of each write that was sent.
+struct Sent {
+    results: WriteResults,
+    /// The failure that stopped the writes. A write that the database refuses does not stop the
+    /// others.
+    failure: Option<Failure>,
+}
+
+impl Sent {
+    /// True if nothing was written because the server is read-only. After a failover, a new
+    /// connection may lead to the new primary.
+    fn needs_new_connection(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.is_read_only) && self.results.iter().all(Result::is_err)
+    }
+
+    fn failed(writes: usize, failure: Failure) -> Self {
+        Sent { results: vec![Err(failure.error.clone()); writes], failure: Some(failure) }
+    }
+
+    /// True if no write is committed, and a new plan may help.
+    fn needs_new_plan(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.is_outdated) && self.results.iter().all(Result::is_err)
+    }
+}
+
+/// Sends a batch of writes as one transaction. If the database refuses it, a second transaction
+/// repeats the writes with a savepoint for each, so that a refused write does not stop the others.
+/// Some refusals still end the transaction, such as those of a deferred constraint or of row-level
+/// security. Then the batch is split in half. With a limit for locks, the savepoints also let the
+/// batch skip locked rows.
+async fn write_all_or_parts(
+    session: &mut Session,
+    plan: &WritePlan,
+    writes: &[PreparedWrite],
+    limits: WriteLimits,
+) -> Sent {
+    let mut results = Vec::with_capacity(writes.len());
+    let mut parts: Vec<(&[PreparedWrite], bool)> = match plan.takes_batches() {
+        true => vec![(writes, false)],
+        false => writes.chunks(1).rev().map(|one| (one, false)).collect(),
+    };
+    while let Some((part, each_by_itself)) = parts.pop() {
+        if part.is_empty() {
+            continue;
+        }
+        match session.write(plan, part, each_by_itself, limits).await {
+            Ok(given) => results.extend(given),
+            Err(Failure { error: error @ WriteError::Refused { .. }, .. }) if part.len() == 1 => {
+                results.push(Err(error));
+            }
+            Err(Failure { error: WriteError::Refused { .. }, .. }) if !each_by_itself => parts.push((part, true)),
+            Err(Failure { error: WriteError::Refused { .. }, .. }) => {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([(second, true), (first, true)]);
+            }
+            Err(Failure { error: WriteError::TryAgain { obstacle: Obstacle::Lock, reason }, .. })
+                if limits.lock_wait.is_some() =>
+            {
+                match (part.len(), each_by_itself) {
+                    (1, _) => results.push(Err(WriteError::held_up(Obstacle::Lock, &reason))),
+                    (_, false) => parts.push((part, true)),
+                    // The lock is of the table, or of a deferred constraint.
+                    (writes, true) => results.extend(vec![Err(WriteError::held_up(Obstacle::Batch, &reason)); writes]),
+                }
+            }
+            Err(failure) => {
+                // Earlier parts are committed.
+                results.resize(writes.len(), Err(failure.error.clone()));
+                return Sent { results, failure: Some(failure) };
+            }
+        }
+    }
+    Sent { results, failure: None }
+}
+
+/// The number of writes in the next batch, at least one.
+fn first_part(writes: &[PreparedWrite]) -> usize {
+    let mut bytes = 0;
+    let fitting = writes.iter().take(MAX_WRITES_OF_STATEMENT).take_while(|write| {
+        bytes += write.weight();
+        bytes <= MAX_BYTES_OF_STATEMENT
+    });
+    fitting.count().max(1)
+}
+
+impl PreparedWrite {
+    fn weight(&self) -> usize {
+        self.matched.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// Finds the captures (the variable parts) in each write's key. A key that does not belong to the
+/// group is refused.
+pub(crate) fn with_captures(
+    group: &GroupConfig,
+    writes: Vec<Write>,
+) -> Vec<Result<(MatchedKey, WriteChange), WriteError>> {
+    let one = |Write { key, change }: Write| match group.key.matches(&key) {
+        Some(captures) => Ok((MatchedKey { key, captures }, change)),
+        None => Err(WriteError::refused("", "the key does not belong to the group")),
+    };
+    writes.into_iter().map(one).collect()
+}
