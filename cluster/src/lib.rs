@@ -15,7 +15,7 @@ use forebay_peer::refusal;
 pub use forebay_peer::{self as peer, Access, Listener, PeerTls, PeerTlsError, PeerTlsFiles, listener, tls};
 pub use forebay_proto::PEER_PROTOCOL;
 pub use forebay_slots::{
-    Applied, AssignableNode, Change, ClusterId, ClusterState, Description, Holders, Incarnation, MAX_COPIES, Member,
-    Node, NodeId, NodeNumber, Position, Refusal, Release, SLOT_COUNT, Slot, SlotSet, SlotTable, Standing, Topology,
-    assign, assignment, release, ring, slot, slot_of, slots, state, topology,
+    Applied, AssignableNode, ClusterId, ClusterState, Description, Holders, Incarnation, MAX_COPIES, Member, NodeId,
+    NodeNumber, Position, Refusal, Release, SLOT_COUNT, Slot, SlotSet, SlotTable, Standing, StateChange, Topology,
+    TopologyNode, assign, assignment, release, ring, slot, slot_of, slots, state, topology,
 };

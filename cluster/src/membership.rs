@@ -55,7 +55,7 @@ use self::book::AddressBook;
 use self::channels::Channels;
 use self::forming::Candidates;
 use self::groups::GroupsHandler;
-use self::node::{Node, RaftNode};
+use self::node::{LocalNode, RaftNode};
 use self::proposing::Proposal;
 use self::recovery::Opened;
 use self::summary::{Summary, SummaryWriter};
@@ -63,7 +63,7 @@ use self::writer::Writer;
 use crate::discovery::Seeds;
 use crate::listener::PeerPort;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, Change, ClusterId, ClusterState, Description, Incarnation, Placement};
+use crate::state::{Applied, ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
 use crate::{Access, Listener};
 
 pub use self::disk::{DiskError, FILE as LOG_FILE};
@@ -118,7 +118,7 @@ pub enum MembershipError {
 
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum RaftRole {
     Leader,
     /// It has a vote.
     Follower,
@@ -128,14 +128,14 @@ pub enum Role {
     None,
 }
 
-impl Role {
+impl RaftRole {
     /// The value of the INFO field `raft_role`.
     pub fn as_str(self) -> &'static str {
         match self {
-            Role::Leader => "leader",
-            Role::Follower => "follower",
-            Role::Learner => "learner",
-            Role::None => "none",
+            RaftRole::Leader => "leader",
+            RaftRole::Follower => "follower",
+            RaftRole::Learner => "learner",
+            RaftRole::None => "none",
         }
     }
 }
@@ -144,7 +144,7 @@ impl Role {
 ///
 /// Dropping it ends the membership without notice to the other nodes.
 pub struct Membership {
-    node: Arc<Node>,
+    node: Arc<LocalNode>,
     tasks: Vec<JoinHandle<()>>,
     former_cluster: Option<ClusterId>,
 }
@@ -266,7 +266,7 @@ impl Membership {
     /// # Errors
     /// When the change was not made, or its result is unknown. If the state refuses the change, the
     /// result is [`Applied::Refused`], not an error.
-    pub fn propose(&self, change: Change) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+    pub fn propose(&self, change: StateChange) -> BoxFuture<'_, Result<Applied, ProposeError>> {
         async move {
             let deadline = Instant::now() + self.node.timing.proposal;
             self.node.propose(&Proposal::new(change), &[], deadline).await
@@ -276,7 +276,7 @@ impl Membership {
 
     /// As [`Self::propose`], but repeats the proposal until its result is known. All attempts are
     /// one proposal: an attempt that seemed to be lost and arrives late is not applied again.
-    pub fn see_through(&self, change: Change) -> BoxFuture<'_, Applied> {
+    pub fn see_through(&self, change: StateChange) -> BoxFuture<'_, Applied> {
         async move {
             let proposal = Proposal::new(change);
             loop {
@@ -311,14 +311,14 @@ impl Membership {
 
     /// The node's role in Raft. A leader that has lost its quorum counts as a follower, because the
     /// other nodes may elect another one without its knowledge.
-    pub fn role(&self) -> Role {
-        let Some(raft_node) = self.node.raft_node.get() else { return Role::None };
+    pub fn role(&self) -> RaftRole {
+        let Some(raft_node) = self.node.raft_node.get() else { return RaftRole::None };
         let metrics = raft_node.metrics();
         let leads = grants::Leadership::of(&metrics, &self.node.timing).is_sure;
         match (leads, grants::is_voter(&metrics, raft_node.identity.number)) {
-            (true, _) => Role::Leader,
-            (false, true) => Role::Follower,
-            (false, false) => Role::Learner,
+            (true, _) => RaftRole::Leader,
+            (false, true) => RaftRole::Follower,
+            (false, false) => RaftRole::Learner,
         }
     }
 
@@ -329,7 +329,7 @@ impl Membership {
         async move {
             let Some(raft_node) = self.node.raft_node.get() else { return };
             let deadline = Instant::now() + LEAVE_TIMEOUT;
-            let change = Change::Leave { number: raft_node.identity.number, incarnation: self.node.incarnation() };
+            let change = StateChange::Leave { number: raft_node.identity.number, incarnation: self.node.incarnation() };
             if let Err(error) = self.node.propose(&Proposal::new(change), &[], deadline).await {
                 tracing::warn!("cluster: could not announce that this node leaves: {error}");
                 return;
@@ -358,7 +358,7 @@ impl Membership {
         async move {
             let Some(raft_node) = self.node.raft_node.get() else { return };
             self.node.lease.end_for_good();
-            let change = Change::Down { number: raft_node.identity.number, incarnation: self.node.incarnation() };
+            let change = StateChange::Down { number: raft_node.identity.number, incarnation: self.node.incarnation() };
             if let Err(error) = self.node.propose(&Proposal::new(change), &[], Instant::now() + REPORT_TIMEOUT).await {
                 tracing::debug!(
                     "cluster: the end of this node was not reported, so the others notice it later: {error}"
@@ -416,16 +416,16 @@ impl Drop for Membership {
 }
 
 /// Stops Raft, if it runs on this node.
-async fn end_raft(node: &Node) {
+async fn end_raft(node: &LocalNode) {
     if let Some(raft_node) = node.raft_node.get() {
         // Raft has stopped even if `shutdown` returns an error.
         let _ended = raft_node.raft.shutdown().await;
     }
 }
 
-fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> Node {
+fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> LocalNode {
     let empty = ClusterState::new(ClusterId([0; 16]), config.copies);
-    Node {
+    LocalNode {
         candidates: Mutex::new(Candidates::new(config.me.clone(), config.bootstrap_expect, !config.seeds.is_none())),
         timing: config.timing,
         me: config.me,
@@ -453,7 +453,7 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
 }
 
 /// Serves the raft port until the node ends.
-fn serve(node: &Arc<Node>, listener: Listener) -> JoinHandle<()> {
+fn serve(node: &Arc<LocalNode>, listener: Listener) -> JoinHandle<()> {
     let port = PeerPort::new(Routes::new(raft_server::service(node)), node.channels.access());
     tokio::spawn(port.serve(listener, node.closing.clone()))
 }

@@ -17,7 +17,7 @@ pub(crate) const FRAMES: usize = 8;
 /// One end of a replication feed. Dropping either end ends both. So does a frame of more than
 /// [`MAX_CONTENT`](super::MAX_CONTENT) bytes.
 #[derive(Debug)]
-pub struct Feed {
+pub struct PeerFeed {
     pub outgoing: mpsc::Sender<Bytes>,
     pub incoming: mpsc::Receiver<Bytes>,
 }

@@ -33,7 +33,7 @@ pub use connection_limit::{Admitted, Busy, ConnectionLimit};
 pub use connector::Connector;
 pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 pub use failed_logins::FailedLogins;
-pub use feed::{Feed, FeedError};
+pub use feed::{FeedError, PeerFeed};
 pub use forebay_inline as inline;
 pub use hello::{CallerRefusal, Hello};
 pub use link::{Call, CallError};
@@ -55,7 +55,7 @@ pub const MAX_CALL: usize = (1024 + 128) << 20;
 /// as long as the stream is open. A node has two streams for each peer and worker thread.
 pub const MAX_PIECE: usize = 128 << 10;
 
-/// The largest content of a message that a node accepts. A frame of a [`Feed`] must fit into it.
+/// The largest content of a message that a node accepts. A frame of a [`PeerFeed`] must fit into it.
 /// Earlier releases send pieces of this size, so the limit must not be lowered.
 pub const MAX_CONTENT: usize = WINDOW as usize;
 

@@ -29,7 +29,7 @@ use tracing::{debug, info, warn};
 use super::batch::Calls;
 use super::connection::Connection;
 use super::counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
-use super::feed::{self, FRAMES, Feed, FeedError};
+use super::feed::{self, FRAMES, FeedError, PeerFeed};
 use super::hello::Hello;
 use super::queue::{Batches, Queue};
 use super::worker::{self, WorkerThread};
@@ -423,7 +423,7 @@ impl Link {
     }
 
     /// Opens a replication feed to the node.
-    pub(crate) async fn open_feed(&self, to: NodeNumber) -> Result<Feed, FeedError> {
+    pub(crate) async fn open_feed(&self, to: NodeNumber) -> Result<PeerFeed, FeedError> {
         let hello = (*self.settings.hello.lock()).ok_or(FeedError::NotYet)?;
         let channel = self.channel().await.map_err(|error| FeedError::Unreachable(in_words(&error)))?;
         let mut client = limited(PeerClient::new(channel));
@@ -440,7 +440,7 @@ impl Link {
                 debug!(peer = address, reason = status.message(), "a replication feed has ended");
             }
         });
-        Ok(Feed { outgoing, incoming })
+        Ok(PeerFeed { outgoing, incoming })
     }
 
     async fn channel(&self) -> Result<Channel, tonic::transport::Error> {

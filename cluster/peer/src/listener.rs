@@ -65,7 +65,7 @@ pub struct PeerPort {
 }
 
 /// A connection on which the proofs of secret and password have been exchanged.
-pub struct Checked {
+pub struct CheckedConnection {
     stream: TcpStream,
     caller: Arc<Caller>,
 }
@@ -106,7 +106,7 @@ impl PeerPort {
     /// are still answered.
     pub async fn serve(self: Arc<Self>, listener: Listener, closing: CancellationToken) {
         let (port, end) = (Arc::clone(&self), closing.clone());
-        let serve = move |Checked { stream, caller }| {
+        let serve = move |CheckedConnection { stream, caller }| {
             let (port, end) = (Arc::clone(&port), end.clone().cancelled_owned());
             async move { note_end(port.serve_stream(stream, &caller, TokioExecutor::new(), end).await, &caller) }
         };
@@ -118,7 +118,7 @@ impl PeerPort {
     pub async fn accept<F: Future<Output = ()> + Send>(
         self: Arc<Self>,
         mut listener: Listener,
-        serve: impl Fn(Checked) -> F + Clone + Send + 'static,
+        serve: impl Fn(CheckedConnection) -> F + Clone + Send + 'static,
         closing: CancellationToken,
     ) {
         let mut tasks = JoinSet::new();
@@ -150,7 +150,7 @@ impl PeerPort {
     }
 
     /// `None` if the caller leaves or stays silent, as a TCP health check does.
-    async fn check(&self, mut stream: TcpStream, address: IpAddr, admitted: Admitted) -> Option<Checked> {
+    async fn check(&self, mut stream: TcpStream, address: IpAddr, admitted: Admitted) -> Option<CheckedConnection> {
         // Without TCP_NODELAY a reply of several packets waits 40 ms for the caller's delayed
         // acknowledgement.
         stream.set_nodelay(true).ok()?;
@@ -163,12 +163,12 @@ impl PeerPort {
         }
         let caller =
             Caller { address, decision, admitted, deadline, known: CancellationToken::new(), has_feed: Arc::default() };
-        Some(Checked { stream, caller: Arc::new(caller) })
+        Some(CheckedConnection { stream, caller: Arc::new(caller) })
     }
 
     /// Serves a connection on this worker thread, which also serves clients, until it ends.
-    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, arrivals: Arc<Arrivals>, connection: Checked) {
-        let Checked { stream, caller } = connection;
+    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, arrivals: Arc<Arrivals>, connection: CheckedConnection) {
+        let CheckedConnection { stream, caller } = connection;
         let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
             Ok(stream) => {
                 let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_feed));

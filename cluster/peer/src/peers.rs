@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::counts::CallCounts;
-use super::feed::{Feed, FeedError};
+use super::feed::{FeedError, PeerFeed};
 use super::hello::Hello;
 use super::link::{Call, Link, LinkSettings};
 use super::worker;
@@ -86,7 +86,7 @@ impl Peers {
     /// # Errors
     /// When the node cannot be reached, is another member, or refuses the feed. Also when this node
     /// has no identity yet ([`Self::introduce`]).
-    pub fn open_feed<'a>(&'a self, to: NodeNumber, address: &'a str) -> BoxFuture<'a, Result<Feed, FeedError>> {
+    pub fn open_feed<'a>(&'a self, to: NodeNumber, address: &'a str) -> BoxFuture<'a, Result<PeerFeed, FeedError>> {
         async move { self.link(&self.links, address, false).open_feed(to).await }.boxed()
     }
 

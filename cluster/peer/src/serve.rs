@@ -17,7 +17,7 @@ use tracing::{debug, error};
 
 use super::access::Credentials;
 use super::batch::Calls;
-use super::feed::{self, FRAMES, Feed};
+use super::feed::{self, FRAMES, PeerFeed};
 use super::hello::Hello;
 use super::queue::{Batches, Queue};
 use super::{MAX_CALL, MAX_MESSAGE};
@@ -33,7 +33,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the node refuses the feed. The text of the error is sent to the other node.
-    fn feed(&self, caller: &Caller, feed: Feed) -> Result<(), String>;
+    fn feed(&self, caller: &Caller, feed: PeerFeed) -> Result<(), String>;
 }
 
 /// The node or frontend that has opened a stream.
@@ -134,7 +134,7 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let caller = self.caller(&request)?;
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
-        self.handler.feed(&caller, Feed { outgoing, incoming }).map_err(Status::failed_precondition)?;
+        self.handler.feed(&caller, PeerFeed { outgoing, incoming }).map_err(Status::failed_precondition)?;
         feed::start_receiving(request.into_inner(), sender, caller.number);
         Ok(Response::new(Box::pin(feed::outgoing(frames).map(Ok))))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use forebay_peer::listener::PeerPort;
 use forebay_peer::{
-    Access, Answer, CallError, Caller, Failures, Feed, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerHandler,
+    Access, Answer, CallError, Caller, Failures, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerFeed, PeerHandler,
     PeerService, Peers, TIMED_EVERY, Traffic,
 };
 use forebay_slots::{ClusterId, Incarnation, NodeNumber};
@@ -48,7 +48,7 @@ impl PeerHandler for Echo {
         }
     }
 
-    fn feed(&self, caller: &Caller, mut feed: Feed) -> Result<(), String> {
+    fn feed(&self, caller: &Caller, mut feed: PeerFeed) -> Result<(), String> {
         if caller.number == Some(NodeNumber(9)) {
             return Err("no feeds of node 9".to_owned());
         }

@@ -21,7 +21,7 @@ pub use release::Release;
 pub use slot::{SLOT_COUNT, slot_of};
 pub use slots::{Holders, MAX_COPIES, NodeNumber, SlotTable};
 pub use state::{
-    Applied, Change, ClusterId, ClusterState, Description, Incarnation, Member, Placement, Position, Refusal, Slot,
-    SlotSet, Standing,
+    Applied, ClusterId, ClusterState, Description, Incarnation, Member, Placement, Position, Refusal, Slot, SlotSet,
+    Standing, StateChange,
 };
-pub use topology::{Node, NodeId, Topology};
+pub use topology::{NodeId, Topology, TopologyNode};

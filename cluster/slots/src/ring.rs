@@ -19,16 +19,16 @@ use crate::topology::NodeId;
 pub const POINTS: u32 = 150;
 
 /// A position on the circle. Positions increase clockwise.
-type Position = u64;
+type RingPosition = u64;
 
 /// The points of all nodes. The methods identify a node by its index in the list that [`Ring::new`]
 /// received.
 #[derive(Debug)]
 pub struct Ring {
     /// Sorted.
-    points: Vec<(Position, usize)>,
+    points: Vec<(RingPosition, usize)>,
     /// The points of each node, sorted.
-    by_node: Vec<Vec<Position>>,
+    by_node: Vec<Vec<RingPosition>>,
 }
 
 impl Ring {
@@ -65,14 +65,14 @@ impl Ring {
     }
 }
 
-fn points_of(id: &NodeId, weight: u32) -> Vec<Position> {
+fn points_of(id: &NodeId, weight: u32) -> Vec<RingPosition> {
     let number = (u64::from(weight) * u64::from(POINTS)).div_ceil(1000);
     let mut points: Vec<_> = (0..number).map(|point| xxh3_64_with_seed(id.as_str().as_bytes(), point)).collect();
     points.sort_unstable();
     points
 }
 
-fn position_of(slot: u16) -> Position {
+fn position_of(slot: u16) -> RingPosition {
     debug_assert!(slot < SLOT_COUNT);
     u64::from(slot) * (u64::MAX / u64::from(SLOT_COUNT))
 }

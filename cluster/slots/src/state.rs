@@ -1,7 +1,7 @@
 //! The state that the nodes agree on by Raft: the members, the owner and the replicas of each slot,
 //! and the planned placement of the slots.
 //!
-//! Only a [`Change`] alters it. The Raft log brings every change to every node in the same order.
+//! Only a [`StateChange`] alters it. The Raft log brings every change to every node in the same order.
 //! [`ClusterState::apply`] is a pure function of the state and the change. So all nodes reach the
 //! same state. Every change that has an effect raises the epoch by one.
 //!
@@ -32,7 +32,7 @@ use crate::slots::{MAX_COPIES, NodeNumber, PerSlot, SlotTable};
 use crate::topology::{NodeId, address};
 
 pub use apply::MAX_WEIGHT;
-pub use change::{Applied, Change, Refusal};
+pub use change::{Applied, Refusal, StateChange};
 pub use invalidations::Invalidations;
 pub use placement::Placement;
 pub use slot_set::SlotSet;

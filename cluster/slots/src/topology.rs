@@ -26,7 +26,7 @@ pub struct InvalidNodeId(String);
 /// One member of the cluster, with the addresses for clients and other nodes. Port 0: that port is
 /// off.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Node {
+pub struct TopologyNode {
     pub number: NodeNumber,
     pub id: NodeId,
     /// Host name or address, as announced to clients and other nodes.
@@ -52,7 +52,7 @@ pub struct Node {
 pub struct Topology {
     epoch: u64,
     /// In the order of their numbers.
-    nodes: Vec<Node>,
+    nodes: Vec<TopologyNode>,
     /// For each slot the owner's index in `nodes`, or [`NO_OWNER`].
     owners: Box<[NodeIndex]>,
     /// This node's index in `nodes`, or [`NOT_A_MEMBER`].
@@ -83,7 +83,7 @@ struct Copies {
 
 impl Topology {
     /// The topology of a single node that owns every slot.
-    pub fn solo(node: Node) -> Topology {
+    pub fn solo(node: TopologyNode) -> Topology {
         Topology {
             epoch: 1,
             nodes: vec![node],
@@ -96,7 +96,7 @@ impl Topology {
 
     /// The topology that follows from a state. `here` is this process's number, if it is a member.
     pub fn of(state: &ClusterState, here: Option<NodeNumber>) -> Topology {
-        let nodes: Vec<_> = state.members().map(Node::of).collect();
+        let nodes: Vec<_> = state.members().map(TopologyNode::of).collect();
         let index = |number: NodeNumber| index_of(&nodes, number);
         let copies_of = |(number, slot): (u16, &Slot)| Copies {
             replicas: slot.replicas.iter().copied().filter_map(index).collect(),
@@ -119,17 +119,17 @@ impl Topology {
     }
 
     /// All members, in the order of their numbers.
-    pub fn nodes(&self) -> &[Node] {
+    pub fn nodes(&self) -> &[TopologyNode] {
         &self.nodes
     }
 
     /// The member with this number.
-    pub fn node(&self, number: NodeNumber) -> Option<&Node> {
+    pub fn node(&self, number: NodeNumber) -> Option<&TopologyNode> {
         index_of(&self.nodes, number).and_then(|index| self.at(index))
     }
 
     /// This process's own entry, if it is a member.
-    pub fn here(&self) -> Option<&Node> {
+    pub fn here(&self) -> Option<&TopologyNode> {
         self.at(self.here)
     }
 
@@ -161,7 +161,7 @@ impl Topology {
     ///
     /// # Panics
     /// When `slot` is not below [`SLOT_COUNT`]. This holds for all methods that take a slot.
-    pub fn owner_of(&self, slot: u16) -> Option<&Node> {
+    pub fn owner_of(&self, slot: u16) -> Option<&TopologyNode> {
         self.at(self.owners[usize::from(slot)])
     }
 
@@ -173,22 +173,22 @@ impl Topology {
 
     /// The node that serves `slot`, or the one that will probably serve it soon. `CLUSTER SLOTS`
     /// and similar replies name this node, because they cannot list a slot without one.
-    pub fn owner_or_heir_of(&self, slot: u16) -> Option<&Node> {
+    pub fn owner_or_heir_of(&self, slot: u16) -> Option<&TopologyNode> {
         self.owner_of(slot).or_else(|| self.replicas(slot).next()).or_else(|| self.at(self.copies.get(slot).heir?))
     }
 
     /// The replicas of `slot`: the nodes with all its data, except the owner.
-    pub fn replicas(&self, slot: u16) -> impl Iterator<Item = &Node> {
+    pub fn replicas(&self, slot: u16) -> impl Iterator<Item = &TopologyNode> {
         self.copies.get(slot).replicas.iter().filter_map(|index| self.at(*index))
     }
 
     /// The owner of `slot`, if it has one, then its replicas.
-    pub fn holders(&self, slot: u16) -> impl Iterator<Item = &Node> {
+    pub fn holders(&self, slot: u16) -> impl Iterator<Item = &TopologyNode> {
         self.owner_of(slot).into_iter().chain(self.replicas(slot))
     }
 
     /// The nodes that are still receiving the data of `slot`.
-    pub fn syncing(&self, slot: u16) -> impl Iterator<Item = &Node> {
+    pub fn syncing(&self, slot: u16) -> impl Iterator<Item = &TopologyNode> {
         self.copies.get(slot).syncing.iter().filter_map(|index| self.at(*index))
     }
 
@@ -211,23 +211,23 @@ impl Topology {
         self.owners[usize::from(slot)] == self.here
     }
 
-    fn at(&self, index: NodeIndex) -> Option<&Node> {
+    fn at(&self, index: NodeIndex) -> Option<&TopologyNode> {
         self.nodes.get(usize::from(index))
     }
 }
 
-fn index_of(nodes: &[Node], number: NodeNumber) -> Option<NodeIndex> {
+fn index_of(nodes: &[TopologyNode], number: NodeNumber) -> Option<NodeIndex> {
     let found = nodes.binary_search_by_key(&number, |node| node.number).ok()?;
     NodeIndex::try_from(found).ok().filter(|index| *index < NOT_A_MEMBER)
 }
 
-impl Node {
-    fn of(member: &Member) -> Node {
+impl TopologyNode {
+    fn of(member: &Member) -> TopologyNode {
         let Description { id, host, open_port, direct_port, http_port, peer_port, raft_port, zone, .. } =
             member.description.clone();
         let Member { number, standing, incarnation, .. } = *member;
         let peer_address = address(&host, peer_port);
-        Node {
+        TopologyNode {
             number,
             id,
             host,
@@ -314,10 +314,10 @@ impl std::error::Error for InvalidNodeId {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Applied, Change, ClusterId};
+    use crate::state::{Applied, ClusterId, StateChange};
 
-    fn node() -> Node {
-        Node {
+    fn node() -> TopologyNode {
+        TopologyNode {
             number: NodeNumber(1),
             id: NodeId::from_bytes([7; 20]),
             host: "127.0.0.1".to_owned(),
@@ -359,7 +359,7 @@ mod tests {
         let topology = Topology::of(&state, Some(numbers[0]));
         assert_eq!((topology.epoch(), topology.number_here()), (3, Some(numbers[0])));
         for (slot, held) in state.slots() {
-            let numbers_of = |nodes: Vec<&Node>| nodes.iter().map(|node| node.number).collect::<Vec<_>>();
+            let numbers_of = |nodes: Vec<&TopologyNode>| nodes.iter().map(|node| node.number).collect::<Vec<_>>();
             assert_eq!(numbers_of(topology.holders(slot).collect()), held.holders().collect::<Vec<_>>());
             assert_eq!(numbers_of(topology.syncing(slot).collect()), held.syncing.to_vec());
             assert_eq!(topology.is_here(slot), held.owner == Some(numbers[0]));
@@ -371,7 +371,7 @@ mod tests {
     fn a_slot_without_an_owner_has_a_planned_owner() {
         let mut state = ClusterState::new(ClusterId([1; 16]), 1);
         let number = join(&mut state, 1);
-        state.apply(Change::Down { number, incarnation: Incarnation(1) });
+        state.apply(StateChange::Down { number, incarnation: Incarnation(1) });
         let topology = Topology::of(&state, None);
         assert_eq!(topology.owner_of(0), None);
         assert_eq!(topology.owner_or_heir_of(0).map(|node| node.number), Some(number));
@@ -387,15 +387,15 @@ mod tests {
         };
         assert_eq!(successors(&state, second), 0, "it has no data yet");
         let (incarnation, slots, epoch) = (Incarnation(1), crate::state::SlotSet::all(), state.epoch());
-        state.apply(Change::Synced { number: second, incarnation, slots, epoch });
+        state.apply(StateChange::Synced { number: second, incarnation, slots, epoch });
         let planned = successors(&state, second);
         assert!((1..usize::from(SLOT_COUNT)).contains(&planned), "{planned} slots are planned for the second node");
         for (to, slots) in state.handovers(first) {
             let epoch = state.epoch();
-            state.apply(Change::HandOver { from: first, to, slots, epoch });
+            state.apply(StateChange::HandOver { from: first, to, slots, epoch });
         }
         assert_eq!((successors(&state, first), successors(&state, second)), (0, 0), "all slots are in place");
-        state.apply(Change::Drain { number: first });
+        state.apply(StateChange::Drain { number: first });
         assert_eq!((successors(&state, first), successors(&state, second)), (0, usize::from(SLOT_COUNT) - planned));
     }
 
@@ -407,7 +407,7 @@ mod tests {
         assert!(!Topology::of(&state, Some(here)).has_heir());
         let other = join(&mut state, 2);
         assert!(Topology::of(&state, Some(here)).has_heir());
-        state.apply(Change::Drain { number: here });
+        state.apply(StateChange::Drain { number: here });
         assert!(Topology::of(&state, Some(here)).has_heir(), "it is being drained");
         assert!(!Topology::of(&state, Some(other)).has_heir());
     }
@@ -425,7 +425,8 @@ mod tests {
             weight: 1000,
             version: "0.1.0".to_owned(),
         };
-        let Applied::Joined { number, .. } = state.apply(Change::Join { description, incarnation: Incarnation(1) })
+        let Applied::Joined { number, .. } =
+            state.apply(StateChange::Join { description, incarnation: Incarnation(1) })
         else {
             panic!("the node was refused")
         };

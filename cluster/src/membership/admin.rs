@@ -14,7 +14,7 @@ use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
 use crate::release::Release;
-use crate::state::{Applied, Change, ClusterState, GroupsText, Member, Placement, Standing};
+use crate::state::{Applied, ClusterState, GroupsText, Member, Placement, Standing, StateChange};
 use crate::{Access, refusal};
 
 /// How long a proposal is repeated while the cluster has no leader, or while it is unknown whether
@@ -77,7 +77,7 @@ impl Admin {
     ///
     /// # Errors
     /// When the change was not made, or its result is unknown.
-    pub fn propose(&self, change: Change) -> BoxFuture<'_, Result<Applied, AdminError>> {
+    pub fn propose(&self, change: StateChange) -> BoxFuture<'_, Result<Applied, AdminError>> {
         async move {
             let proposal = Proposal::new(change);
             let deadline = tokio::time::Instant::now() + RETRY_FOR;
@@ -131,7 +131,7 @@ impl Admin {
     /// As [`Admin::find`] and [`Admin::propose`].
     pub async fn drain(&self, name: &str) -> Result<Applied, AdminError> {
         let number = self.find(name).await?.number;
-        self.propose(Change::Drain { number }).await
+        self.propose(StateChange::Drain { number }).await
     }
 
     /// Removes a member, which must be drained, down or lost. If several members have had an
@@ -141,7 +141,7 @@ impl Admin {
     /// As [`Admin::find`] and [`Admin::propose`].
     pub async fn remove(&self, name: &str) -> Result<Applied, AdminError> {
         let number = self.find_all(name).await?.first().ok_or_else(|| no_node(name))?.number;
-        self.propose(Change::Remove { number }).await
+        self.propose(StateChange::Remove { number }).await
     }
 
     /// Asks the node to give up its cluster, and to form a new one with its data.
@@ -162,7 +162,7 @@ impl Admin {
     /// # Errors
     /// As [`Admin::propose`].
     pub async fn rebalance(&self) -> Result<Applied, AdminError> {
-        self.propose(Change::Rebalance).await
+        self.propose(StateChange::Rebalance).await
     }
 
     /// Changes how the slots are placed.
@@ -181,9 +181,9 @@ impl Admin {
             )));
         }
         if state.level() < Placement::SINCE {
-            self.propose(Change::raise_level(Placement::SINCE)).await?;
+            self.propose(StateChange::raise_level(Placement::SINCE)).await?;
         }
-        self.propose(Change::place(placement)).await
+        self.propose(StateChange::place(placement)).await
     }
 
     /// During an upgrade, the cluster keeps the old release's formats for messages and for data on
@@ -203,7 +203,7 @@ impl Admin {
             )));
         }
         if state.level() < newest {
-            self.propose(Change::raise_level(newest)).await?;
+            self.propose(StateChange::raise_level(newest)).await?;
         }
         Ok(newest)
     }

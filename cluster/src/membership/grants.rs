@@ -274,7 +274,7 @@ fn older(since: &HashMap<NodeNumber, Instant>, age: Duration, now: Instant) -> V
 mod tests {
     use super::super::tests::description;
     use super::*;
-    use crate::state::{Applied, Change, ClusterId};
+    use crate::state::{Applied, ClusterId, StateChange};
 
     const LEADS: Leadership = Leadership { term: Some(1), is_sure: true, votes_alone: false };
     const FIRST: Incarnation = Incarnation(1);
@@ -290,7 +290,7 @@ mod tests {
         fn new() -> Scene {
             let mut state = ClusterState::new(ClusterId([1; 16]), 2);
             for node in 1..=2 {
-                let joined = state.apply(Change::Join { description: description(node), incarnation: FIRST });
+                let joined = state.apply(StateChange::Join { description: description(node), incarnation: FIRST });
                 assert!(matches!(joined, Applied::Joined { .. }), "{joined:?}");
             }
             let now = Instant::now();
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(refused, Verdict::Replaced);
         let refused = scene.grants.renew(LEADS, &scene.state, (NodeNumber(7), FIRST), 9, scene.now);
         assert_eq!(refused, Verdict::Removed);
-        scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         assert_eq!(scene.renew(LEADS), Verdict::Down);
     }
 
@@ -370,9 +370,9 @@ mod tests {
     fn a_member_that_still_follows_the_state_from_before_it_was_down_gets_no_lease() {
         let mut scene = Scene::new();
         let before = scene.state.epoch();
-        scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         let description = description(2);
-        scene.state.apply(Change::Join { description, incarnation: FIRST });
+        scene.state.apply(StateChange::Join { description, incarnation: FIRST });
         let refused = scene.grants.renew(LEADS, &scene.state, (NodeNumber(2), FIRST), before, scene.now);
         assert_eq!(refused, Verdict::NotNow);
         assert_eq!(scene.renew(LEADS), Verdict::Granted);
@@ -381,8 +381,8 @@ mod tests {
     #[test]
     fn a_drained_member_is_not_declared_down_repeatedly() {
         let mut scene = Scene::new();
-        scene.state.apply(Change::Drain { number: NodeNumber(2) });
-        scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Drain { number: NodeNumber(2) });
+        scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         assert_eq!(scene.state.member(NodeNumber(2)).map(|member| member.standing), Some(Standing::Drained));
         scene.pass(Timing::default().down_after * 3);
         assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), []);
@@ -392,7 +392,7 @@ mod tests {
     fn a_member_that_is_down_for_long_is_lost() {
         let timing = Timing::default();
         let mut scene = Scene::new();
-        scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         scene.pass(timing.lose_after);
         assert_eq!(scene.grants.lost(scene.now), []);
         scene.pass(Duration::from_millis(50));
@@ -405,13 +405,13 @@ mod tests {
         let wait = Duration::from_secs(2);
         scene.grants.timing.remove_after = wait;
         let lose = |scene: &mut Scene| {
-            scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
-            scene.state.apply(Change::Lose { number: NodeNumber(2) });
+            scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
+            scene.state.apply(StateChange::Lose { number: NodeNumber(2) });
         };
         lose(&mut scene);
         scene.pass(wait);
         assert_eq!(scene.grants.forgotten(scene.now), []);
-        scene.state.apply(Change::Join { description: description(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Join { description: description(2), incarnation: FIRST });
         scene.pass(wait);
         assert_eq!(scene.grants.forgotten(scene.now), [], "it came back");
         lose(&mut scene);
@@ -426,15 +426,15 @@ mod tests {
         let mut scene = Scene::new();
         let wait = Duration::from_secs(2);
         scene.grants.timing.remove_after = wait;
-        scene.state.apply(Change::Drain { number: NodeNumber(2) });
-        scene.state.apply(Change::Down { number: NodeNumber(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Drain { number: NodeNumber(2) });
+        scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         scene.pass(wait);
         assert_eq!(scene.renew(LEADS), Verdict::Granted, "it is still running");
         scene.pass(wait - Duration::from_millis(50));
         assert_eq!(scene.grants.forgotten(scene.now), []);
         scene.pass(Duration::from_millis(50));
         assert_eq!(scene.grants.forgotten(scene.now), [NodeNumber(2)]);
-        scene.state.apply(Change::Undrain { number: NodeNumber(2) });
+        scene.state.apply(StateChange::Undrain { number: NodeNumber(2) });
         scene.pass(Duration::from_millis(50));
         assert_eq!(scene.grants.forgotten(scene.now), [], "the drain was cancelled");
     }
@@ -442,7 +442,7 @@ mod tests {
     #[test]
     fn the_lease_of_a_single_member_needs_no_end_until_others_are_expected() {
         let mut state = ClusterState::new(ClusterId([1; 16]), 2);
-        state.apply(Change::Join { description: description(1), incarnation: FIRST });
+        state.apply(StateChange::Join { description: description(1), incarnation: FIRST });
         let alone = Leadership { votes_alone: true, ..LEADS };
         let mut grants = Grants::new(NodeNumber(1), Timing::default(), Instant::now());
         grants.update(alone, &state, Instant::now());

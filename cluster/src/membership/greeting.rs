@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 
 use super::forming::Greeting;
-use super::node::Node;
+use super::node::LocalNode;
 use super::{service, wire};
 use crate::refusal;
 use crate::state::{ClusterId, Incarnation};
@@ -24,7 +24,7 @@ pub(super) struct LoggedProblems {
     other_clusters: HashSet<ClusterId>,
 }
 
-impl Node {
+impl LocalNode {
     /// Handles the greeting of a node that called this one.
     pub(super) fn note_caller(&self, greeting: &Greeting) {
         self.candidates.lock().note_caller(greeting, Instant::now());
@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// Greets all known addresses once.
-    pub(super) async fn greet_all(self: &Arc<Node>, logged: &mut LoggedProblems) {
+    pub(super) async fn greet_all(self: &Arc<LocalNode>, logged: &mut LoggedProblems) {
         let seeds = self.seeds.addresses().await;
         let mut addresses = self.candidates.lock().addresses();
         addresses.extend(seeds.iter().cloned());
@@ -111,7 +111,7 @@ impl Node {
 
     /// Stops this node if a seed belongs to another cluster than this node's log. Then the operator
     /// has configured either the wrong seeds or the wrong data directory.
-    pub(super) async fn greet_seeds(self: Arc<Node>, ours: ClusterId) {
+    pub(super) async fn greet_seeds(self: Arc<LocalNode>, ours: ClusterId) {
         let seeds = self.seeds.addresses().await;
         let greetings = join_all(seeds.into_iter().map(|address| async {
             let greeted = self.greet(&address).await;
@@ -139,7 +139,7 @@ impl Node {
 
     /// Greets other nodes at intervals while the leader is unknown or this node has no lease, until
     /// the node ends.
-    pub(super) async fn search_leader(self: Arc<Node>) {
+    pub(super) async fn search_leader(self: Arc<LocalNode>) {
         let mut logged = LoggedProblems::default();
         loop {
             let leader = self.raft_node.get().and_then(|raft_node| raft_node.leader());

@@ -13,20 +13,20 @@ use openraft::{BasicNode, ChangeMembers, ServerState};
 use tokio::time::MissedTickBehavior;
 
 use super::grants::is_voter;
-use super::node::{Node, RaftNode};
+use super::node::{LocalNode, RaftNode};
 use super::raft::{Command, Metrics, number_of, raft_id};
 use super::voters::{self, Elector};
 use crate::slots::NodeNumber;
-use crate::state::{Change, ClusterState, Standing};
+use crate::state::{ClusterState, Standing, StateChange};
 
 type Members = ChangeMembers<u64, BasicNode>;
 
 /// A node may get a vote if its Raft log lags by at most this many entries.
 const MAX_VOTER_LAG: u64 = 50;
 
-impl Node {
+impl LocalNode {
     /// Performs the leader's duties whenever this node leads, until the node ends.
-    pub(super) async fn perform_leader_duties(self: Arc<Node>) {
+    pub(super) async fn perform_leader_duties(self: Arc<LocalNode>) {
         let Some(raft_node) = self.raft_node.get() else { return };
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -53,11 +53,11 @@ impl Node {
                     continue;
                 }
                 let silent = grants.newly_silent(&state, now).into_iter();
-                let down = silent.map(|(number, incarnation)| Change::Down { number, incarnation });
+                let down = silent.map(|(number, incarnation)| StateChange::Down { number, incarnation });
                 let missed = state.missed_members(usize::from(self.min_acks).min(state.copies()));
                 let lost: BTreeSet<_> = grants.lost(now).into_iter().chain(missed).collect();
-                let lost = lost.into_iter().map(|number| Change::Lose { number });
-                let forgotten = grants.forgotten(now).into_iter().map(|number| Change::Remove { number });
+                let lost = lost.into_iter().map(|number| StateChange::Lose { number });
+                let forgotten = grants.forgotten(now).into_iter().map(|number| StateChange::Remove { number });
                 down.chain(lost).chain(forgotten).collect::<Vec<_>>()
             };
             for change in changes {
@@ -91,13 +91,15 @@ impl Node {
 
     /// Logs and proposes a `Down`, `Lose` or `Remove`. A failure needs no retry here, because a
     /// later round proposes the change again.
-    fn propose_as_leader(self: &Arc<Node>, change: Change) {
+    fn propose_as_leader(self: &Arc<LocalNode>, change: StateChange) {
         match &change {
-            Change::Down { number, .. } => {
+            StateChange::Down { number, .. } => {
                 tracing::warn!("cluster: node {number} is declared down, because it stopped renewing its lease")
             }
-            Change::Lose { number } => tracing::warn!("cluster: node {number} is lost: its slots go to other nodes"),
-            Change::Remove { number } => {
+            StateChange::Lose { number } => {
+                tracing::warn!("cluster: node {number} is lost: its slots go to other nodes")
+            }
+            StateChange::Remove { number } => {
                 tracing::warn!("cluster: node {number} is removed: it was away for {:?}", self.timing.remove_after)
             }
             _ => {}
@@ -111,7 +113,7 @@ impl Node {
         });
     }
 
-    fn change_raft(self: &Arc<Node>, members: Members, retain: bool, is_changing: &Arc<AtomicBool>) {
+    fn change_raft(self: &Arc<LocalNode>, members: Members, retain: bool, is_changing: &Arc<AtomicBool>) {
         is_changing.store(true, Ordering::Relaxed);
         tracing::debug!("cluster: {members}");
         let (node, is_changing) = (Arc::clone(self), Arc::clone(is_changing));

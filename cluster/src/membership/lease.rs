@@ -44,7 +44,7 @@
 //!    appended another voter to its log, and from then on this voter needs confirmation like any
 //!    leader. While it is the only *member*, its own lease has no end, so that a stall of the
 //!    machine does not stop it. The lease gets an end again before the leader proposes another
-//!    member (`Node::bound_own_lease`).
+//!    member (`LocalNode::bound_own_lease`).
 //!
 //! After `Down` a process joins again, unless it is shutting down. It renews its lease only after
 //! its own Raft has applied that `Join`. In this state it owns none of its former slots. Each

@@ -22,20 +22,20 @@ use super::greeting::LoggedProblems;
 use super::log::Log;
 use super::machine::Machine;
 use super::network::Network;
-use super::node::{Node, RaftNode};
+use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::raft::{self, Command, Raft, Timer, raft_id};
 use super::summary::{Summary, SummaryWriter};
 use crate::release::Release;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, Change, ClusterId, Incarnation};
+use crate::state::{Applied, ClusterId, Incarnation, StateChange};
 
 /// Why the node cannot be a member.
 type Ended = String;
 
-impl Node {
+impl LocalNode {
     /// Runs until the node ends or can no longer be a member.
-    pub(super) async fn run(self: Arc<Node>, contents: Contents, summary: Option<SummaryWriter>) {
+    pub(super) async fn run(self: Arc<LocalNode>, contents: Contents, summary: Option<SummaryWriter>) {
         let closing = self.closing.clone();
         tokio::select! {
             () = closing.cancelled() => {}
@@ -48,7 +48,7 @@ impl Node {
     }
 
     async fn run_as_member(
-        self: &Arc<Node>,
+        self: &Arc<LocalNode>,
         mut contents: Contents,
         summary: Option<SummaryWriter>,
     ) -> Result<std::convert::Infallible, Ended> {
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// Decides to form a cluster, or joins one. Stores and returns this node's identity in it.
-    async fn find_identity(self: &Arc<Node>) -> Result<Identity, Ended> {
+    async fn find_identity(self: &Arc<LocalNode>) -> Result<Identity, Ended> {
         let mut logged = LoggedProblems::default();
         let mut join_limit = JoinLimit::new(self.timing.join_limit);
         loop {
@@ -147,7 +147,7 @@ impl Node {
 
     /// Starts Raft.
     async fn start_raft(
-        self: &Arc<Node>,
+        self: &Arc<LocalNode>,
         identity: Identity,
         mut contents: Contents,
         summary: Option<SummaryWriter>,
@@ -190,9 +190,9 @@ impl Node {
     /// dead letters.
     async fn restore(&self, raft_node: &RaftNode) {
         let groups = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref());
-        let groups = groups.map(|groups| Change::SetGroups { text: groups.text.clone(), over: Some(0) });
+        let groups = groups.map(|groups| StateChange::SetGroups { text: groups.text.clone(), over: Some(0) });
         let checkpoints = self.succession.as_ref().map(|succession| succession.checkpoints.clone());
-        let checkpoints = checkpoints.map(|memories| Change::CallIn { groups: Vec::new(), memories });
+        let checkpoints = checkpoints.map(|memories| StateChange::CallIn { groups: Vec::new(), memories });
         for change in groups.into_iter().chain(checkpoints) {
             let command = Command::Change { id: rand::random(), change };
             while !matches!(
@@ -219,7 +219,7 @@ impl Node {
         let cluster = raft_node.identity.cluster;
         let outcome = self.write(raft_node, Command::Form { cluster, copies }, self.timing.proposal).await;
         if matches!(outcome, AttemptResult::Applied(_)) && is_new() {
-            let change = Command::Change { id: rand::random(), change: Change::begin(release, self.placement) };
+            let change = Command::Change { id: rand::random(), change: StateChange::begin(release, self.placement) };
             let outcome = self.write(raft_node, change, self.timing.proposal).await;
             tracing::debug!("cluster: the feature level is {release}: {outcome}");
         }
@@ -283,7 +283,7 @@ impl Node {
         addresses: &[(ClusterId, String)],
         join_limit: &mut JoinLimit,
     ) -> Result<Option<NodeNumber>, Ended> {
-        let change = Change::Join { description: self.me.clone(), incarnation: self.incarnation() };
+        let change = StateChange::Join { description: self.me.clone(), incarnation: self.incarnation() };
         let proposal = Proposal { log_of, ..Proposal::new(change) };
         let deadline = Instant::now() + self.timing.proposal;
         match self.propose(&proposal, addresses, deadline).await {
@@ -404,7 +404,7 @@ impl Node {
 
     /// Updates the members' addresses after each new cluster state, and closes connections to
     /// former addresses.
-    async fn update_address_book(self: Arc<Node>) {
+    async fn update_address_book(self: Arc<LocalNode>) {
         let mut states: watch::Receiver<_> = self.state.subscribe();
         loop {
             let state = Arc::clone(&states.borrow_and_update());

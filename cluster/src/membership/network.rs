@@ -225,7 +225,7 @@ mod tests {
     use super::super::tests::description;
     use super::*;
     use crate::slots::NodeNumber;
-    use crate::state::{Change, ClusterState, Incarnation};
+    use crate::state::{ClusterState, Incarnation, StateChange};
 
     /// The connection to the only member of a cluster.
     struct Scene {
@@ -233,8 +233,8 @@ mod tests {
         client: PeerClient,
     }
 
-    const JOIN: fn() -> Change = || Change::Join { description: description(1), incarnation: Incarnation(1) };
-    const DOWN: Change = Change::Down { number: NodeNumber(1), incarnation: Incarnation(1) };
+    const JOIN: fn() -> StateChange = || StateChange::Join { description: description(1), incarnation: Incarnation(1) };
+    const DOWN: StateChange = StateChange::Down { number: NodeNumber(1), incarnation: Incarnation(1) };
 
     impl Scene {
         fn new() -> Scene {
@@ -251,7 +251,7 @@ mod tests {
             scene
         }
 
-        fn follow(&mut self, change: Change) {
+        fn follow(&mut self, change: StateChange) {
             self.state.apply(change);
             self.client.network.book.follow(&Arc::new(self.state.clone()));
         }
@@ -262,7 +262,7 @@ mod tests {
         let (mut scene, now) = (Scene::new(), Instant::now());
         scene.follow(DOWN);
         assert!(scene.client.is_due(now) && scene.client.is_due(now), "it may return at any moment");
-        scene.follow(Change::Lose { number: NodeNumber(1) });
+        scene.follow(StateChange::Lose { number: NodeNumber(1) });
         assert!(!scene.client.is_due(now + LOST_PAUSE / 2));
         assert!(scene.client.is_due(now + LOST_PAUSE));
         assert!(!scene.client.is_due(now + LOST_PAUSE));
@@ -275,7 +275,7 @@ mod tests {
         assert_eq!(LOSE_AFTER, super::super::timing::Timing::default().lose_after);
         let (mut scene, now) = (Scene::new(), Instant::now());
         scene.follow(DOWN);
-        scene.follow(Change::Drain { number: NodeNumber(1) });
+        scene.follow(StateChange::Drain { number: NodeNumber(1) });
         scene.client.note(false, now);
         assert!(scene.client.is_due(now) && scene.client.is_due(now + LOST_PAUSE / 2), "it may be stopping just now");
         let later = now + LOSE_AFTER;

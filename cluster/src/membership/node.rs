@@ -25,7 +25,7 @@ use crate::slots::NodeNumber;
 use crate::state::{ClusterId, ClusterState, Description, Incarnation, Placement};
 
 /// This process as a node: while it searches for its cluster, and as a member.
-pub(super) struct Node {
+pub(super) struct LocalNode {
     pub(super) timing: Timing,
     pub(super) me: Description,
     pub(super) seeds: Seeds,
@@ -71,7 +71,7 @@ pub(super) struct RaftNode {
     pub(super) grants: Mutex<Grants>,
 }
 
-impl Node {
+impl LocalNode {
     /// Ends the lease and all tasks.
     pub(super) fn end(&self) {
         self.closing.cancel();

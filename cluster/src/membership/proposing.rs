@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use tonic::Code;
 
 use super::grants::{Alive, has_ended};
-use super::node::{Node, RaftNode};
+use super::node::{LocalNode, RaftNode};
 use super::raft::Command;
 use super::wire;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, Change, ClusterId, Description, Incarnation, Member, Standing};
+use crate::state::{Applied, ClusterId, Description, Incarnation, Member, Standing, StateChange};
 
 /// A change on its way to the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub(super) struct Proposal {
     /// A random number that identifies the change. A change that arrives several times is applied
     /// only once.
     pub(super) id: u64,
-    pub(super) change: Change,
+    pub(super) change: StateChange,
     /// Only with `Join`: the node number under which the node's Raft log was written. `None` if the
     /// node has no log. Also `None` if the node has formed the cluster, and its state lists no
     /// member yet.
@@ -70,12 +70,12 @@ const LAST_PAUSE: Duration = Duration::from_millis(200);
 const ATTEMPT: Duration = Duration::from_secs(3);
 
 impl Proposal {
-    pub(super) fn new(change: Change) -> Proposal {
+    pub(super) fn new(change: StateChange) -> Proposal {
         Proposal { id: rand::random(), change, log_of: None, is_forwarded: false }
     }
 }
 
-impl Node {
+impl LocalNode {
     /// Sends a change to the leader, and retries until `deadline`. While the leader is unknown, the
     /// proposal goes in turn to the `seeds` and to the known members, which forward it.
     ///
@@ -197,10 +197,12 @@ impl Node {
         }
         let outcome = match &proposal.change {
             // The node that forms the cluster must get the first number.
-            Change::Join { description, .. } if description.id != self.me.id && state.members().next().is_none() => {
+            StateChange::Join { description, .. }
+                if description.id != self.me.id && state.members().next().is_none() =>
+            {
                 Some(AttemptResult::NotNow("the cluster is being formed".to_owned()))
             }
-            Change::Down { number, incarnation } => {
+            StateChange::Down { number, incarnation } => {
                 // A node that shuts down reports its own end.
                 let is_leaving =
                     |member: &Member| member.incarnation == *incarnation && member.standing == Standing::Leaving;
@@ -208,8 +210,8 @@ impl Node {
                     && raft_node.grants.lock().note_reported_end((*number, *incarnation), Instant::now());
                 (!has_ended).then(|| AttemptResult::Never("only the leader declares a running node down".to_owned()))
             }
-            Change::Lose { .. } => return AttemptResult::Never("only the leader declares a node lost".to_owned()),
-            Change::Join { description, incarnation } => {
+            StateChange::Lose { .. } => return AttemptResult::Never("only the leader declares a node lost".to_owned()),
+            StateChange::Join { description, incarnation } => {
                 let admitted = self.admit(raft_node, description, *incarnation, proposal.log_of, timeout).await;
                 admitted.err()
             }
@@ -301,8 +303,8 @@ impl Node {
     ) -> Result<(), AttemptResult> {
         let (number, incarnation) = (member.number, member.incarnation);
         tracing::info!("cluster: node {number} has returned without its log, and gets another number");
-        let down = (!has_ended(member)).then_some(Change::Down { number, incarnation });
-        for change in down.into_iter().chain([Change::Remove { number }]) {
+        let down = (!has_ended(member)).then_some(StateChange::Down { number, incarnation });
+        for change in down.into_iter().chain([StateChange::Remove { number }]) {
             match self.write(raft_node, Command::Change { id: rand::random(), change }, timeout).await {
                 AttemptResult::Applied(Applied::Refused(refusal)) => {
                     return Err(AttemptResult::NotNow(refusal.to_string()));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::timing::Timing;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, Change, ClusterId};
+use crate::state::{Applied, ClusterId, StateChange};
 
 openraft::declare_raft_types!(
     /// One leader in each term, as in the Raft paper, because leases depend on it.
@@ -39,7 +39,7 @@ pub(super) enum Command {
     /// A change. `id` is drawn at random for the proposal. A proposer that did not learn the result
     /// sends the same proposal again. It is applied only once, and both times the answer is the
     /// same.
-    Change { id: u64, change: Change },
+    Change { id: u64, change: StateChange },
 }
 
 impl fmt::Display for Command {

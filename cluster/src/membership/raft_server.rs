@@ -10,20 +10,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status};
 
-use super::node::{Node, RaftNode};
+use super::node::{LocalNode, RaftNode};
 use super::raft::{Snapshot, SnapshotMeta, Vote};
 use super::wire::{self, MAX_MESSAGE};
 use crate::slots::NodeNumber;
 use crate::state::Incarnation;
 
 /// Creates the service of the raft port.
-pub(super) fn service(node: &Arc<Node>) -> RaftServer<RaftHandler> {
+pub(super) fn service(node: &Arc<LocalNode>) -> RaftServer<RaftHandler> {
     RaftServer::new(RaftHandler(Arc::clone(node)))
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE)
 }
 
-pub(super) struct RaftHandler(Arc<Node>);
+pub(super) struct RaftHandler(Arc<LocalNode>);
 
 impl RaftHandler {
     /// Answers a call between Raft instances, if it is meant for this node.
@@ -94,7 +94,7 @@ impl RaftService for RaftHandler {
     }
 }
 
-impl Node {
+impl LocalNode {
     /// Decides on the renewal of a lease, if this node leads.
     pub(super) fn grant(&self, raft_node: &RaftNode, run: (NodeNumber, Incarnation), epoch: u64) -> Verdict {
         // An incarnation is one run of a node as a member. When the leader's term changes, `grants`

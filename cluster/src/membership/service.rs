@@ -16,24 +16,27 @@ use tonic::{Request, Response};
 
 use super::forming::Greeting;
 use super::groups::{ApplyGroups, GroupsHandler, WarmGroup};
-use super::node::{Node, RaftNode};
+use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
 use super::wire::{self, MAX_MESSAGE};
 use crate::peer::Credentials;
 use crate::release::Release;
 use crate::slots::NodeNumber;
-use crate::state::{Change, ClusterId, ClusterState, Member, Standing};
+use crate::state::{ClusterId, ClusterState, Member, Standing, StateChange};
 
 /// The membership service of the peer port.
 #[derive(Clone)]
 pub struct MembershipHandler {
-    node: Arc<Node>,
+    node: Arc<LocalNode>,
     groups: Option<Arc<dyn GroupsHandler>>,
 }
 
 /// Creates the service, to be added to a gRPC server.
-pub(super) fn service(node: &Arc<Node>, groups: Option<Arc<dyn GroupsHandler>>) -> MembershipServer<MembershipHandler> {
+pub(super) fn service(
+    node: &Arc<LocalNode>,
+    groups: Option<Arc<dyn GroupsHandler>>,
+) -> MembershipServer<MembershipHandler> {
     MembershipServer::new(MembershipHandler { node: Arc::clone(node), groups })
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE)
@@ -94,7 +97,7 @@ impl Status {
     }
 }
 
-impl Node {
+impl LocalNode {
     pub(super) fn status(&self) -> Status {
         let now = Instant::now();
         let metrics = self.raft_node.get().map(RaftNode::metrics);
@@ -118,7 +121,7 @@ impl Node {
     }
 }
 
-impl Node {
+impl LocalNode {
     /// Waits until this node's lease has ended. After that, the node can miss changes of the
     /// cluster, so a watcher should follow another node.
     async fn wait_until_lease_ends(&self) {
@@ -160,10 +163,10 @@ pub fn has_member_without_proofs(state: &ClusterState) -> bool {
 
 /// True for the changes that only an operator asks for. Nodes need the others to keep the cluster
 /// running, even if their passwords differ.
-fn is_of_an_operator(change: &Change) -> bool {
+fn is_of_an_operator(change: &StateChange) -> bool {
     match change {
-        Change::Drain { .. } | Change::Undrain { .. } | Change::Remove { .. } => true,
-        Change::Rebalance | Change::SetGroups { .. } => true,
+        StateChange::Drain { .. } | StateChange::Undrain { .. } | StateChange::Remove { .. } => true,
+        StateChange::Rebalance | StateChange::SetGroups { .. } => true,
         change => change.is_placement(),
     }
 }

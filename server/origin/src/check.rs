@@ -14,7 +14,7 @@ use crate::load::preload;
 use crate::load::shared::GroupLoad;
 use crate::origin::ParsedConfig;
 use crate::session::{LoadedColumn, Session, SessionError};
-use crate::status::Role;
+use crate::status::TargetRole;
 use crate::targets::Target;
 use crate::write::batch::GroupWrites;
 use futures_util::FutureExt;
@@ -22,7 +22,7 @@ use futures_util::future::BoxFuture;
 
 /// The result of a check in the databases.
 #[derive(Debug, Default)]
-pub struct Checked {
+pub struct CheckReport {
     /// Faults that would prevent a node from starting, or make some of its loads, writes or change
     /// feeds fail.
     pub faults: Vec<Fault>,
@@ -49,7 +49,7 @@ pub fn check(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'stati
     async move { examine(config, groups).await.into_faults() }.boxed()
 }
 
-impl Checked {
+impl CheckReport {
     fn add_review(&mut self, found: Result<Findings, SessionError>) {
         match found {
             Ok(Findings { other_spellings, warnings }) => {
@@ -73,7 +73,7 @@ impl Checked {
 /// Connects to every target, prepares every group's statements there, and checks the requirements
 /// of the change feeds. Databases that cannot be reached are reported separately from faults,
 /// because they may accept a connection a moment later.
-pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, Checked> {
+pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
     async move {
         let mut checked = prepare(config.clone(), groups.clone()).await;
         if checked.has_primary {
@@ -85,19 +85,19 @@ pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'sta
 }
 
 /// As [`examine`], without the findings that a running node logs itself ([`derived::warn`]).
-pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, Checked> {
+pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
     async move {
-        let mut checked = Checked::default();
+        let mut checked = CheckReport::default();
         let parsed = match ParsedConfig::parse(&config, &groups) {
             Ok(parsed) => parsed,
-            Err(faults) => return Checked { faults, ..checked },
+            Err(faults) => return CheckReport { faults, ..checked },
         };
         let mut reported = Vec::new();
         for id in 0..parsed.targets.len() as u16 {
             let target = parsed.targets.target(TargetId(id));
             let faults = match (check_target(target, &groups, &parsed.loads).await, target.role()) {
-                (Ok(found), Role::Replica) => found.faults,
-                (Ok(Checked { mut faults, advice, .. }), Role::Primary) => {
+                (Ok(found), TargetRole::Replica) => found.faults,
+                (Ok(CheckReport { mut faults, advice, .. }), TargetRole::Primary) => {
                     match feed::examine(&config, &groups).await {
                         Ok(examined) => {
                             faults.extend(examined.faults);
@@ -115,11 +115,11 @@ pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFutu
                     }
                     faults
                 }
-                (Err(unreachable), Role::Primary) => {
+                (Err(unreachable), TargetRole::Primary) => {
                     checked.primary_unreachable = Some(unreachable);
                     continue;
                 }
-                (Err(unreachable), Role::Replica) => {
+                (Err(unreachable), TargetRole::Replica) => {
                     checked.replicas_unreachable.push(unreachable);
                     continue;
                 }
@@ -162,7 +162,7 @@ fn add(reported: &mut Vec<ReportedFault>, fault: Fault, target: &Target) {
         |known: &&mut ReportedFault| (&known.fault.place, &known.fault.problem) == (&fault.place, &fault.problem);
     match reported.iter_mut().find(is_same) {
         None => {
-            let replicas = if target.role() == Role::Replica { vec![url] } else { Vec::new() };
+            let replicas = if target.role() == TargetRole::Replica { vec![url] } else { Vec::new() };
             reported.push(ReportedFault { fault, replicas });
         }
         Some(known) if known.replicas.is_empty() || known.replicas.contains(&url) => {}
@@ -174,19 +174,19 @@ fn add(reported: &mut Vec<ReportedFault>, fault: Fault, target: &Target) {
 ///
 /// # Errors
 /// When no connection to the database can be opened.
-async fn check_target(target: &Target, groups: &[GroupConfig], loads: &[Arc<GroupLoad>]) -> Result<Checked, Fault> {
+async fn check_target(target: &Target, groups: &[GroupConfig], loads: &[Arc<GroupLoad>]) -> Result<CheckReport, Fault> {
     let mut session = match target.connect().await {
         Ok(session) => session,
         Err(error) => {
             let place = match target.role() {
-                Role::Primary => "origin",
-                Role::Replica => "origin replica",
+                TargetRole::Primary => "origin",
+                TargetRole::Replica => "origin replica",
             };
             let problem = format!("{} cannot be reached: {error}", target.shown_url());
             return Err(Fault::unplaced(place, problem, "is it up, and are host, port, user and password right?"));
         }
     };
-    let mut found = Checked::default();
+    let mut found = CheckReport::default();
     for (group, load) in groups.iter().zip(loads) {
         check_group(group, load, &mut session, &mut found).await;
     }
@@ -194,7 +194,7 @@ async fn check_target(target: &Target, groups: &[GroupConfig], loads: &[Arc<Grou
     Ok(found)
 }
 
-async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut Session, found: &mut Checked) {
+async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut Session, found: &mut CheckReport) {
     match load.describe(session).await {
         Ok(columns) => found.advice.extend(advice_on_normalised(group, &columns)),
         Err((setting, error)) => found.faults.push(statement_fault(group, setting, error)),

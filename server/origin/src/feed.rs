@@ -49,8 +49,8 @@ mod wal;
 
 pub use barrier::{Barrier, BarrierError};
 pub use change::{
-    Affected, AffectedKeys, Change, FeedEvent, FeedMemory, Gap, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE,
-    MAX_KEYS_OF_TRANSACTION, Position,
+    Affected, AffectedKeys, FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, MAX_BYTES_OF_CHANGE,
+    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
 };
 pub use config::FeedConfig;
 pub use footprint::{FootprintError, Leftover};

@@ -42,7 +42,7 @@ mod tables;
 mod targets;
 mod write;
 
-pub use check::{Checked, check, examine};
+pub use check::{CheckReport, check, examine};
 pub use config::OriginConfig;
 pub use config::document::{Document, parse_document};
 pub use config::duration::parse as parse_duration;
@@ -51,11 +51,11 @@ pub use config::lines::{Lines, Span};
 pub use config::text_file::{TextFileError, read_text_file};
 pub use derived::{Derived, DerivedGroups, Keying};
 pub use feed::{
-    Affected, AffectedKeys, Barrier, BarrierError, Change, ChangeFeed, FeedConfig, FeedCounts, FeedEvent, FeedMemory,
-    FeedObject, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory, KafkaCertificate, KafkaConfig,
-    KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, Lookup, Lookups,
-    MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION, Position, Seen, Visibility,
-    feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
+    Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
+    FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,
+    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover,
+    ListedSlot, Lookup, Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION,
+    Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
 };
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
@@ -72,7 +72,7 @@ pub use logging::text::shown_key;
 pub use origin::Origin;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use sqlite::embedded::{EmbeddedDatabase, EmbeddedError};
-pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, Role, TargetStatus};
+pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, TargetRole, TargetStatus};
 pub use tables::{
     Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
 };

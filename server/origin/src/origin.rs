@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::check::feed_origin;
-use crate::check::{self, Checked};
+use crate::check::{self, CheckReport};
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::derived;
@@ -227,7 +227,7 @@ impl Origin {
     }
 
     /// Checks groups with the databases, without serving them.
-    pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, Checked> {
+    pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, CheckReport> {
         async move { check::prepare(self.config.clone(), groups).await }.boxed()
     }
 

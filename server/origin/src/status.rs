@@ -20,7 +20,7 @@ pub struct OriginStatus {
 
 /// The role of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum TargetRole {
     /// The database that takes writes.
     Primary,
     /// A read replica.
@@ -35,7 +35,7 @@ pub struct TargetStatus {
     /// The URL without its password.
     pub url: String,
     /// Primary or read replica.
-    pub role: Role,
+    pub role: TargetRole,
     /// The state of its circuit breaker, which decides if queries are sent to it.
     pub breaker: BreakerState,
     /// Connections that run a query or are being opened.

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{
-    Applied, Change, ClusterState, Description, GroupsText, Incarnation, Member, Placement, Position, Refusal, Slot,
-    SlotSet, Standing,
+    Applied, ClusterState, Description, GroupsText, Incarnation, Member, Placement, Position, Refusal, Slot, SlotSet,
+    Standing, StateChange,
 };
 use crate::assignment::{AssignableNode, assign, assign_together};
 use crate::slot::SLOT_COUNT;
@@ -25,9 +25,9 @@ type Effect = Result<bool, Refusal>;
 impl ClusterState {
     /// Applies a change, or refuses it if the state does not allow it. A refused change leaves the
     /// state as it was.
-    pub fn apply(&mut self, change: Change) -> Applied {
+    pub fn apply(&mut self, change: StateChange) -> Applied {
         let joining = match &change {
-            Change::Join { description, .. } => Some(description.id.clone()),
+            StateChange::Join { description, .. } => Some(description.id.clone()),
             _ => None,
         };
         // The change is applied at the next epoch, which is kept only if there was an effect.
@@ -49,24 +49,26 @@ impl ClusterState {
         }
     }
 
-    fn change(&mut self, change: Change) -> Effect {
+    fn change(&mut self, change: StateChange) -> Effect {
         match change {
-            Change::Join { description, incarnation } => self.join(description, incarnation),
-            Change::Down { number, incarnation } => self.down(number, incarnation),
-            Change::Lose { number } => self.lose(number),
-            Change::Leave { number, incarnation } => self.leave(number, incarnation),
-            Change::Drain { number } => self.drain(number),
-            Change::Undrain { number } => self.undrain(number),
-            Change::Remove { number } => self.remove(number),
-            Change::Synced { number, incarnation, slots, epoch } => self.synced(number, incarnation, &slots, epoch),
-            Change::HandOver { from, to, slots, epoch } => self.hand_over(from, to, &slots, epoch),
-            Change::Report { number, incarnation, positions, epoch } => {
+            StateChange::Join { description, incarnation } => self.join(description, incarnation),
+            StateChange::Down { number, incarnation } => self.down(number, incarnation),
+            StateChange::Lose { number } => self.lose(number),
+            StateChange::Leave { number, incarnation } => self.leave(number, incarnation),
+            StateChange::Drain { number } => self.drain(number),
+            StateChange::Undrain { number } => self.undrain(number),
+            StateChange::Remove { number } => self.remove(number),
+            StateChange::Synced { number, incarnation, slots, epoch } => {
+                self.synced(number, incarnation, &slots, epoch)
+            }
+            StateChange::HandOver { from, to, slots, epoch } => self.hand_over(from, to, &slots, epoch),
+            StateChange::Report { number, incarnation, positions, epoch } => {
                 self.report(number, incarnation, &positions, epoch)
             }
-            Change::Rebalance => Ok(self.rebalance()),
-            Change::SetGroups { text, over } => self.set_groups(text, over),
-            Change::CallIn { groups, memories } => self.invalidate(groups, memories),
-            Change::SetKeeper { number } => self.set_feed_leader(number),
+            StateChange::Rebalance => Ok(self.rebalance()),
+            StateChange::SetGroups { text, over } => self.set_groups(text, over),
+            StateChange::CallIn { groups, memories } => self.invalidate(groups, memories),
+            StateChange::SetKeeper { number } => self.set_feed_leader(number),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::slots::NodeNumber;
 /// that epoch, because it was not derived from their present state. So the proposer checks the
 /// resulting state, and proposes the rest again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum StateChange {
     /// A process asks to be a member. It draws the random number `incarnation` at its start, and
     /// again after it was declared down. If a member with the same id has another incarnation, the
     /// process replaces that incarnation, whose data is lost.

@@ -6,9 +6,9 @@
 //! all nodes must compute alike depend on the level, too: [`ClusterState::apply`], the placement of
 //! slots, and commands that replicas run again.
 //!
-//! An operator or the first use of a new feature raises the level by [`Change::raise_level`]. Nodes
+//! An operator or the first use of a new feature raises the level by [`StateChange::raise_level`]. Nodes
 //! before release 0.3 cannot decode a new kind of change. So the level is raised by the change that
-//! stores the checkpoints of change feeds ([`Change::CallIn`]). It stores an empty checkpoint with
+//! stores the checkpoints of change feeds ([`StateChange::CallIn`]). It stores an empty checkpoint with
 //! the name `level/RELEASE`, which nodes before release 0.3 store and never read.
 //!
 //! **Invariant.** *The level never falls, and every member can read its formats.*
@@ -22,7 +22,7 @@
 //! Nodes before release 0.3 do not have rule 3. While such a node is a member, the level is below
 //! 0.3, and no format depends on a level below that.
 
-use super::{Change, ClusterState, Description, Member, Refusal};
+use super::{ClusterState, Description, Member, Refusal, StateChange};
 use crate::release::Release;
 
 /// The prefix of the stored names.
@@ -59,10 +59,10 @@ pub(super) fn checkpoint(release: Release) -> (String, String) {
     (format!("{PREFIX}{release}"), String::new())
 }
 
-impl Change {
+impl StateChange {
     /// Lets the cluster use the formats of `release`, as soon as all members can read them.
-    pub fn raise_level(release: Release) -> Change {
-        Change::CallIn { groups: Vec::new(), memories: vec![checkpoint(release)] }
+    pub fn raise_level(release: Release) -> StateChange {
+        StateChange::CallIn { groups: Vec::new(), memories: vec![checkpoint(release)] }
     }
 }
 

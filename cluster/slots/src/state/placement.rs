@@ -4,7 +4,7 @@
 //! change feed, because nodes before release 0.4 can read that. It has an effect only from feature
 //! level 0.4 on, because all nodes must compute the same planned placement.
 
-use super::{Change, ClusterState, level};
+use super::{ClusterState, StateChange, level};
 use crate::release::Release;
 
 /// How the slots are placed.
@@ -51,21 +51,21 @@ impl ClusterState {
     }
 }
 
-impl Change {
+impl StateChange {
     /// Places the slots in this way from now on.
-    pub fn place(placement: Placement) -> Change {
-        Change::CallIn { groups: Vec::new(), memories: vec![checkpoint(placement)] }
+    pub fn place(placement: Placement) -> StateChange {
+        StateChange::CallIn { groups: Vec::new(), memories: vec![checkpoint(placement)] }
     }
 
     /// True if this change sets the placement.
     pub fn is_placement(&self) -> bool {
-        matches!(self, Change::CallIn { memories, .. } if memories.iter().any(|(name, _)| name == NAME))
+        matches!(self, StateChange::CallIn { memories, .. } if memories.iter().any(|(name, _)| name == NAME))
     }
 
     /// The first change of a new cluster: it may use the formats of `release`.
-    pub fn begin(release: Release, placement: Placement) -> Change {
+    pub fn begin(release: Release, placement: Placement) -> StateChange {
         let is_default = placement == Placement::default();
         let memories = std::iter::once(level::checkpoint(release)).chain((!is_default).then(|| checkpoint(placement)));
-        Change::CallIn { groups: Vec::new(), memories: memories.collect() }
+        StateChange::CallIn { groups: Vec::new(), memories: memories.collect() }
     }
 }

@@ -52,7 +52,7 @@ async fn a_node_that_is_cut_off_loses_its_lease_before_it_is_declared_down() {
         let began = Instant::now();
         others[0].until("it is down", |state| has_standing(state, number, Standing::Down)).await;
         assert!(!cut.has_lease(), "node {number} was declared down while it served");
-        assert_ne!(cut.membership.role(), crate::membership::Role::Leader, "node {number} has no quorum");
+        assert_ne!(cut.membership.role(), crate::membership::RaftRole::Leader, "node {number} has no quorum");
         println!("node {number} was declared down {:?} after it was cut off, and had no lease", began.elapsed());
         cut.cut(false);
         others[0].until("it is back", |state| has_standing(state, number, Standing::Up)).await;
@@ -110,7 +110,7 @@ async fn without_a_majority_nothing_changes_and_no_node_serves() {
         node.cut(true);
     }
     eventually("no lease is left", || !nodes.iter().any(Running::has_lease)).await;
-    let change = crate::state::Change::Rebalance;
+    let change = crate::state::StateChange::Rebalance;
     let proposal = super::super::proposing::Proposal::new(change);
     let refused = nodes[0].membership.node.propose(&proposal, &[], Instant::now() + Duration::from_millis(300)).await;
     assert!(refused.is_err(), "{refused:?}");

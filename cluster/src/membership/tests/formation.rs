@@ -1,7 +1,7 @@
 //! How a cluster is formed.
 
 use super::*;
-use crate::state::{Applied, Change};
+use crate::state::{Applied, StateChange};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_form_a_cluster_and_a_fourth_node_joins() {
@@ -20,7 +20,8 @@ async fn three_nodes_form_a_cluster_and_a_fourth_node_joins() {
     println!("a fourth joined after {:?}", began.elapsed());
     nodes.push(fourth);
     settle(&nodes).await;
-    eventually("the fourth node has no vote", || nodes[3].membership.role() == crate::membership::Role::Learner).await;
+    eventually("the fourth node has no vote", || nodes[3].membership.role() == crate::membership::RaftRole::Learner)
+        .await;
     for node in nodes {
         node.crash().await;
     }
@@ -60,7 +61,7 @@ async fn a_node_that_waits_for_others_reports_it_and_serves_nothing() {
     let refused = node
         .membership
         .node
-        .propose(&super::super::proposing::Proposal::new(Change::Rebalance), &[], Instant::now())
+        .propose(&super::super::proposing::Proposal::new(StateChange::Rebalance), &[], Instant::now())
         .await;
     assert!(refused.is_err(), "{refused:?}");
     node.crash().await;
@@ -71,11 +72,12 @@ async fn a_change_is_applied_once_wherever_it_is_proposed() {
     let nodes = cluster(3).await;
     let groups = |node: &Running| node.state().groups().map_or(0, |groups| groups.version);
     for (round, node) in nodes.iter().enumerate() {
-        let change = Change::SetGroups { text: format!("# {round}"), over: None };
+        let change = StateChange::SetGroups { text: format!("# {round}"), over: None };
         let applied = node.membership.propose(change).await.expect("there is a leader");
         assert!(matches!(applied, Applied::Done { .. }), "{applied:?}");
     }
-    let proposal = super::super::proposing::Proposal::new(Change::SetGroups { text: "# again".to_owned(), over: None });
+    let proposal =
+        super::super::proposing::Proposal::new(StateChange::SetGroups { text: "# again".to_owned(), over: None });
     for node in &nodes {
         let deadline = Instant::now() + DEADLINE;
         let applied = node.membership.node.propose(&proposal, &[], deadline).await.expect("there is a leader");
@@ -90,7 +92,7 @@ async fn a_change_is_applied_once_wherever_it_is_proposed() {
     for round in 0..50 {
         nodes[0]
             .membership
-            .propose(Change::SetGroups { text: format!("## {round}"), over: None })
+            .propose(StateChange::SetGroups { text: format!("## {round}"), over: None })
             .await
             .expect("there is a leader");
     }

@@ -13,7 +13,7 @@ use super::super::greeting::LoggedProblems;
 use super::super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::super::service;
 use super::*;
-use crate::state::{Applied, Change, ClusterId};
+use crate::state::{Applied, ClusterId, StateChange};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_with_the_same_identity_is_refused() {
@@ -99,7 +99,7 @@ async fn a_refusal_by_another_cluster_at_a_former_address_is_not_final() {
     let theirs = foreign_node.state().members().next().expect("itself").description.clone();
     node.book.store(gone, &theirs);
     let (proposal, cluster) =
-        (Proposal::new(Change::Rebalance), second.membership.cluster().expect("the node has a cluster"));
+        (Proposal::new(StateChange::Rebalance), second.membership.cluster().expect("the node has a cluster"));
     let asked = node.propose(&proposal, &[], Instant::now() + Duration::from_millis(500)).await;
     assert!(matches!(asked, Err(ProposeError::NoLeader(_))), "{asked:?}");
     let content = super::super::wire::encode(&proposal).into();
@@ -152,8 +152,10 @@ async fn the_command_line_works_through_any_node() {
     let status = admin.status().await.expect("it answers");
     assert_eq!((up(&status.state), status.voters.len()), (3, 3));
     assert_eq!(admin.groups().await.expect("it answers"), None);
-    let applied =
-        admin.propose(Change::SetGroups { text: "# groups".to_owned(), over: None }).await.expect("there is a leader");
+    let applied = admin
+        .propose(StateChange::SetGroups { text: "# groups".to_owned(), over: None })
+        .await
+        .expect("there is a leader");
     assert!(matches!(applied, Applied::Done { .. }), "{applied:?}");
     let seen = tokio::time::timeout(DEADLINE, async {
         loop {

@@ -1,7 +1,7 @@
 //! Restarts, with and without the data directory.
 
 use super::*;
-use crate::state::{Applied, Change};
+use crate::state::{Applied, StateChange};
 
 fn directories(count: usize) -> Vec<tempfile::TempDir> {
     (0..count).map(|_| tempfile::tempdir().expect("a directory")).collect()
@@ -67,7 +67,7 @@ async fn a_cluster_that_restarts_at_other_addresses_keeps_its_state() {
     let nodes = form(setups(&directories).await).await;
     nodes[0]
         .membership
-        .propose(Change::SetGroups { text: "# kept".to_owned(), over: None })
+        .propose(StateChange::SetGroups { text: "# kept".to_owned(), over: None })
         .await
         .expect("there is a leader");
     let (cluster, numbers) = (nodes[0].state().cluster(), nodes.iter().map(Running::number).collect::<Vec<_>>());
@@ -91,7 +91,7 @@ async fn a_cluster_that_restarts_at_other_addresses_keeps_its_state() {
 async fn a_single_node_serves_right_after_a_restart() {
     let directories = directories(1);
     let node = form(setups(&directories).await).await.remove(0);
-    node.membership.propose(Change::SetGroups { text: "# kept".to_owned(), over: None }).await.expect("it leads");
+    node.membership.propose(StateChange::SetGroups { text: "# kept".to_owned(), over: None }).await.expect("it leads");
     let term = node.membership.leads();
     node.crash().await;
     let node = NodeSetup::new(1).await.on_disk(&directories[0]).start(&[], 1).await;
@@ -115,7 +115,7 @@ async fn a_leader_that_joins_without_naming_its_log_keeps_its_number() {
     let number = node.joined().await;
     let incarnation = Incarnation(rand::random());
     *node.membership.node.incarnation.lock() = incarnation;
-    let change = Change::Join { description: node.membership.node.me.clone(), incarnation };
+    let change = StateChange::Join { description: node.membership.node.me.clone(), incarnation };
     let joined = node.membership.propose(change).await.expect("it leads");
     assert!(matches!(joined, Applied::Joined { number: same, .. } if same == number), "{joined:?}");
     node.crash().await;
@@ -168,7 +168,11 @@ async fn a_long_log_is_replaced_by_a_snapshot() {
     let began = Instant::now();
     let changes = 1_300;
     for round in 0..changes {
-        first.membership.propose(Change::SetGroups { text: format!("# {round}"), over: None }).await.expect("it leads");
+        first
+            .membership
+            .propose(StateChange::SetGroups { text: format!("# {round}"), over: None })
+            .await
+            .expect("it leads");
     }
     println!("a change takes {:?} (on disk, one node)", began.elapsed() / changes);
     eventually("there is a snapshot", || first.membership.status().snapshot.is_some()).await;

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::super::raft::{Command, Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote};
 use super::super::wire;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, Change, ClusterId};
+use crate::state::{Applied, ClusterId, StateChange};
 
 /// Checks that the value has these bytes, and that the bytes decode to the same value.
 fn check<T: Serialize + DeserializeOwned + Debug>(value: &T, recorded: &str) {
@@ -40,7 +40,7 @@ fn membership() -> Membership<u64, BasicNode> {
 fn raft_entries_have_the_recorded_bytes() {
     let entry = |payload| Entry::new(log_id(3, 200), payload);
     let form = Command::Form { cluster: ClusterId([7; 16]), copies: 3 };
-    let change = Command::Change { id: 1 << 40, change: Change::Drain { number: NodeNumber(2) } };
+    let change = Command::Change { id: 1 << 40, change: StateChange::Drain { number: NodeNumber(2) } };
     check(&entry(EntryPayload::Blank), "03c80100");
     check(&entry(EntryPayload::Normal(form)), "03c80101000707070707070707070707070707070703");
     check(&entry(EntryPayload::Normal(change)), "03c80101018080808080200402");

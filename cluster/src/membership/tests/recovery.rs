@@ -2,7 +2,7 @@
 
 use super::super::disk::FILE;
 use super::*;
-use crate::state::{Applied, Change};
+use crate::state::{Applied, StateChange};
 
 fn damage_log(directory: &tempfile::TempDir) {
     std::fs::write(directory.path().join(FILE), "not a log").expect("room");
@@ -13,7 +13,7 @@ async fn the_only_member_forms_its_cluster_again_with_its_groups() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = NodeSetup::new(1).await.on_disk(&directory).start(&[], 1).await;
     node.joined().await;
-    let applied = node.membership.propose(Change::SetGroups { text: "# groups".to_owned(), over: None }).await;
+    let applied = node.membership.propose(StateChange::SetGroups { text: "# groups".to_owned(), over: None }).await;
     assert!(matches!(applied, Ok(Applied::Done { .. })), "{applied:?}");
     let mut former = node.state().cluster();
     node.crash().await;

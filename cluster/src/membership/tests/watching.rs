@@ -84,9 +84,13 @@ async fn a_watcher_waits_for_a_cluster_and_stays_with_it() {
     let foreign_node = second.start(&[], 1).await;
     foreign_node.joined().await;
     for _ in 0..10 {
-        foreign_node.membership.propose(crate::state::Change::Rebalance).await.expect("it leads");
+        foreign_node.membership.propose(crate::state::StateChange::Rebalance).await.expect("it leads");
         let text = format!("# {}", foreign_node.state().epoch());
-        foreign_node.membership.propose(crate::state::Change::SetGroups { text, over: None }).await.expect("it leads");
+        foreign_node
+            .membership
+            .propose(crate::state::StateChange::SetGroups { text, over: None })
+            .await
+            .expect("it leads");
     }
     assert!(foreign_node.state().epoch() > node.state().epoch());
     node.crash().await;

@@ -15,7 +15,7 @@ use super::kafka::TopicMemory;
 use super::lookup::Lookup;
 use crate::snapshot::{Snapshot, Xid};
 
-/// A [`Change`] is sent as soon as it has this many keys, so a larger transaction is reported in
+/// A [`FeedChange`] is sent as soon as it has this many keys, so a larger transaction is reported in
 /// parts. The keys of the last row may exceed the number.
 pub const MAX_KEYS_OF_CHANGE: usize = 4096;
 
@@ -24,7 +24,7 @@ pub const MAX_KEYS_OF_CHANGE: usize = 4096;
 /// changes. Each owner would also have to remember all these keys for a while.
 pub const MAX_KEYS_OF_TRANSACTION: usize = 65_536;
 
-/// A [`Change`] is also sent as soon as its keys have this size in bytes. The keys of the last row
+/// A [`FeedChange`] is also sent as soon as its keys have this size in bytes. The keys of the last row
 /// may exceed it. A single longer key invalidates the whole group.
 pub const MAX_BYTES_OF_CHANGE: usize = 1 << 20;
 
@@ -36,7 +36,7 @@ const BYTES_BESIDE_KEY: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FeedEvent {
     /// A transaction has changed rows.
-    Change(Change),
+    Change(FeedChange),
     /// Changes may have been missed.
     Gap(Gap),
     /// A new checkpoint, which covers only applied events. The cluster stores it for the next feed
@@ -54,7 +54,7 @@ pub enum FeedEvent {
 /// [sees](Snapshot::sees) `xid`. The owner also refuses to store a load whose snapshot does not see
 /// `xid`. If `xid` is `None`, the owner removes the entry in any case.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct FeedChange {
     /// The transaction, if the feed knows it.
     pub xid: Option<Xid>,
     /// The time of the commit, by the database's clock.
@@ -63,7 +63,7 @@ pub struct Change {
     pub affected: Vec<Affected>,
     /// The position to confirm when this event and all earlier ones are applied. `None` if a later
     /// event of the same transaction follows, whose position covers both.
-    pub position: Option<Position>,
+    pub position: Option<FeedPosition>,
 }
 
 /// Outdated keys of one group.
@@ -121,7 +121,7 @@ pub struct Gap {
     /// reports the gap again. `None` if another event of the same gap follows.
     pub memory: Option<FeedMemory>,
     /// The position to confirm when the gap is applied. `None` if the feed needs no confirmation.
-    pub position: Option<Position>,
+    pub position: Option<FeedPosition>,
 }
 
 /// A feed's checkpoint. With it, the next feed leader continues without a gap, except in the
@@ -181,16 +181,16 @@ impl FeedMemory {
 /// A position in a feed: a byte offset in the write-ahead log, or the number of an event in other
 /// feeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Position {
+pub struct FeedPosition {
     /// The number of replication slots that the feed has replaced. All positions of a later era are
     /// higher, even if a server with a shorter log has taken over.
     era: u32,
     at: u64,
 }
 
-impl Position {
+impl FeedPosition {
     pub(crate) const fn new(at: u64) -> Self {
-        Position { era: 0, at }
+        FeedPosition { era: 0, at }
     }
 
     /// The byte offset in the log, or the number of the event.
@@ -199,29 +199,29 @@ impl Position {
     }
 
     pub(crate) fn of_era(self, era: u32) -> Self {
-        Position { era, ..self }
+        FeedPosition { era, ..self }
     }
 
     /// The position without its era. `None` if it belongs to another era.
     pub(crate) fn within_era(self, era: u32) -> Option<Self> {
-        (self.era == era).then_some(Position::new(self.at))
+        (self.era == era).then_some(FeedPosition::new(self.at))
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for FeedPosition {
     /// Writes the position as Postgres does.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{:X}/{:X}", self.at >> 32, self.at as u32)
     }
 }
 
-impl std::str::FromStr for Position {
+impl std::str::FromStr for FeedPosition {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (high, low) = text.split_once('/').unwrap_or(("0", text));
         let half = |digits| u32::from_str_radix(digits, 16).map(u64::from);
-        Ok(Position::new(half(high)? << 32 | half(low)?))
+        Ok(FeedPosition::new(half(high)? << 32 | half(low)?))
     }
 }
 
@@ -336,7 +336,7 @@ fn weight(key: &Bytes) -> usize {
     key.len() + BYTES_BESIDE_KEY
 }
 
-impl Change {
+impl FeedChange {
     /// The approximate memory for the event, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let of = |affected: &Affected| match &affected.keys {
@@ -380,10 +380,10 @@ mod tests {
     #[test]
     fn positions_are_written_as_postgres_writes_them() {
         for (text, position) in [("0/0", 0), ("0/16B3748", 0x16b_3748), ("A1/FFFFFFFF", 0xa1_ffff_ffff)] {
-            assert_eq!(text.parse(), Ok(Position::new(position)));
-            assert_eq!(Position::new(position).to_string(), text);
+            assert_eq!(text.parse(), Ok(FeedPosition::new(position)));
+            assert_eq!(FeedPosition::new(position).to_string(), text);
         }
-        assert!("0/x".parse::<Position>().is_err() && "1/100000000".parse::<Position>().is_err());
+        assert!("0/x".parse::<FeedPosition>().is_err() && "1/100000000".parse::<FeedPosition>().is_err());
     }
 
     #[test]
@@ -456,9 +456,9 @@ mod tests {
 
     #[test]
     fn positions_of_a_later_era_are_higher() {
-        let (before, after) = (Position::new(900), Position::new(5).of_era(1));
+        let (before, after) = (FeedPosition::new(900), FeedPosition::new(5).of_era(1));
         assert!(before < after && before.within_era(1).is_none());
-        assert_eq!(after.within_era(1), Some(Position::new(5)));
+        assert_eq!(after.within_era(1), Some(FeedPosition::new(5)));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::barrier::{Barrier, BarrierError, Barriers};
-use super::change::{FeedEvent, Position};
+use super::change::{FeedEvent, FeedPosition};
 use super::outlet::Waiting;
 use super::status::{FeedState, FeedStatus, Health};
 use crate::derived::DerivedGroups;
@@ -17,7 +17,7 @@ use crate::derived::DerivedGroups;
 #[derive(Debug)]
 pub struct ChangeFeed {
     pub(super) events: mpsc::Receiver<Waiting>,
-    pub(super) confirmed: watch::Sender<Position>,
+    pub(super) confirmed: watch::Sender<FeedPosition>,
     pub(super) barriers: Barriers,
     pub(super) derived: watch::Receiver<Arc<DerivedGroups>>,
     pub(super) health: Arc<Health>,
@@ -29,7 +29,7 @@ pub struct ChangeFeed {
 #[derive(Debug, Clone)]
 pub struct FeedView {
     health: Arc<Health>,
-    confirmed: watch::Sender<Position>,
+    confirmed: watch::Sender<FeedPosition>,
     barriers: Barriers,
 }
 
@@ -42,7 +42,7 @@ impl ChangeFeed {
 
     /// Confirms that all events up to this position are applied. If the feed reads the write-ahead
     /// log, Postgres may then drop the log of their changes.
-    pub fn confirm(&self, position: Position) {
+    pub fn confirm(&self, position: FeedPosition) {
         raise(&self.confirmed, position);
     }
 
@@ -84,7 +84,7 @@ impl ChangeFeed {
 
 impl FeedView {
     /// See [`ChangeFeed::confirm`].
-    pub fn confirm(&self, position: Position) {
+    pub fn confirm(&self, position: FeedPosition) {
         raise(&self.confirmed, position);
     }
 
@@ -109,7 +109,7 @@ impl Drop for ChangeFeed {
     }
 }
 
-fn raise(confirmed: &watch::Sender<Position>, position: Position) {
+fn raise(confirmed: &watch::Sender<FeedPosition>, position: FeedPosition) {
     confirmed.send_if_modified(|now| {
         let rises = position > *now;
         *now = position.max(*now);

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
 use super::barrier::{BarrierRequests, Barriers};
-use super::change::{FeedEvent, Gap, Position};
+use super::change::{FeedEvent, FeedPosition, Gap};
 use super::config::FeedConfig;
 use super::handle::ChangeFeed;
 use super::lasting::lasting_fault;
@@ -56,7 +56,7 @@ pub(super) struct Outlet {
     pub(super) config: FeedConfig,
     pub(super) groups: GroupsWatch,
     pub(super) queue: Queue,
-    pub(super) confirmed: watch::Receiver<Position>,
+    pub(super) confirmed: watch::Receiver<FeedPosition>,
     pub(super) barriers: BarrierRequests,
     deriver: Deriver,
     derived: watch::Sender<Arc<DerivedGroups>>,
@@ -132,7 +132,7 @@ impl Outlet {
         F: Future<Output = ()> + Send + 'static,
     {
         let (events, received) = mpsc::channel(config.max_events.max(1));
-        let (confirming, confirmed) = watch::channel(Position::default());
+        let (confirming, confirmed) = watch::channel(FeedPosition::default());
         let (health, closing) = (Arc::new(Health::default()), CancellationToken::new());
         let (barriers, requests) = Barriers::new(&health);
         let (deriving, derived) = watch::channel(Arc::default());

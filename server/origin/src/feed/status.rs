@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::change::{Affected, AffectedKeys, Position};
+use super::change::{Affected, AffectedKeys, FeedPosition};
 use crate::config::fault::Fault;
 
 /// The state of a feed.
@@ -49,9 +49,9 @@ pub struct FeedStatus {
     /// The error of the current interruption. Empty while the feed reports changes.
     pub last_error: String,
     /// The position up to which all events are applied.
-    pub confirmed: Position,
+    pub confirmed: FeedPosition,
     /// The position up to which the feed has read.
-    pub read: Position,
+    pub read: FeedPosition,
     /// The size of the unconfirmed write-ahead log at the last check. Always 0 for `notify` and
     /// `kafka`.
     pub lag_bytes: u64,

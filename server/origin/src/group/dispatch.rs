@@ -31,11 +31,11 @@ pub(crate) struct Dispatch {
     /// In the order of the file.
     patterns: Vec<(GroupId, KeyPattern)>,
     /// `nodes[0]` is the root.
-    nodes: Vec<Node>,
+    nodes: Vec<TrieNode>,
 }
 
 #[derive(Debug, Default)]
-struct Node {
+struct TrieNode {
     children: Vec<(u8, u32)>,
     /// The patterns whose prefix ends here, in the order of the file.
     ending: Vec<u16>,
@@ -44,7 +44,7 @@ struct Node {
 impl Dispatch {
     /// Indexes the patterns of groups.
     pub(crate) fn new(patterns: impl IntoIterator<Item = (GroupId, KeyPattern)>) -> Self {
-        let mut dispatch = Dispatch { patterns: Vec::new(), nodes: vec![Node::default()] };
+        let mut dispatch = Dispatch { patterns: Vec::new(), nodes: vec![TrieNode::default()] };
         let patterns: Vec<_> = patterns.into_iter().collect();
         for (place, (_, pattern)) in (0..).zip(&patterns) {
             let node = dispatch.grow(pattern.prefix());
@@ -71,7 +71,7 @@ impl Dispatch {
         best.map(|(place, captures)| GroupMatch { group: self.patterns[usize::from(place)].0, captures, key })
     }
 
-    fn first_of(&self, node: &Node, key: &[u8], below: u16) -> Option<(u16, Captures)> {
+    fn first_of(&self, node: &TrieNode, key: &[u8], below: u16) -> Option<(u16, Captures)> {
         node.ending
             .iter()
             .take_while(|place| **place < below)
@@ -84,7 +84,7 @@ impl Dispatch {
             Some(child) => child,
             None => {
                 let child = self.nodes.len();
-                self.nodes.push(Node::default());
+                self.nodes.push(TrieNode::default());
                 self.nodes[at].children.push((*byte, child as u32));
                 child
             }
@@ -92,7 +92,7 @@ impl Dispatch {
     }
 }
 
-impl Node {
+impl TrieNode {
     fn child(&self, byte: u8) -> Option<usize> {
         self.children.iter().find(|(b, _)| *b == byte).map(|(_, child)| *child as usize)
     }

@@ -140,7 +140,7 @@ impl FromStr for Invalidation {
     type Err = InvalidationError;
 
     fn from_str(text: &str) -> Result<Self, InvalidationError> {
-        let mut reader = Reader { text, rest: text.char_indices().peekable() };
+        let mut reader = InvalidationParser { text, rest: text.char_indices().peekable() };
         let first = reader.name()?.ok_or_else(|| reader.unexpected_or(InvalidationError::NoTable))?;
         let table = match reader.takes('.') {
             false => TableName { schema: None, name: first },
@@ -158,12 +158,12 @@ impl FromStr for Invalidation {
     }
 }
 
-struct Reader<'t> {
+struct InvalidationParser<'t> {
     text: &'t str,
     rest: Peekable<CharIndices<'t>>,
 }
 
-impl Reader<'_> {
+impl InvalidationParser<'_> {
     /// Reads the columns of the captures, the relevant columns, and the closing parenthesis.
     fn columns(&mut self, whole: Invalidation) -> Result<Invalidation, InvalidationError> {
         let captures = self.names(MAX_CAPTURES)?;

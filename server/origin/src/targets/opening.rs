@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::Targets;
 use super::target::{Connection, Place, Target};
 use crate::session::SessionError;
-use crate::status::Role;
+use crate::status::TargetRole;
 
 impl Targets {
     /// Waits for a connection to the database at `index`. The caller must set a time limit.
@@ -81,7 +81,7 @@ impl Target {
     pub(super) fn may_free_a_connection(&self, error: &SessionError) -> bool {
         match error {
             SessionError::Statement { .. } => self.open_connections() > 0,
-            _ => self.role() == Role::Primary && self.established_connections() > 0,
+            _ => self.role() == TargetRole::Primary && self.established_connections() > 0,
         }
     }
 

@@ -14,7 +14,7 @@ use crate::load::TargetId;
 use crate::logging::failures::Failures;
 use crate::logging::text::on_one_line;
 use crate::session::{Connector, Session, SessionError};
-use crate::status::{Role, TargetStatus};
+use crate::status::{TargetRole, TargetStatus};
 use crate::targets::breaker::{Admission, Breaker, BreakerState, Pass};
 use crate::targets::latency::Latency;
 
@@ -101,8 +101,8 @@ pub(crate) struct Connection {
 }
 
 impl Target {
-    pub(crate) fn role(&self) -> Role {
-        if self.id.0 == 0 { Role::Primary } else { Role::Replica }
+    pub(crate) fn role(&self) -> TargetRole {
+        if self.id.0 == 0 { TargetRole::Primary } else { TargetRole::Replica }
     }
 
     /// The URL without its password.
@@ -119,8 +119,8 @@ impl Target {
 
     fn purpose(&self) -> Purpose<'static> {
         match self.role() {
-            Role::Primary => Purpose::primary(self.limits.timeout),
-            Role::Replica => Purpose::replica(self.limits.timeout),
+            TargetRole::Primary => Purpose::primary(self.limits.timeout),
+            TargetRole::Replica => Purpose::replica(self.limits.timeout),
         }
     }
 
@@ -138,12 +138,12 @@ impl Target {
 
     /// No other database can replace the primary, so its hosts get all of a load's time.
     pub(super) fn login_limit(&self) -> Duration {
-        if self.role() == Role::Primary { self.limits.load_timeout() } else { self.limits.timeout }
+        if self.role() == TargetRole::Primary { self.limits.load_timeout() } else { self.limits.timeout }
     }
 
     /// Opens a connection for leases.
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
-        let is_primary = self.role() == Role::Primary;
+        let is_primary = self.role() == TargetRole::Primary;
         let session = within(self.login_limit(), self.connect()).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);

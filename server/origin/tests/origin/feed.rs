@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use forebay_origin::{
-    AffectedKeys, Change, ChangeFeed, Feed, FeedConfig, FeedEvent, FeedMemory, FeedState, Gap, GroupConfig, Origin,
+    AffectedKeys, ChangeFeed, Feed, FeedChange, FeedConfig, FeedEvent, FeedMemory, FeedState, Gap, GroupConfig, Origin,
     OriginConfig, Snapshot, Xid, parse_groups,
 };
 use forebay_test_postgres::{TestPostgres, program};
@@ -126,7 +126,7 @@ pub(crate) async fn gap(feed: &mut ChangeFeed) -> Gap {
     }
 }
 
-pub(crate) async fn change(feed: &mut ChangeFeed) -> Change {
+pub(crate) async fn change(feed: &mut ChangeFeed) -> FeedChange {
     match next(feed).await {
         FeedEvent::Change(change) => change,
         other => panic!("expected a change, got {other:?}"),
@@ -143,7 +143,7 @@ pub(crate) async fn gap_behind_changes(feed: &mut ChangeFeed) -> Gap {
 }
 
 /// Skips changes until one has this key, and confirms all of them. Fails at a gap.
-pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> Change {
+pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> FeedChange {
     loop {
         let received = match next(feed).await {
             FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
@@ -159,7 +159,7 @@ pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> Change {
 }
 
 /// The keys of a change, or the group's name and `*` for all keys.
-pub(crate) fn keys(change: &Change) -> Vec<String> {
+pub(crate) fn keys(change: &FeedChange) -> Vec<String> {
     let of = |affected: &forebay_origin::Affected| match &affected.keys {
         AffectedKeys::All => vec![format!("{} *", affected.group)],
         AffectedKeys::These(keys) => keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
@@ -468,7 +468,7 @@ async fn transactions_that_affect_no_group_need_no_confirmation() {
     let (feed, _) = shop.start_feed().await;
     shop.wait_until_followed(&feed).await;
     shop.sql("INSERT INTO unrelated SELECT generate_series(1, 10000)").await;
-    let end: forebay_origin::Position = shop.sql("SELECT pg_current_wal_lsn()").await.parse().unwrap();
+    let end: forebay_origin::FeedPosition = shop.sql("SELECT pg_current_wal_lsn()").await.parse().unwrap();
     wait_until("the position is confirmed", &feed, |status| status.confirmed >= end).await;
     feed.close().await;
 }

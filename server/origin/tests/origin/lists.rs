@@ -1,6 +1,6 @@
 //! The check that a list of `invalidated_by` covers all rows and columns that `load` reads.
 
-use forebay_origin::{Checked, Fault, Feed, examine};
+use forebay_origin::{CheckReport, Fault, Feed, examine};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
 
 use crate::{feed, shop};
@@ -25,7 +25,7 @@ async fn postgres() -> TestPostgres {
 }
 
 /// Checks a group for each pair of a query and its `invalidated_by`. The group's name is its index.
-async fn checked(url: &str, cases: impl Iterator<Item = (&'static str, &'static str)>) -> Checked {
+async fn checked(url: &str, cases: impl Iterator<Item = (&'static str, &'static str)>) -> CheckReport {
     let group = |(index, (load, tables)): (usize, (&str, &str))| {
         let key = if load.contains("$2") { "{a}:{b}" } else { "{a}" };
         let tables: Vec<&str> = tables.split(" + ").collect();

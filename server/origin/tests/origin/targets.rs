@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use forebay_origin::{BreakerState, OriginConfig, Role, TargetId};
+use forebay_origin::{BreakerState, OriginConfig, TargetId, TargetRole};
 
 use crate::shop::{self, load, wait_until_loadable};
 
@@ -20,7 +20,7 @@ async fn the_primary_answers_while_the_replica_is_down() {
         assert_eq!(load(&origin, format!("name:{id}")).await.unwrap().target, REPLICA);
     }
     let status = origin.status();
-    assert_eq!((status.targets[0].role, status.targets[1].role), (Role::Primary, Role::Replica));
+    assert_eq!((status.targets[0].role, status.targets[1].role), (TargetRole::Primary, TargetRole::Replica));
     assert!(status.targets[1].latency.is_some() && status.targets[0].latency.is_none());
 
     standby.stop().await;

@@ -100,8 +100,8 @@ impl SlotData {
 
 struct History {
     world: World,
-    log: Vec<Change>,
-    late: Vec<Change>,
+    log: Vec<StateChange>,
+    late: Vec<StateChange>,
     copies: BTreeMap<(u16, NodeNumber), SlotData>,
     effects: u64,
 }
@@ -124,27 +124,29 @@ impl History {
                 if let Some((number, incarnation)) = self.running(node) {
                     self.world.running.remove(&number);
                     self.copies.retain(|(_, holder), _| *holder != number);
-                    self.apply(Change::Down { number, incarnation });
+                    self.apply(StateChange::Down { number, incarnation });
                 }
             }
             Step::DeclareDown(node) => {
-                self.change_running(node, |number, incarnation| Change::Down { number, incarnation })
+                self.change_running(node, |number, incarnation| StateChange::Down { number, incarnation })
             }
             Step::Return(node) => {
-                self.change_running(node, |_, incarnation| Change::Join {
+                self.change_running(node, |_, incarnation| StateChange::Join {
                     description: description(node),
                     incarnation,
                 });
             }
-            Step::Leave(node) => self.change_running(node, |number, incarnation| Change::Leave { number, incarnation }),
-            Step::Drain(node) => self.change_member(node, |number| Change::Drain { number }),
-            Step::Undrain(node) => self.change_member(node, |number| Change::Undrain { number }),
-            Step::Lose(node) => self.change_member(node, |number| Change::Lose { number }),
-            Step::Remove(node) => self.change_member(node, |number| Change::Remove { number }),
-            Step::Rebalance => self.apply(Change::Rebalance),
+            Step::Leave(node) => {
+                self.change_running(node, |number, incarnation| StateChange::Leave { number, incarnation })
+            }
+            Step::Drain(node) => self.change_member(node, |number| StateChange::Drain { number }),
+            Step::Undrain(node) => self.change_member(node, |number| StateChange::Undrain { number }),
+            Step::Lose(node) => self.change_member(node, |number| StateChange::Lose { number }),
+            Step::Remove(node) => self.change_member(node, |number| StateChange::Remove { number }),
+            Step::Rebalance => self.apply(StateChange::Rebalance),
             Step::Place(placement) => {
-                self.apply(Change::raise_level(Placement::SINCE));
-                self.apply(Change::place(placement));
+                self.apply(StateChange::raise_level(Placement::SINCE));
+                self.apply(StateChange::place(placement));
             }
             Step::Write => self.write(),
             Step::Deliver(part) => {
@@ -172,13 +174,13 @@ impl History {
         self.world.running.get(&number).map(|incarnation| (number, *incarnation))
     }
 
-    fn change_running(&mut self, node: u32, change: impl Fn(NodeNumber, Incarnation) -> Change) {
+    fn change_running(&mut self, node: u32, change: impl Fn(NodeNumber, Incarnation) -> StateChange) {
         if let Some((number, incarnation)) = self.running(node) {
             self.apply(change(number, incarnation));
         }
     }
 
-    fn change_member(&mut self, node: u32, change: impl Fn(NodeNumber) -> Change) {
+    fn change_member(&mut self, node: u32, change: impl Fn(NodeNumber) -> StateChange) {
         if let Some(number) = self.number(node) {
             self.apply(change(number));
         }
@@ -190,7 +192,7 @@ impl History {
             self.copies.retain(|(_, holder), _| *holder != number);
         }
         let incarnation = self.world.next_incarnation();
-        self.apply(Change::Join { description: description(node), incarnation });
+        self.apply(StateChange::Join { description: description(node), incarnation });
         let number = self.number(node).expect("a member");
         self.world.running.insert(number, incarnation);
     }
@@ -206,27 +208,27 @@ impl History {
     }
 
     /// Does the work that precedes a proposal, for some of its slots.
-    fn prepare(&mut self, change: Change, fits: &impl Fn(u16) -> bool) -> Option<Change> {
+    fn prepare(&mut self, change: StateChange, fits: &impl Fn(u16) -> bool) -> Option<StateChange> {
         let part_of = |slots: SlotSet| slots.iter().filter(|slot| fits(*slot)).collect::<SlotSet>();
         match change {
-            Change::Synced { number, incarnation, slots, epoch } => {
+            StateChange::Synced { number, incarnation, slots, epoch } => {
                 let slots = part_of(slots);
                 slots.iter().filter(|slot| is_sampled(*slot)).for_each(|slot| self.sync(slot, number));
-                (!slots.is_empty()).then_some(Change::Synced { number, incarnation, slots, epoch })
+                (!slots.is_empty()).then_some(StateChange::Synced { number, incarnation, slots, epoch })
             }
-            Change::HandOver { from, to, slots, epoch } => {
+            StateChange::HandOver { from, to, slots, epoch } => {
                 let slots = part_of(slots);
                 for copy in self.copies.iter_mut().filter(|((slot, _), _)| slots.contains(*slot)) {
                     copy.1.take_all();
                 }
-                (!slots.is_empty()).then_some(Change::HandOver { from, to, slots, epoch })
+                (!slots.is_empty()).then_some(StateChange::HandOver { from, to, slots, epoch })
             }
-            Change::Report { number, incarnation, positions, epoch } => {
+            StateChange::Report { number, incarnation, positions, epoch } => {
                 let reported = positions.into_iter().filter(|(slot, _)| fits(*slot));
                 let position =
                     |slot| self.copies.get(&(slot, number)).map_or(Position::default(), |copy| copy.position);
                 let positions: Vec<_> = reported.map(|(slot, _)| (slot, position(slot))).collect();
-                (!positions.is_empty()).then_some(Change::Report { number, incarnation, positions, epoch })
+                (!positions.is_empty()).then_some(StateChange::Report { number, incarnation, positions, epoch })
             }
             other => Some(other),
         }
@@ -241,8 +243,8 @@ impl History {
 
     fn write(&mut self) {
         // An owner that has proposed a hand-over does not serve the slot until it knows the result.
-        let slots_of = |change: &Change| match change {
-            Change::HandOver { slots, .. } => Some(slots.clone()),
+        let slots_of = |change: &StateChange| match change {
+            StateChange::HandOver { slots, .. } => Some(slots.clone()),
             _ => None,
         };
         let frozen: Vec<_> = self.late.iter().filter_map(slots_of).collect();
@@ -262,7 +264,7 @@ impl History {
     }
 
     /// Applies a change, lets the nodes react to it, and checks all invariants.
-    fn apply(&mut self, change: Change) {
+    fn apply(&mut self, change: StateChange) {
         self.log.push(change.clone());
         let before = self.world.state.clone();
         let applied = self.world.apply(change.clone());
@@ -276,7 +278,7 @@ impl History {
             Applied::Unchanged | Applied::Refused(_) => assert_eq!(*after, before),
         }
         check_structure(after);
-        if !matches!(change, Change::Join { .. } | Change::Down { .. } | Change::Remove { .. }) {
+        if !matches!(change, StateChange::Join { .. } | StateChange::Down { .. } | StateChange::Remove { .. }) {
             check_that_no_replica_is_lost(&before, after, &change);
         }
         sampled().for_each(|slot| self.react(slot, &before));
@@ -321,7 +323,7 @@ impl History {
         let gone: Vec<_> = (0..NODES).filter(is_gone).collect();
         for node in gone {
             self.start(node);
-            self.change_member(node, |number| Change::Undrain { number });
+            self.change_member(node, |number| StateChange::Undrain { number });
         }
         for _ in 0..20 {
             self.work(|_| true, false);
@@ -366,11 +368,11 @@ fn check_structure(state: &ClusterState) {
     assert!(state.reports.iter().all(|(slot, _)| state.slot(*slot).owner.is_none()), "an owned slot has reports");
 }
 
-/// A change may take replicas from a slot only if enough replicas remain. [`Change::Report`] is an
+/// A change may take replicas from a slot only if enough replicas remain. [`StateChange::Report`] is an
 /// exception: it can lead to the choice of a new owner. Replicas that lag behind the new owner are
 /// then dropped.
-fn check_that_no_replica_is_lost(before: &ClusterState, after: &ClusterState, change: &Change) {
-    if matches!(change, Change::Report { .. }) {
+fn check_that_no_replica_is_lost(before: &ClusterState, after: &ClusterState, change: &StateChange) {
+    if matches!(change, StateChange::Report { .. }) {
         return;
     }
     let nodes = after.members().filter(|member| member.standing == Standing::Up && member.is_assignable()).count();
@@ -392,7 +394,7 @@ fn check_shares(state: &ClusterState) {
 }
 
 /// Any change, even one that no correct node would propose.
-fn any_change() -> impl Strategy<Value = Change> {
+fn any_change() -> impl Strategy<Value = StateChange> {
     let number = || (0..12u32).prop_map(NodeNumber);
     let incarnation = || (0..12u64).prop_map(Incarnation);
     let slots = || {
@@ -402,33 +404,29 @@ fn any_change() -> impl Strategy<Value = Change> {
     let position = (0..9u64, 0..9u64).prop_map(|(epoch, sequence)| Position { epoch, sequence });
     let positions = prop::collection::vec((any::<u16>(), position), 0..30);
     prop_oneof![
-        (0..9u32, 0..20u64, 0..200_000u32).prop_map(|(node, incarnation, weight)| Change::Join {
+        (0..9u32, 0..20u64, 0..200_000u32).prop_map(|(node, incarnation, weight)| StateChange::Join {
             description: Description { weight, ..description(node) },
             incarnation: Incarnation(incarnation),
         }),
-        (number(), incarnation()).prop_map(|(number, incarnation)| Change::Down { number, incarnation }),
-        number().prop_map(|number| Change::Lose { number }),
-        (number(), incarnation()).prop_map(|(number, incarnation)| Change::Leave { number, incarnation }),
-        number().prop_map(|number| Change::Drain { number }),
-        number().prop_map(|number| Change::Undrain { number }),
-        number().prop_map(|number| Change::Remove { number }),
-        (number(), incarnation(), slots(), 0..50u64).prop_map(|(number, incarnation, slots, epoch)| Change::Synced {
-            number,
-            incarnation,
-            slots,
-            epoch
-        }),
-        (number(), number(), slots(), 0..50u64).prop_map(|(from, to, slots, epoch)| Change::HandOver {
+        (number(), incarnation()).prop_map(|(number, incarnation)| StateChange::Down { number, incarnation }),
+        number().prop_map(|number| StateChange::Lose { number }),
+        (number(), incarnation()).prop_map(|(number, incarnation)| StateChange::Leave { number, incarnation }),
+        number().prop_map(|number| StateChange::Drain { number }),
+        number().prop_map(|number| StateChange::Undrain { number }),
+        number().prop_map(|number| StateChange::Remove { number }),
+        (number(), incarnation(), slots(), 0..50u64)
+            .prop_map(|(number, incarnation, slots, epoch)| StateChange::Synced { number, incarnation, slots, epoch }),
+        (number(), number(), slots(), 0..50u64).prop_map(|(from, to, slots, epoch)| StateChange::HandOver {
             from,
             to,
             slots,
             epoch
         }),
         (number(), incarnation(), positions, 0..50u64).prop_map(|(number, incarnation, positions, epoch)| {
-            Change::Report { number, incarnation, positions, epoch }
+            StateChange::Report { number, incarnation, positions, epoch }
         }),
-        Just(Change::Rebalance),
-        proptest::option::of(number()).prop_map(|number| Change::SetKeeper { number }),
+        Just(StateChange::Rebalance),
+        proptest::option::of(number()).prop_map(|number| StateChange::SetKeeper { number }),
     ]
 }
 

@@ -7,7 +7,7 @@ use crate::release::Release;
 #[test]
 fn joining_twice_is_joining_once() {
     let mut state = new_state(3);
-    let join = |incarnation| Change::Join { description: description(1), incarnation: Incarnation(incarnation) };
+    let join = |incarnation| StateChange::Join { description: description(1), incarnation: Incarnation(incarnation) };
     assert_eq!(state.apply(join(5)), Applied::Joined { number: NodeNumber(1), epoch: 1 });
     assert_eq!(state.apply(join(5)), Applied::Joined { number: NodeNumber(1), epoch: 1 });
     assert_eq!(state.apply(join(6)), Applied::Joined { number: NodeNumber(1), epoch: 2 });
@@ -18,7 +18,10 @@ fn joining_twice_is_joining_once() {
 fn a_number_is_never_reused() {
     let mut world = World::settled(2, 1);
     world.crash(NodeNumber(2));
-    assert_eq!(world.apply(Change::Remove { number: NodeNumber(2) }), Applied::Done { epoch: world.state.epoch() });
+    assert_eq!(
+        world.apply(StateChange::Remove { number: NodeNumber(2) }),
+        Applied::Done { epoch: world.state.epoch() }
+    );
     assert_eq!(world.start(description(1)), NodeNumber(3));
 }
 
@@ -28,8 +31,11 @@ fn a_member_that_is_down_stays_eligible_for_slots_until_it_is_lost() {
     let target = world.state.target().clone();
     world.crash(NodeNumber(4));
     assert_eq!(world.state.target(), &target);
-    assert_eq!(world.apply(Change::Lose { number: NodeNumber(1) }), Applied::Refused(Refusal::IsUp(NodeNumber(1))));
-    world.apply(Change::Lose { number: NodeNumber(4) });
+    assert_eq!(
+        world.apply(StateChange::Lose { number: NodeNumber(1) }),
+        Applied::Refused(Refusal::IsUp(NodeNumber(1)))
+    );
+    world.apply(StateChange::Lose { number: NodeNumber(4) });
     world.settle();
     let fewest = owned(&world.state)[..3].iter().copied().min();
     assert!(fewest >= Some(5400), "{fewest:?}");
@@ -39,9 +45,9 @@ fn a_member_that_is_down_stays_eligible_for_slots_until_it_is_lost() {
 fn a_running_process_that_was_declared_down_can_join_again() {
     let mut world = World::settled(3, 3);
     let (number, incarnation) = (NodeNumber(2), world.incarnation(NodeNumber(2)));
-    world.apply(Change::Down { number, incarnation });
+    world.apply(StateChange::Down { number, incarnation });
     assert_eq!(world.state.slots().filter(|(_, slot)| slot.is_stored_by(number)).count(), 0);
-    world.apply(Change::Join { description: description(1), incarnation });
+    world.apply(StateChange::Join { description: description(1), incarnation });
     world.settle();
     assert_eq!(owned(&world.state), [5462, 5461, 5461]);
 }
@@ -50,24 +56,24 @@ fn a_running_process_that_was_declared_down_can_join_again() {
 fn a_drained_member_stores_nothing_and_can_be_removed() {
     let mut world = World::settled(3, 3);
     let number = NodeNumber(2);
-    assert_eq!(world.apply(Change::Remove { number }), Applied::Refused(Refusal::HoldsSlots(number)));
-    world.apply(Change::Drain { number });
+    assert_eq!(world.apply(StateChange::Remove { number }), Applied::Refused(Refusal::HoldsSlots(number)));
+    world.apply(StateChange::Drain { number });
     assert_eq!(world.state.member(number).map(|member| member.standing), Some(Standing::Draining));
     world.settle();
     assert_eq!(world.state.member(number).map(|member| member.standing), Some(Standing::Drained));
     assert_eq!(world.state.slots().filter(|(_, slot)| slot.is_stored_by(number)).count(), 0);
     world.restart(number);
     assert_eq!(world.state.member(number).map(|member| member.standing), Some(Standing::Drained), "after a restart");
-    assert!(matches!(world.apply(Change::Remove { number }), Applied::Done { .. }));
+    assert!(matches!(world.apply(StateChange::Remove { number }), Applied::Done { .. }));
     assert_eq!(owned(&world.state), [8192, 8192]);
 }
 
 #[test]
 fn a_drain_can_be_cancelled() {
     let mut world = World::settled(3, 2);
-    world.apply(Change::Drain { number: NodeNumber(2) });
+    world.apply(StateChange::Drain { number: NodeNumber(2) });
     world.settle();
-    world.apply(Change::Undrain { number: NodeNumber(2) });
+    world.apply(StateChange::Undrain { number: NodeNumber(2) });
     world.settle();
     let fewest = owned(&world.state).into_iter().min();
     assert!(fewest >= Some(5400), "{fewest:?}");
@@ -76,9 +82,9 @@ fn a_drain_can_be_cancelled() {
 #[test]
 fn the_last_node_cannot_be_drained() {
     let mut world = World::settled(2, 2);
-    assert!(matches!(world.apply(Change::Drain { number: NodeNumber(1) }), Applied::Done { .. }));
+    assert!(matches!(world.apply(StateChange::Drain { number: NodeNumber(1) }), Applied::Done { .. }));
     assert_eq!(
-        world.apply(Change::Drain { number: NodeNumber(2) }),
+        world.apply(StateChange::Drain { number: NodeNumber(2) }),
         Applied::Refused(Refusal::LastNode(NodeNumber(2)))
     );
 }
@@ -86,7 +92,7 @@ fn the_last_node_cannot_be_drained() {
 #[test]
 fn a_member_that_crashes_while_draining_is_drained() {
     let mut world = World::settled(3, 2);
-    world.apply(Change::Drain { number: NodeNumber(3) });
+    world.apply(StateChange::Drain { number: NodeNumber(3) });
     world.crash(NodeNumber(3));
     assert_eq!(world.state.member(NodeNumber(3)).map(|member| member.standing), Some(Standing::Drained));
     world.settle();
@@ -97,10 +103,10 @@ fn changes_for_another_incarnation_are_refused() {
     let mut world = World::settled(2, 2);
     let (number, before) = (NodeNumber(1), world.state.clone());
     for change in [
-        Change::Down { number, incarnation: Incarnation(77) },
-        Change::Leave { number, incarnation: Incarnation(77) },
-        Change::Report { number, incarnation: Incarnation(77), positions: Vec::new(), epoch: 9 },
-        Change::Synced { number, incarnation: Incarnation(77), slots: SlotSet::all(), epoch: 9 },
+        StateChange::Down { number, incarnation: Incarnation(77) },
+        StateChange::Leave { number, incarnation: Incarnation(77) },
+        StateChange::Report { number, incarnation: Incarnation(77), positions: Vec::new(), epoch: 9 },
+        StateChange::Synced { number, incarnation: Incarnation(77), slots: SlotSet::all(), epoch: 9 },
     ] {
         assert_eq!(world.apply(change), Applied::Refused(Refusal::OtherIncarnation(number)));
     }
@@ -111,14 +117,14 @@ fn changes_for_another_incarnation_are_refused() {
 fn a_weight_has_a_limit() {
     let mut state = new_state(3);
     let description = Description { weight: u32::MAX, ..description(1) };
-    let applied = state.apply(Change::Join { description, incarnation: Incarnation(1) });
+    let applied = state.apply(StateChange::Join { description, incarnation: Incarnation(1) });
     assert!(matches!(applied, Applied::Refused(Refusal::Other(_))), "{applied:?}");
 }
 
 #[test]
 fn the_state_stores_the_groups_and_the_feed_leader() {
     let mut world = World::settled(2, 2);
-    let set_over = |text: &str, over| Change::SetGroups { text: text.to_owned(), over };
+    let set_over = |text: &str, over| StateChange::SetGroups { text: text.to_owned(), over };
     let set_groups = |text: &str| set_over(text, None);
     assert!(matches!(world.apply(set_groups("a")), Applied::Done { .. }));
     assert_eq!(world.apply(set_groups("a")), Applied::Unchanged);
@@ -129,7 +135,7 @@ fn the_state_stores_the_groups_and_the_feed_leader() {
     assert!(matches!(world.apply(set_over("c", Some(2))), Applied::Done { .. }));
     assert_eq!(world.state.groups(), Some(&GroupsText { version: 3, text: "c".to_owned() }));
 
-    let set_feed_leader = |number| Change::SetKeeper { number };
+    let set_feed_leader = |number| StateChange::SetKeeper { number };
     assert!(matches!(world.apply(set_feed_leader(Some(NodeNumber(2)))), Applied::Done { .. }));
     assert_eq!(world.apply(set_feed_leader(Some(NodeNumber(2)))), Applied::Unchanged);
     world.crash(NodeNumber(1));
@@ -138,7 +144,7 @@ fn the_state_stores_the_groups_and_the_feed_leader() {
     assert_eq!(world.apply(set_feed_leader(Some(NodeNumber(9)))), Applied::Refused(Refusal::NoSuchNode(NodeNumber(9))));
     assert_eq!(world.state.feed_leader(), Some(NodeNumber(2)));
     world.crash(NodeNumber(2));
-    world.apply(Change::Remove { number: NodeNumber(2) });
+    world.apply(StateChange::Remove { number: NodeNumber(2) });
     assert_eq!(world.state.feed_leader(), None);
 }
 
@@ -156,7 +162,7 @@ fn a_node_that_returns_without_its_disk_takes_its_former_share() {
     // then lost as soon as it is declared down.
     let (number, incarnation) = (NodeNumber(2), world.incarnation(NodeNumber(2)));
     world.start(Description { id: NodeId::from_bytes([10; 20]), ..description(1) });
-    world.apply(Change::Down { number, incarnation });
+    world.apply(StateChange::Down { number, incarnation });
     assert_eq!(world.state.member(number).map(|member| member.standing), Some(Standing::Lost));
 }
 
@@ -166,13 +172,13 @@ fn the_feature_level_never_falls_and_rises_only_when_all_members_can_read_it() {
     let mut state = new_state(3);
     let join = |state: &mut ClusterState, node, version: &str| {
         let description = Description { version: version.to_owned(), ..description(node) };
-        state.apply(Change::Join { description, incarnation: Incarnation(1) })
+        state.apply(StateChange::Join { description, incarnation: Incarnation(1) })
     };
     assert_eq!(state.level(), Release::OLDEST);
     for (node, version) in [(1, new), (2, old)] {
         assert!(matches!(join(&mut state, node, version), Applied::Joined { .. }));
     }
-    state.apply(Change::raise_level(Release::of(new)));
+    state.apply(StateChange::raise_level(Release::of(new)));
     assert_eq!(state.level(), Release::OLDEST, "node 2 cannot read release 0.2");
     assert!(matches!(join(&mut state, 2, new), Applied::Joined { .. }));
     assert_eq!(state.level(), Release::of(new));
@@ -185,7 +191,7 @@ fn the_feature_level_never_falls_and_rises_only_when_all_members_can_read_it() {
         assert!(["0.2", old].iter().all(|release| refusal.to_string().contains(release)), "{refusal}");
     }
     assert_eq!(state, before);
-    state.apply(Change::raise_level(Release::OLDEST));
+    state.apply(StateChange::raise_level(Release::OLDEST));
     assert_eq!(state.level(), Release::of(new), "a late request for an older level has no effect");
     assert!(matches!(join(&mut state, 3, newest), Applied::Joined { .. }));
     assert_eq!(state.level(), Release::of(new), "a newer member alone does not raise the level");

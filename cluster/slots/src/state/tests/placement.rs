@@ -6,8 +6,8 @@ use super::*;
 /// A settled cluster of four nodes, with all slots on one owner.
 fn together(copies: u8) -> World {
     let mut world = World::settled(4, copies);
-    world.apply(Change::raise_level(Placement::SINCE));
-    world.apply(Change::place(Placement::Together));
+    world.apply(StateChange::raise_level(Placement::SINCE));
+    world.apply(StateChange::place(Placement::Together));
     world.settle();
     world
 }
@@ -42,13 +42,13 @@ fn one_node_owns_all_slots_until_it_fails_or_leaves() {
     assert_eq!(holders(&world.state).0, second, "a node that returns does not take the slots back");
 
     let incarnation = world.incarnation(second);
-    world.apply(Change::Leave { number: second, incarnation });
+    world.apply(StateChange::Leave { number: second, incarnation });
     world.settle();
     let (third, _) = holders(&world.state);
     assert_ne!(third, second);
     world.restart(second);
 
-    world.apply(Change::Drain { number: third });
+    world.apply(StateChange::Drain { number: third });
     world.settle();
     let (last, replicas) = holders(&world.state);
     assert!(last != third && !replicas.contains(&third));
@@ -57,7 +57,7 @@ fn one_node_owns_all_slots_until_it_fails_or_leaves() {
 #[test]
 fn slots_that_were_together_are_spread_again() {
     let mut world = together(3);
-    world.apply(Change::place(Placement::Spread));
+    world.apply(StateChange::place(Placement::Spread));
     world.settle();
     let owned = owned(&world.state);
     assert!(owned.iter().all(|owned| *owned >= 4_000), "{owned:?}");
@@ -66,10 +66,10 @@ fn slots_that_were_together_are_spread_again() {
 #[test]
 fn replicas_are_in_other_availability_zones_than_the_owner() {
     let mut world = World::new(2);
-    world.apply(Change::raise_level(Placement::SINCE));
+    world.apply(StateChange::raise_level(Placement::SINCE));
     for (node, zone) in [(0, "a"), (1, "a"), (2, "b")] {
         world.start(Description { zone: Some(zone.to_owned()), ..description(node) });
-        world.apply(Change::place(Placement::Together));
+        world.apply(StateChange::place(Placement::Together));
         world.settle();
     }
     let (owner, replicas) = holders(&world.state);
@@ -83,8 +83,8 @@ fn slots_are_placed_together_when_all_nodes_can_do_it() {
     let mut world = World::settled(2, 2);
     let old = Description { version: "0.3.0".to_owned(), ..description(2) };
     let number = world.start(old.clone());
-    world.apply(Change::raise_level(Placement::SINCE));
-    world.apply(Change::place(Placement::Together));
+    world.apply(StateChange::raise_level(Placement::SINCE));
+    world.apply(StateChange::place(Placement::Together));
     world.settle();
     assert_eq!(world.state.placement(), Placement::Spread);
     assert_eq!(world.start(Description { version: "0.4.0".to_owned(), ..old }), number);

@@ -34,7 +34,7 @@ fn a_slot_without_an_owner_goes_to_the_replica_with_the_highest_position() {
     assert!(world.state.orphaned().eq(slots.iter().copied()));
     let report = |number: u32, sequence: u64, epoch: u64| {
         let positions = slots.iter().map(|slot| (*slot, Position { epoch: 1, sequence })).collect();
-        Change::Report { number: NodeNumber(number), incarnation: Incarnation(number.into()), positions, epoch }
+        StateChange::Report { number: NodeNumber(number), incarnation: Incarnation(number.into()), positions, epoch }
     };
     let epoch = world.state.epoch();
     assert_eq!(world.apply(report(1, 4, epoch)), Applied::Done { epoch: epoch + 1 });
@@ -54,7 +54,7 @@ fn a_position_reported_before_the_slot_lost_its_owner_does_not_count() {
     let before = world.state.epoch();
     world.crash(NodeNumber(2));
     let slot = world.state.orphaned().next().expect("it had slots");
-    let report = |epoch| Change::Report {
+    let report = |epoch| StateChange::Report {
         number: NodeNumber(1),
         incarnation: Incarnation(1),
         positions: vec![(slot, Position::default()), (SLOT_COUNT, Position::default())],
@@ -73,7 +73,7 @@ fn a_replica_must_sync_again_after_a_restart() {
     let late = world.state.epoch() - 1;
     let slot =
         (0..SLOT_COUNT).find(|slot| world.state.slot(*slot).owner == Some(NodeNumber(1))).expect("node 1 owns slots");
-    let synced = |epoch, incarnation| Change::Synced {
+    let synced = |epoch, incarnation| StateChange::Synced {
         number: NodeNumber(3),
         incarnation,
         slots: [slot].into_iter().collect(),
@@ -96,7 +96,7 @@ fn only_the_owner_hands_a_slot_over_and_only_to_a_complete_replica() {
         world.state.slots().find(|(_, slot)| slot.syncing.contains(&newcomer)).expect("a syncing slot");
     let (owner, epoch) = (slot.owner.expect("an owner"), world.state.epoch());
     let replica = slot.replicas[0];
-    let hand_over = |from, to, epoch| Change::HandOver { from, to, slots: [number].into_iter().collect(), epoch };
+    let hand_over = |from, to, epoch| StateChange::HandOver { from, to, slots: [number].into_iter().collect(), epoch };
     for wrong in [(owner, newcomer), (replica, owner), (owner, owner)] {
         let applied = world.apply(hand_over(wrong.0, wrong.1, epoch));
         assert!(matches!(applied, Applied::Refused(Refusal::Overtaken(_)) | Applied::Unchanged), "{applied:?}");
@@ -138,7 +138,7 @@ fn a_leaving_node_hands_its_slots_over_and_gets_them_back_after_a_restart() {
     let mut world = World::settled(3, 2);
     let (number, target) = (NodeNumber(1), world.state.target().clone());
     let incarnation = world.incarnation(number);
-    world.apply(Change::Leave { number, incarnation });
+    world.apply(StateChange::Leave { number, incarnation });
     assert_eq!(world.state.target(), &target);
     world.to_do().into_iter().for_each(|change| {
         world.apply(change);
@@ -159,9 +159,10 @@ fn a_late_sync_report_of_a_former_owner_does_not_count() {
     let is_between = |slot: &Slot| slot.syncing.contains(&newcomer) && slot.owner == Some(NodeNumber(2));
     let slot = (0..SLOT_COUNT).find(|slot| is_between(world.state.slot(*slot))).expect("a syncing slot of node 2");
     let incarnation = world.incarnation(newcomer);
-    let synced = Change::Synced { number: newcomer, incarnation, slots: [slot].into_iter().collect(), epoch: late };
+    let synced =
+        StateChange::Synced { number: newcomer, incarnation, slots: [slot].into_iter().collect(), epoch: late };
     world.crash(NodeNumber(2));
-    let reports = world.to_do().into_iter().filter(|change| matches!(change, Change::Report { .. }));
+    let reports = world.to_do().into_iter().filter(|change| matches!(change, StateChange::Report { .. }));
     reports.collect::<Vec<_>>().into_iter().for_each(|report| {
         world.apply(report);
     });
@@ -182,9 +183,9 @@ fn a_sync_report_from_before_a_drain_does_not_count() {
         .into_iter()
         .flat_map(|(number, slots)| slots.iter().filter(|_| number == newcomer).collect::<Vec<_>>())
         .collect();
-    let synced = Change::Synced { number: newcomer, incarnation, slots, epoch: late };
-    world.apply(Change::Drain { number: newcomer });
-    world.apply(Change::Undrain { number: newcomer });
+    let synced = StateChange::Synced { number: newcomer, incarnation, slots, epoch: late };
+    world.apply(StateChange::Drain { number: newcomer });
+    world.apply(StateChange::Undrain { number: newcomer });
     assert_eq!(world.apply(synced), Applied::Refused(Refusal::Overtaken(late)));
 }
 
@@ -195,7 +196,7 @@ fn a_late_hand_over_is_refused_after_the_slot_has_returned_to_its_owner() {
         (0..SLOT_COUNT).find(|slot| world.state.slot(*slot).owner == Some(NodeNumber(1))).expect("node 1 owns slots");
     let slots: SlotSet = [slot].into_iter().collect();
     let epoch = world.state.epoch();
-    let hand_over = |from, to, epoch| Change::HandOver { from, to, slots: slots.clone(), epoch };
+    let hand_over = |from, to, epoch| StateChange::HandOver { from, to, slots: slots.clone(), epoch };
     let late = hand_over(NodeNumber(1), NodeNumber(2), epoch);
     world.apply(late.clone());
     world.apply(hand_over(NodeNumber(2), NodeNumber(1), epoch + 1));

@@ -13,7 +13,7 @@ fn an_encoded_state_is_small() {
         let mut orphaned = world;
         orphaned.crash(NodeNumber(1));
         (2..=nodes).for_each(|number| {
-            orphaned.apply(Change::Report {
+            orphaned.apply(StateChange::Report {
                 number: NodeNumber(number),
                 incarnation: Incarnation(number.into()),
                 positions: (0..SLOT_COUNT).map(|slot| (slot, Position { epoch: 1 << 20, sequence: 1 << 40 })).collect(),
@@ -38,16 +38,16 @@ fn times_of_changes_are_printed() {
             drop(shared);
         };
         let incarnation = Incarnation(900);
-        time("join", &mut world, Change::Join { description: description(900), incarnation });
+        time("join", &mut world, StateChange::Join { description: description(900), incarnation });
         for change in world.to_do().into_iter().take(1) {
             time("synced", &mut world, change);
         }
         let (number, incarnation) = (NodeNumber(2), world.incarnation(NodeNumber(2)));
-        time("down", &mut world, Change::Down { number, incarnation });
-        for change in world.to_do().into_iter().filter(|change| matches!(change, Change::Report { .. })) {
+        time("down", &mut world, StateChange::Down { number, incarnation });
+        for change in world.to_do().into_iter().filter(|change| matches!(change, StateChange::Report { .. })) {
             time("report", &mut world, change);
         }
-        time("lose", &mut world, Change::Lose { number });
+        time("lose", &mut world, StateChange::Lose { number });
         let start = Instant::now();
         let bytes = postcard::to_stdvec(&world.state).unwrap();
         took.push(format!("write {} µs", start.elapsed().as_micros()));

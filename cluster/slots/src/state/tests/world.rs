@@ -31,7 +31,7 @@ impl World {
     /// Starts a process of the node with this description.
     pub(super) fn start(&mut self, description: Description) -> NodeNumber {
         let incarnation = self.next_incarnation();
-        match self.state.apply(Change::Join { description, incarnation }) {
+        match self.state.apply(StateChange::Join { description, incarnation }) {
             Applied::Joined { number, .. } => {
                 self.running.insert(number, incarnation);
                 number
@@ -58,10 +58,10 @@ impl World {
     pub(super) fn crash(&mut self, number: NodeNumber) {
         self.running.remove(&number);
         let incarnation = self.incarnation(number);
-        self.apply(Change::Down { number, incarnation });
+        self.apply(StateChange::Down { number, incarnation });
     }
 
-    pub(super) fn apply(&mut self, change: Change) -> Applied {
+    pub(super) fn apply(&mut self, change: StateChange) -> Applied {
         self.state.apply(change)
     }
 
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// The changes that the running nodes would propose now.
-    pub(super) fn to_do(&self) -> Vec<Change> {
+    pub(super) fn to_do(&self) -> Vec<StateChange> {
         // A running process may no longer be a member.
         let is_member = |number: NodeNumber, incarnation: Incarnation| {
             self.state.member(number).is_some_and(|member| member.incarnation == incarnation)
@@ -90,23 +90,23 @@ impl World {
         running.flat_map(|(number, _)| self.to_do_by(*number)).collect()
     }
 
-    fn to_do_by(&self, number: NodeNumber) -> Vec<Change> {
+    fn to_do_by(&self, number: NodeNumber) -> Vec<StateChange> {
         let (state, epoch, incarnation) = (&self.state, self.state.epoch(), self.incarnation(number));
         let mut changes = Vec::new();
         for (holder, fed) in state.to_sync(number) {
             let slots: SlotSet = fed.iter().filter(|slot| state.slot(*slot).syncing.contains(&holder)).collect();
             if !slots.is_empty() && self.running.contains_key(&holder) {
                 let incarnation = self.incarnation(holder);
-                changes.push(Change::Synced { number: holder, incarnation, slots, epoch });
+                changes.push(StateChange::Synced { number: holder, incarnation, slots, epoch });
             }
         }
         for (to, slots) in state.handovers(number) {
-            changes.push(Change::HandOver { from: number, to, slots, epoch });
+            changes.push(StateChange::HandOver { from: number, to, slots, epoch });
         }
         let is_asked = |slot: &u16| state.slot(*slot).replicas.contains(&number) && !state.has_reported(*slot, number);
         let positions: Vec<_> = state.orphaned().filter(is_asked).map(|slot| (slot, position(slot, number))).collect();
         if !positions.is_empty() {
-            changes.push(Change::Report { number, incarnation, positions, epoch });
+            changes.push(StateChange::Report { number, incarnation, positions, epoch });
         }
         changes
     }

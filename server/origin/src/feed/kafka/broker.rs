@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::config::{KafkaConfig, KafkaTls};
 use super::requests::{ApiVersions, Request, SupportedVersions, in_words};
-use super::wire::{Reader, Writer};
+use super::wire::{WireReader, WireWriter};
 use crate::config::fault::Fault;
 use crate::connect::tls::{self, Pem, TlsFiles, Verify};
 
@@ -112,16 +112,16 @@ impl Broker {
         let is_later = self.supports::<R>();
         let (version, is_compact) =
             if is_later { (R::LATER_VERSION, R::IS_LATER_COMPACT) } else { (R::VERSION, false) };
-        let mut head = Writer::default();
+        let mut head = WireWriter::default();
         head.int16(R::KEY).int16(version).int32(self.correlation_id).text(CLIENT);
-        let mut writer = Writer { bytes: head.bytes, is_compact };
+        let mut writer = WireWriter { bytes: head.bytes, is_compact };
         request.write(writer.tags(), is_later);
         let mut message = (writer.bytes.len() as u32).to_be_bytes().to_vec();
         message.append(&mut writer.bytes);
         self.wire.write_all(&message).await.map_err(in_words_of)?;
         self.wire.flush().await.map_err(in_words_of)?;
         let response = self.receive().await?;
-        let mut reader = if is_compact { Reader::compact(&response) } else { Reader::new(&response) };
+        let mut reader = if is_compact { WireReader::compact(&response) } else { WireReader::new(&response) };
         let correlation_id = reader.int32().map_err(|error| error.to_string())?;
         if correlation_id != self.correlation_id {
             return Err("its response belongs to another request".to_owned());

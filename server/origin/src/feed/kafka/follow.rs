@@ -22,7 +22,7 @@ use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::catalog_watch::CatalogWatch;
-use crate::feed::change::{FeedEvent, FeedMemory, Gap, Position};
+use crate::feed::change::{FeedEvent, FeedMemory, FeedPosition, Gap};
 use crate::feed::history::Run;
 use crate::feed::log_once::LogOnce;
 use crate::feed::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
@@ -269,10 +269,10 @@ impl Follower {
     }
 
     /// Numbers the next event.
-    fn next_position(&mut self) -> Position {
+    fn next_position(&mut self) -> FeedPosition {
         self.last_event += 1;
         self.lag.lock().sent(self.last_event, Instant::now());
-        Position::new(self.last_event)
+        FeedPosition::new(self.last_event)
     }
 
     /// Sends an event when there is room in the queue, without a time limit. Until then, the feed

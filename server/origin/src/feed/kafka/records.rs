@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crc::{CRC_32_ISCSI, Crc};
 
-use super::wire::{Malformed, Reader};
+use super::wire::{Malformed, WireReader};
 
 /// The checksum of batches.
 const CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
@@ -58,7 +58,7 @@ pub(super) struct Record<'b> {
 pub(super) fn batches(bytes: &[u8]) -> impl Iterator<Item = Batch> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
-        let mut reader = Reader::new(rest);
+        let mut reader = WireReader::new(rest);
         let first = reader.int64().ok()?;
         let length = usize::try_from(reader.int32().ok()?).unwrap_or(0);
         let body = reader.take(length).ok()?;
@@ -73,7 +73,7 @@ pub(super) fn batches(bytes: &[u8]) -> impl Iterator<Item = Batch> {
 
 impl Batch {
     fn read(first: i64, body: &[u8]) -> Result<Batch, Malformed> {
-        let mut reader = Reader::new(body);
+        let mut reader = WireReader::new(body);
         let _leader_epoch = reader.int32()?;
         if reader.int8()? != FORMAT {
             return Err(Malformed);
@@ -107,7 +107,7 @@ impl Batch {
             Content::Records(count, bytes) => (*count, bytes.as_slice()),
             Content::Control | Content::Unreadable(_) => (0, &[][..]),
         };
-        let mut reader = Reader::new(bytes);
+        let mut reader = WireReader::new(bytes);
         let mut has_failed = false;
         (0..count).map_while(move |_| {
             let read = (!has_failed).then(|| Record::read(self.first, &mut reader))?;
@@ -118,8 +118,8 @@ impl Batch {
 }
 
 impl<'b> Record<'b> {
-    fn read(first: i64, batch: &mut Reader<'b>) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(batch.varint_bytes()?.ok_or(Malformed)?);
+    fn read(first: i64, batch: &mut WireReader<'b>) -> Result<Self, Malformed> {
+        let mut reader = WireReader::new(batch.varint_bytes()?.ok_or(Malformed)?);
         let _attributes = reader.int8()?;
         let _time = reader.varint()?;
         let offset = first.saturating_add(reader.varint()?);
@@ -157,7 +157,7 @@ fn decompress_snappy(bytes: &[u8]) -> Result<Vec<u8>, &'static str> {
     if !bytes.starts_with(SNAPPY_OF_JAVA) {
         return decompress_snappy_block(bytes, LARGEST_BATCH);
     }
-    let mut reader = Reader::new(bytes.get(SNAPPY_HEAD..).unwrap_or_default());
+    let mut reader = WireReader::new(bytes.get(SNAPPY_HEAD..).unwrap_or_default());
     let mut out = Vec::new();
     while reader.left() > 0 {
         let block = reader.blob().map_err(|_| "it ends too early")?;

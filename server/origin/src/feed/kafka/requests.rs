@@ -7,7 +7,7 @@ mod partitions;
 
 use std::collections::BTreeMap;
 
-use super::wire::{Malformed, Reader, Writer};
+use super::wire::{Malformed, WireReader, WireWriter};
 #[cfg(test)]
 pub(super) use metadata::PartitionMetadata;
 pub(super) use metadata::{Metadata, MetadataRequest, TopicMetadata};
@@ -35,9 +35,9 @@ pub(super) trait Request {
     /// True if the later version is compact: see the module `wire`.
     const IS_LATER_COMPACT: bool = false;
 
-    fn write(&self, writer: &mut Writer, is_later: bool);
+    fn write(&self, writer: &mut WireWriter, is_later: bool);
 
-    fn read(reader: &mut Reader<'_>, is_later: bool) -> Result<Self::Response, Malformed>;
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, Malformed>;
 }
 
 /// Asks which kinds of requests the broker supports.
@@ -55,9 +55,9 @@ impl Request for ApiVersions {
     const KEY: i16 = 18;
     const VERSION: i16 = 0;
 
-    fn write(&self, _: &mut Writer, _: bool) {}
+    fn write(&self, _: &mut WireWriter, _: bool) {}
 
-    fn read(reader: &mut Reader<'_>, _: bool) -> Result<SupportedVersions, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<SupportedVersions, Malformed> {
         let error = reader.int16()?;
         let highest = reader.list(|reader| {
             let key = reader.int16()?;
@@ -83,12 +83,12 @@ impl Request for SaslHandshake {
     const KEY: i16 = 17;
     const VERSION: i16 = 1;
 
-    fn write(&self, writer: &mut Writer, _: bool) {
+    fn write(&self, writer: &mut WireWriter, _: bool) {
         writer.text(self.0);
     }
 
-    fn read(reader: &mut Reader<'_>, _: bool) -> Result<Mechanisms, Malformed> {
-        Ok(Mechanisms { error: reader.int16()?, names: reader.list(Reader::text)? })
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Mechanisms, Malformed> {
+        Ok(Mechanisms { error: reader.int16()?, names: reader.list(WireReader::text)? })
     }
 }
 
@@ -111,11 +111,11 @@ impl Request for SaslAuthenticate {
     /// Since Kafka 2.2. The response has the lifetime of the session.
     const LATER_VERSION: i16 = 1;
 
-    fn write(&self, writer: &mut Writer, _: bool) {
+    fn write(&self, writer: &mut WireWriter, _: bool) {
         writer.blob(&self.0);
     }
 
-    fn read(reader: &mut Reader<'_>, is_later: bool) -> Result<SaslResponse, Malformed> {
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<SaslResponse, Malformed> {
         let (error, problem, bytes) = (reader.int16()?, reader.text()?, reader.blob()?.to_vec());
         Ok(SaslResponse { error, problem, bytes, lifetime: if is_later { reader.int64()? } else { 0 } })
     }
@@ -155,14 +155,14 @@ mod tests {
     proptest! {
         #[test]
         fn any_response_is_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200), is_later: bool) {
-            let _ = ApiVersions::read(&mut Reader::new(&bytes), is_later);
-            let _ = MetadataRequest::read(&mut Reader::new(&bytes), false);
-            let _ = MetadataRequest::read(&mut Reader::compact(&bytes), true);
-            let _ = ListOffsets::read(&mut Reader::new(&bytes), is_later);
-            let _ = EndOfEpoch::read(&mut Reader::new(&bytes), is_later);
-            let _ = Fetch::read(&mut Reader::new(&bytes), is_later);
-            let _ = SaslHandshake::read(&mut Reader::new(&bytes), is_later);
-            let _ = SaslAuthenticate::read(&mut Reader::new(&bytes), is_later);
+            let _ = ApiVersions::read(&mut WireReader::new(&bytes), is_later);
+            let _ = MetadataRequest::read(&mut WireReader::new(&bytes), false);
+            let _ = MetadataRequest::read(&mut WireReader::compact(&bytes), true);
+            let _ = ListOffsets::read(&mut WireReader::new(&bytes), is_later);
+            let _ = EndOfEpoch::read(&mut WireReader::new(&bytes), is_later);
+            let _ = Fetch::read(&mut WireReader::new(&bytes), is_later);
+            let _ = SaslHandshake::read(&mut WireReader::new(&bytes), is_later);
+            let _ = SaslAuthenticate::read(&mut WireReader::new(&bytes), is_later);
         }
     }
 }

@@ -11,18 +11,18 @@ pub(super) struct Malformed;
 
 /// Reads a response. Memory grows with the received bytes, and not with announced lengths.
 #[derive(Debug, Clone)]
-pub(super) struct Reader<'b> {
+pub(super) struct WireReader<'b> {
     bytes: &'b [u8],
     is_compact: bool,
 }
 
-impl<'b> Reader<'b> {
+impl<'b> WireReader<'b> {
     pub(super) fn new(bytes: &'b [u8]) -> Self {
-        Reader { bytes, is_compact: false }
+        WireReader { bytes, is_compact: false }
     }
 
     pub(super) fn compact(bytes: &'b [u8]) -> Self {
-        Reader { bytes, is_compact: true }
+        WireReader { bytes, is_compact: true }
     }
 
     pub(super) fn left(&self) -> usize {
@@ -135,12 +135,12 @@ impl<'b> Reader<'b> {
 
 /// Writes a request.
 #[derive(Debug, Default)]
-pub(super) struct Writer {
+pub(super) struct WireWriter {
     pub(super) bytes: Vec<u8>,
     pub(super) is_compact: bool,
 }
 
-impl Writer {
+impl WireWriter {
     pub(super) fn int8(&mut self, number: i8) -> &mut Self {
         self.put(&number.to_be_bytes())
     }
@@ -207,26 +207,26 @@ mod tests {
 
     #[test]
     fn an_impossible_length_takes_no_memory() {
-        assert_eq!(Reader::new(&[0x7f, 0xff, 0xff, 0xff]).count(), Err(Malformed));
-        assert_eq!(Reader::compact(&[0xff, 0xff, 0xff, 0xff, 0x7f]).count(), Err(Malformed));
-        assert_eq!(Reader::compact(&[0xff; 12]).unsigned_varint(), Err(Malformed));
-        assert_eq!(Reader::new(&[0xff, 0xff]).text(), Ok(String::new()), "null");
-        assert_eq!(Reader::new(&[0, 3, b'a']).text(), Err(Malformed));
+        assert_eq!(WireReader::new(&[0x7f, 0xff, 0xff, 0xff]).count(), Err(Malformed));
+        assert_eq!(WireReader::compact(&[0xff, 0xff, 0xff, 0xff, 0x7f]).count(), Err(Malformed));
+        assert_eq!(WireReader::compact(&[0xff; 12]).unsigned_varint(), Err(Malformed));
+        assert_eq!(WireReader::new(&[0xff, 0xff]).text(), Ok(String::new()), "null");
+        assert_eq!(WireReader::new(&[0, 3, b'a']).text(), Err(Malformed));
     }
 
     #[test]
     fn varints_have_their_sign_in_the_lowest_bit() {
         for (bytes, number) in [(&[0_u8][..], 0), (&[1], -1), (&[2], 1), (&[0x80, 0x01], 64), (&[0xff, 0x01], -128)] {
-            assert_eq!(Reader::new(bytes).varint(), Ok(number));
+            assert_eq!(WireReader::new(bytes).varint(), Ok(number));
         }
     }
 
     proptest! {
         #[test]
         fn written_values_are_read_back(is_compact: bool, text in "[a-z]{0,200}", count in 0_usize..50, number: i64) {
-            let mut writer = Writer { is_compact, ..Writer::default() };
+            let mut writer = WireWriter { is_compact, ..WireWriter::default() };
             writer.text(&text).count(count).int64(number).tags().put(&[7; 50]);
-            let mut reader = Reader { bytes: &writer.bytes, is_compact };
+            let mut reader = WireReader { bytes: &writer.bytes, is_compact };
             prop_assert_eq!(reader.text(), Ok(text));
             prop_assert_eq!(reader.count(), Ok(count));
             prop_assert_eq!(reader.int64(), Ok(number));

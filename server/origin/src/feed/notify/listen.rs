@@ -15,7 +15,7 @@ use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::catalog_watch::CatalogWatch;
-use crate::feed::change::{Change, FeedEvent, FeedMemory, Gap, Gathered, Position};
+use crate::feed::change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, Gathered};
 use crate::feed::footprint;
 use crate::feed::history::Run;
 use crate::feed::log_once::LogOnce;
@@ -32,7 +32,7 @@ use crate::postgres::session_error;
 use crate::session::SessionError;
 use crate::snapshot::{Snapshot, Xid};
 
-/// The largest size of [`Reader::tables`]. There is a limit because every user of the database may
+/// The largest size of [`PayloadMapper::tables`]. There is a limit because every user of the database may
 /// send notifications with any names.
 const MAX_KINDS: usize = 10_000;
 
@@ -53,7 +53,7 @@ struct Listening {
     /// A [`Gap`] reports that changes may have been missed. These are the transactions that were
     /// open at that report. When all of them have ended, the gap is reported again.
     settling: Option<Settling>,
-    reader: Reader,
+    reader: PayloadMapper,
     collected: Collected,
     /// The last value of [`Probed::is_crowded`].
     is_crowded: bool,
@@ -73,7 +73,7 @@ struct AwaitedBarrier {
 }
 
 /// Maps notifications to keys.
-struct Reader {
+struct PayloadMapper {
     mapping: Mapping,
     facts: Facts,
     tables: HashMap<(String, String, Vec<String>), BoundRelation>,
@@ -113,7 +113,7 @@ impl Source for Listener {
         let settling = self.report_missed(&mut control, &survey, "the feed starts to listen", None).await?;
         let watch_every = self.outlet.config.watch_every;
         let (catalog, pace) = (CatalogWatch::new(&survey, watch_every), Pace::default());
-        let reader = Reader::new(&survey);
+        let reader = PayloadMapper::new(&survey);
         self.outlet.follows();
         let (collected, last_received) = (Collected::default(), Instant::now());
         let listening = Listening {
@@ -310,12 +310,12 @@ impl Listener {
             return Ok(());
         }
         self.last_event += 1;
-        let position = Position::new(self.last_event);
+        let position = FeedPosition::new(self.last_event);
         let affected = collected.gathered.take();
         self.outlet.health.count(&affected);
         count(&self.outlet.health.counters.transactions);
         self.outlet.health.update(|status| status.read = position);
-        let change = Change { xid: collected.xid, committed_at: None, affected, position: Some(position) };
+        let change = FeedChange { xid: collected.xid, committed_at: None, affected, position: Some(position) };
         self.send_event(change.weight(), FeedEvent::Change(change)).await
     }
 
@@ -416,16 +416,16 @@ struct Collected {
     gathered: Gathered,
 }
 
-impl Reader {
+impl PayloadMapper {
     fn new(survey: &Survey) -> Self {
         let (mapping, facts) = (survey.mapping.clone(), survey.facts.clone());
-        Reader { mapping, facts, tables: HashMap::new(), logged: LogOnce::default() }
+        PayloadMapper { mapping, facts, tables: HashMap::new(), logged: LogOnce::default() }
     }
 
     /// Applies new rules and facts.
     fn map(&mut self, survey: &Survey) {
         let logged = std::mem::take(&mut self.logged);
-        *self = Reader { logged, ..Reader::new(survey) };
+        *self = PayloadMapper { logged, ..PayloadMapper::new(survey) };
     }
 
     fn take(&mut self, read: &Payload, collected: &mut Collected, outlet: &Outlet) -> Result<(), String> {

@@ -11,7 +11,7 @@ use sqlx::postgres::PgConnection;
 
 use super::follow::Follower;
 use super::pump::Stream;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::feed::outlet::End;
 use crate::feed::server_state::snapshot_of;
 use crate::feed::settling::Settling;
@@ -32,7 +32,7 @@ const END_OF_LOG: &str = "
 pub(super) struct AwaitedBarrier {
     pub(super) number: u64,
     /// The position that the stream must reach.
-    pub(super) behind: Position,
+    pub(super) behind: FeedPosition,
     pub(super) refusal: Option<SessionError>,
 }
 
@@ -43,7 +43,8 @@ impl Follower {
             Ok(found) => found,
             // For example, the role may not call a function. The feed itself still works.
             Err(refusal @ SessionError::Statement { .. }) => {
-                stream.barrier = Some(AwaitedBarrier { number, behind: Position::default(), refusal: Some(refusal) });
+                stream.barrier =
+                    Some(AwaitedBarrier { number, behind: FeedPosition::default(), refusal: Some(refusal) });
                 return Ok(());
             }
             Err(error) => return Err(error.into()),
@@ -57,7 +58,7 @@ impl Follower {
     }
 }
 
-async fn ask(control: &mut PgConnection) -> Result<(Snapshot, Position), SessionError> {
+async fn ask(control: &mut PgConnection) -> Result<(Snapshot, FeedPosition), SessionError> {
     let row = sqlx::query(END_OF_LOG).fetch_one(control).await.map_err(session_error)?;
     let position: &str = row.try_get(1).map_err(session_error)?;
     let no_position = |_| SessionError::unfit(format!("`{position}` is no position in the log"), "");

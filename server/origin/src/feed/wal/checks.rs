@@ -11,7 +11,7 @@ use super::pump::Stream;
 use super::server::Watched;
 use super::slot::Slot;
 use crate::feed::catalog_watch::CatalogWatch;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::feed::outlet::{End, FURTHER_TABLES, connection_prefix, is_wanted};
 use crate::feed::server_state::{self, ServerState};
 use crate::feed::settling::Settling;
@@ -43,7 +43,7 @@ pub(super) struct Checks {
     catalog: CatalogWatch,
     watched: Watched,
     /// The position that the stream had reached. `None` before the first check.
-    read: Option<Position>,
+    read: Option<FeedPosition>,
     at: Instant,
     has_writers: bool,
     /// The number of checks in a row at which the server had log that it did not send.
@@ -58,7 +58,7 @@ impl Checks {
         Checks { catalog, watched, read: None, at, has_writers: false, withheld: 0, advanced: (at, Duration::ZERO) }
     }
 
-    pub(super) fn end_of_log(&self) -> Position {
+    pub(super) fn end_of_log(&self) -> FeedPosition {
         self.watched.end
     }
 }
@@ -173,7 +173,7 @@ impl Follower {
         Ok(())
     }
 
-    fn is_advance_due(&self, stream: &Stream, reported: Position) -> bool {
+    fn is_advance_due(&self, stream: &Stream, reported: FeedPosition) -> bool {
         let Checks { watched, advanced: (at, pause), .. } = &stream.checks;
         let (step, limit) = (reported.at().saturating_sub(watched.confirmed.at()), self.outlet.config.max_retained);
         let is_worth = step >= ADVANCE_BY || (step > 0 && at.elapsed() >= ADVANCE_EVERY);

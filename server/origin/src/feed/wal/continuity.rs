@@ -13,7 +13,7 @@ use sqlx::postgres::PgConnection;
 use super::follow::Follower;
 use super::server::Watched;
 use super::slot::Slot;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::feed::history::Run;
 use crate::feed::outlet::{End, FURTHER_TABLES};
 use crate::feed::tables::Survey;
@@ -37,10 +37,10 @@ pub(super) struct Missed {
 /// The positions that this feed leader has seen in the server's present run.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    end: Position,
-    confirmed: Position,
+    end: FeedPosition,
+    confirmed: FeedPosition,
     /// The end of the log, if the server has ended the stream by a clean shutdown.
-    pub(super) shut_down_at: Option<Position>,
+    pub(super) shut_down_at: Option<FeedPosition>,
 }
 
 impl Follower {
@@ -107,13 +107,13 @@ impl Follower {
             true => None,
             false => self.branching(&watched.timeline).await,
         };
-        let is_at_end = |began: Position| (end.at()..=end.at() + WRITTEN_AT_SHUTDOWN).contains(&began.at());
+        let is_at_end = |began: FeedPosition| (end.at()..=end.at() + WRITTEN_AT_SHUTDOWN).contains(&began.at());
         run.database == former.database && began.is_some_and(is_at_end)
     }
 
     /// The position at which `timeline` branches off the feed's former timeline. `None` if it does
     /// not, or if the server refuses the question.
-    async fn branching(&self, timeline: &str) -> Option<Position> {
+    async fn branching(&self, timeline: &str) -> Option<FeedPosition> {
         let number = |digits: &str| u32::from_str_radix(digits, 16).ok();
         let (command, former) = (format!("TIMELINE_HISTORY {}", number(timeline)?), number(&self.memory.timeline)?);
         let mut session = self.open_session().await.ok()?;
@@ -168,7 +168,7 @@ impl From<&str> for Missed {
 /// The position of the server's last checkpoint, if it was written at a shutdown. Only such a
 /// checkpoint has no log between its start and its record. `None` also if the server refuses the
 /// question.
-async fn shutdown_checkpoint(control: &mut PgConnection) -> Option<Position> {
+async fn shutdown_checkpoint(control: &mut PgConnection) -> Option<FeedPosition> {
     let sql = "SELECT checkpoint_lsn::text FROM pg_catalog.pg_control_checkpoint() WHERE checkpoint_lsn = redo_lsn";
     let row = sqlx::query(sql).fetch_optional(control).await.ok()??;
     row.try_get::<&str, _>(0).ok()?.parse().ok()
@@ -176,7 +176,7 @@ async fn shutdown_checkpoint(control: &mut PgConnection) -> Option<Position> {
 
 /// Reads the last line of a timeline's history file: the timeline before it, and the position at
 /// which that one ended. `None` unless that timeline is `former`.
-fn last_branching(history: &str, former: u32) -> Option<Position> {
+fn last_branching(history: &str, former: u32) -> Option<FeedPosition> {
     let mut fields = history.lines().rfind(|line| !line.trim().is_empty())?.split_whitespace();
     (fields.next()?.parse() == Ok(former)).then(|| fields.next()?.parse().ok())?
 }
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn only_the_direct_successor_of_a_timeline_branches_off_it() {
         let history = "1\t0/3000158\tno recovery target specified\n\n2\t0/50000A0\tno recovery target specified\n";
-        assert_eq!(last_branching(history, 2), Some(Position::new(0x500_00a0)));
+        assert_eq!(last_branching(history, 2), Some(FeedPosition::new(0x500_00a0)));
         assert_eq!((last_branching(history, 1), last_branching("", 1)), (None, None));
     }
 }

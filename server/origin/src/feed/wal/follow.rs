@@ -22,7 +22,7 @@ use super::transaction::Transactions;
 use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
-use crate::feed::change::{FeedMemory, Gap, Position};
+use crate::feed::change::{FeedMemory, FeedPosition, Gap};
 use crate::feed::outlet::{End, Outlet, connection_prefix, is_wanted};
 use crate::feed::settling::Settling;
 use crate::feed::tables::Survey;
@@ -46,8 +46,8 @@ pub(super) struct Follower {
     pub(super) outlet: Outlet,
     pub(super) memory: FeedMemory,
     /// The position that was last reported to the server for the current slot.
-    pub(super) reported: Option<Position>,
-    /// How often the feed has begun anew since its first stream began. Each [`Position`] that the
+    pub(super) reported: Option<FeedPosition>,
+    /// How often the feed has begun anew since its first stream began. Each [`FeedPosition`] that the
     /// feed sends contains it, because byte offsets may be lower after the database has gone back
     /// in time.
     pub(super) era: u32,
@@ -107,7 +107,7 @@ impl Source for Follower {
         if let Some(missed) = self.missed.take() {
             self.report_missed(&survey, snapshot, missed);
         }
-        let session = self.start_stream(&mut control, Position::default()).await?;
+        let session = self.start_stream(&mut control, FeedPosition::default()).await?;
         let confirmed = self.start_position(&mut control).await?;
         let checks = Checks::new(&survey, watched, self.outlet.config.watch_every);
         transactions.map(survey.mapping, survey.facts);
@@ -243,7 +243,7 @@ impl Follower {
     pub(super) async fn start_stream(
         &self,
         control: &mut PgConnection,
-        from: Position,
+        from: FeedPosition,
     ) -> Result<ReplicationSession, End> {
         let mut session = self.open_session().await?;
         self.take_over(control).await?;
@@ -273,7 +273,7 @@ impl Follower {
 
     /// The position at which the stream has started. Another reader can advance the slot until the
     /// stream uses it, so the check of [`Self::choose_slot`] is repeated here.
-    async fn start_position(&self, control: &mut PgConnection) -> Result<Position, End> {
+    async fn start_position(&self, control: &mut PgConnection) -> Result<FeedPosition, End> {
         let slot = Slot::look_up(control, &self.memory.slot).await?.ok_or_else(slot_dropped)?;
         match self.was_used_by_another_reader(&slot) {
             true => Err(End::Lost(ANOTHER_READER.to_owned())),

@@ -60,7 +60,7 @@ const IN_IDENTITY: u8 = 1;
 impl<'m> Message<'m> {
     /// Reads one message.
     pub(crate) fn read(bytes: &'m [u8]) -> Result<Self, MessageError> {
-        let mut reader = Reader { rest: bytes };
+        let mut reader = MessageReader { rest: bytes };
         let message = match reader.byte()? {
             b'B' => {
                 let _final = reader.u64()?;
@@ -102,11 +102,11 @@ impl<'m> Message<'m> {
     }
 }
 
-struct Reader<'m> {
+struct MessageReader<'m> {
     rest: &'m [u8],
 }
 
-impl<'m> Reader<'m> {
+impl<'m> MessageReader<'m> {
     fn relation(&mut self) -> Result<Relation, MessageError> {
         let (schema, name) = (self.name()?, self.name()?);
         let _identity = self.byte()?;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 
 /// The largest number of unconfirmed positions whose sending time is remembered. If there are more,
 /// [`Progress::unconfirmed_for`] can later return a time that is too short.
@@ -18,21 +18,21 @@ const MAX_AGES: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The last position that must be confirmed.
-    sent: Position,
+    sent: FeedPosition,
     /// The last position that needs no confirmation: the end of a transaction that changed no key,
     /// or the position in a keepalive message.
-    passed: Position,
-    confirmed: Position,
-    ages: VecDeque<(Position, Instant)>,
+    passed: FeedPosition,
+    confirmed: FeedPosition,
+    ages: VecDeque<(FeedPosition, Instant)>,
 }
 
 impl Progress {
     /// Starts at the confirmed position of the replication slot.
-    pub(super) fn from(confirmed: Position) -> Self {
+    pub(super) fn from(confirmed: FeedPosition) -> Self {
         Progress { sent: confirmed, confirmed, ..Progress::default() }
     }
 
-    pub(super) fn send(&mut self, position: Position, now: Instant) {
+    pub(super) fn send(&mut self, position: FeedPosition, now: Instant) {
         // From now on, `reported` ignores `passed`, because the new change is unconfirmed. So the
         // position that is reported now is stored in `confirmed`: the next one must not be lower.
         self.confirmed = self.reported();
@@ -42,11 +42,11 @@ impl Progress {
         }
     }
 
-    pub(super) fn pass(&mut self, position: Position) {
+    pub(super) fn pass(&mut self, position: FeedPosition) {
         self.passed = self.passed.max(position);
     }
 
-    pub(super) fn confirm(&mut self, position: Position) {
+    pub(super) fn confirm(&mut self, position: FeedPosition) {
         // A confirmation beyond the last sent position is limited to it.
         self.confirmed = self.confirmed.max(position.min(self.sent));
         while self.ages.front().is_some_and(|(sent, _)| *sent <= self.confirmed) {
@@ -55,12 +55,12 @@ impl Progress {
     }
 
     /// The position that is reported to the server. The server may drop all log before it.
-    pub(super) fn reported(&self) -> Position {
+    pub(super) fn reported(&self) -> FeedPosition {
         if self.confirmed >= self.sent { self.confirmed.max(self.passed) } else { self.confirmed }
     }
 
     /// The position up to which the feed has read.
-    pub(super) fn read(&self) -> Position {
+    pub(super) fn read(&self) -> FeedPosition {
         self.sent.max(self.passed)
     }
 
@@ -79,39 +79,39 @@ mod tests {
     #[test]
     fn a_transaction_without_keys_is_passed_after_all_earlier_ones_are_confirmed() {
         let now = Instant::now();
-        let mut progress = Progress::from(Position::new(10));
-        progress.pass(Position::new(20));
-        assert_eq!(progress.reported(), Position::new(20));
-        progress.send(Position::new(30), now);
-        progress.pass(Position::new(40));
-        assert_eq!((progress.reported(), progress.read()), (Position::new(20), Position::new(40)));
+        let mut progress = Progress::from(FeedPosition::new(10));
+        progress.pass(FeedPosition::new(20));
+        assert_eq!(progress.reported(), FeedPosition::new(20));
+        progress.send(FeedPosition::new(30), now);
+        progress.pass(FeedPosition::new(40));
+        assert_eq!((progress.reported(), progress.read()), (FeedPosition::new(20), FeedPosition::new(40)));
         assert_eq!(progress.unconfirmed_for(now + Duration::from_secs(3)), Duration::from_secs(3));
-        progress.confirm(Position::new(30));
-        assert_eq!(progress.reported(), Position::new(40));
+        progress.confirm(FeedPosition::new(30));
+        assert_eq!(progress.reported(), FeedPosition::new(40));
         assert_eq!(progress.unconfirmed_for(now + Duration::from_secs(3)), Duration::ZERO);
     }
 
     proptest! {
         #[test]
         fn the_reported_position_is_never_beyond_an_unconfirmed_change(steps in prop::collection::vec((0_u8..3, 1_u64..5), 0..60)) {
-            let mut progress = Progress::from(Position::new(1));
-            let (mut at, mut open, mut reported) = (1, std::collections::BTreeSet::new(), Position::new(1));
+            let mut progress = Progress::from(FeedPosition::new(1));
+            let (mut at, mut open, mut reported) = (1, std::collections::BTreeSet::new(), FeedPosition::new(1));
             for (step, by) in steps {
                 match step {
                     0 => {
                         at += by;
                         open.insert(at);
-                        progress.send(Position::new(at), Instant::now());
+                        progress.send(FeedPosition::new(at), Instant::now());
                     }
                     1 => {
                         at += by;
-                        progress.pass(Position::new(at));
+                        progress.pass(FeedPosition::new(at));
                     }
                     _ => {
                         // A confirmation may have any position, even one that was never sent.
                         let place = at / by;
                         open.retain(|sent| *sent > place);
-                        progress.confirm(Position::new(place));
+                        progress.confirm(FeedPosition::new(place));
                     }
                 }
                 if let Some(first) = open.first() {

@@ -12,7 +12,7 @@ use super::follow::Follower;
 use super::progress::Progress;
 use super::session::{Received, ReplicationSession};
 use super::transaction::{Output, Transactions};
-use crate::feed::change::{Change, FeedEvent, Gap, Position};
+use crate::feed::change::{FeedChange, FeedEvent, FeedPosition, Gap};
 use crate::feed::outlet::{End, Room};
 use crate::session::SessionError;
 
@@ -36,11 +36,11 @@ pub(super) struct Stream {
     pub(super) checks: Checks,
     pub(super) barrier: Option<AwaitedBarrier>,
     /// The end of the log when the stream started.
-    backlog_end: Position,
+    backlog_end: FeedPosition,
     /// True after the connection for queries has failed.
     is_ending: bool,
     /// A change that waits for room in the queue of events. Until it is sent, nothing is read.
-    pending: Option<Change>,
+    pending: Option<FeedChange>,
     /// The last time when a message arrived, or when the feed started to wait for one.
     last_received: Instant,
 }
@@ -165,7 +165,7 @@ impl Follower {
         // While a gap is unfinished, its last event has the checkpoint.
         let memory = (self.has_new_memory && self.settling.is_none()).then_some(0);
         let barrier = stream.has_reached_barrier().then_some(0);
-        gap.or_else(|| stream.pending.as_ref().map(Change::weight)).or(barrier).or(memory)
+        gap.or_else(|| stream.pending.as_ref().map(FeedChange::weight)).or(barrier).or(memory)
     }
 
     fn send(&mut self, room: Room, stream: &mut Stream) {
@@ -195,7 +195,7 @@ impl Follower {
                     }
                     self.outlet.note_delay(change.committed_at);
                     let position = change.position.map(|position| position.of_era(self.era));
-                    stream.pending = Some(Change { position, ..change });
+                    stream.pending = Some(FeedChange { position, ..change });
                 }
             },
             Received::Keepalive { until, wants_reply } => {

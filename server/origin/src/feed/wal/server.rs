@@ -4,7 +4,7 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use crate::config::fault::Fault;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 
@@ -18,12 +18,12 @@ pub(super) struct Watched {
     /// The server's timeline, as eight hexadecimal digits.
     pub(super) timeline: String,
     /// The end of the log.
-    pub(super) end: Position,
+    pub(super) end: FeedPosition,
     /// The start of the log that the server keeps for the slot. `None` if the slot or its log is
     /// lost.
-    pub(super) kept_from: Option<Position>,
+    pub(super) kept_from: Option<FeedPosition>,
     /// The slot's confirmed position.
-    pub(super) confirmed: Position,
+    pub(super) confirmed: FeedPosition,
     /// `synchronous_standby_names`: commits wait for the readers of the log that it names.
     standby_names: String,
     /// True if the server sends changes to the feed only after some standbys have received them
@@ -39,7 +39,7 @@ impl Watched {
                    LEFT JOIN pg_catalog.pg_replication_slots s ON s.slot_name = $1 AND s.wal_status <> 'lost'";
         let row = sqlx::query(sql).bind(slot).fetch_one(connection).await.map_err(session_error)?;
         let text = |column: usize| row.try_get::<Option<String>, _>(column).map_err(session_error);
-        let position = |text: Option<String>| text.and_then(|text| text.parse::<Position>().ok());
+        let position = |text: Option<String>| text.and_then(|text| text.parse::<FeedPosition>().ok());
         Ok(Watched {
             end: position(text(0)?).unwrap_or_default(),
             timeline: text(1)?.unwrap_or_default(),

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::connect::{Wire, broken};
 use crate::feed::address::Address;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::session::SessionError;
 
 /// The message that ends a session.
@@ -25,7 +25,7 @@ pub(super) enum Received {
     /// A message of the `pgoutput` plugin.
     Message(Bytes),
     /// A keepalive message. The server has sent all changes before `until`.
-    Keepalive { until: Position, wants_reply: bool },
+    Keepalive { until: FeedPosition, wants_reply: bool },
     /// The server shuts down cleanly, and has sent all of its log.
     Shutdown,
 }
@@ -37,7 +37,12 @@ impl ReplicationSession {
     }
 
     /// Starts the stream at `from`, or at the slot's confirmed position if that is later.
-    pub(super) async fn start(&mut self, slot: &str, publication: &str, from: Position) -> Result<(), SessionError> {
+    pub(super) async fn start(
+        &mut self,
+        slot: &str,
+        publication: &str,
+        from: FeedPosition,
+    ) -> Result<(), SessionError> {
         // Such a database can hold any bytes, and the server ends the stream at a text that is not
         // valid in the client's encoding.
         if self.query("SHOW server_encoding").await? == "SQL_ASCII" {
@@ -75,9 +80,10 @@ impl ReplicationSession {
                 b'd' => {
                     return Ok(match parse_copy_data(message.payload).map_err(broken)? {
                         ReplicationCopyData::XLogData { data, .. } => Received::Message(data),
-                        ReplicationCopyData::KeepAlive { wal_end, reply_requested, .. } => {
-                            Received::Keepalive { until: Position::new(wal_end.as_u64()), wants_reply: reply_requested }
-                        }
+                        ReplicationCopyData::KeepAlive { wal_end, reply_requested, .. } => Received::Keepalive {
+                            until: FeedPosition::new(wal_end.as_u64()),
+                            wants_reply: reply_requested,
+                        },
                     });
                 }
                 b'C' => return Ok(Received::Shutdown),
@@ -92,8 +98,8 @@ impl ReplicationSession {
     /// synchronous standby.
     pub(super) async fn report(
         &mut self,
-        received: Position,
-        confirmed: Option<Position>,
+        received: FeedPosition,
+        confirmed: Option<FeedPosition>,
         wants_reply: bool,
     ) -> Result<(), SessionError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();

@@ -3,7 +3,7 @@
 use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
 
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 
@@ -13,7 +13,7 @@ const FIRST_WITH_FAILOVER: i32 = 170_000;
 /// A replication slot as the database describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::feed) struct Slot {
-    pub(super) confirmed: Position,
+    pub(super) confirmed: FeedPosition,
     /// The pid and the `application_name` of the connection that uses it.
     pub(super) active: Option<(i32, String)>,
     /// The reason why the feed cannot use it.
@@ -94,7 +94,7 @@ impl Slot {
     pub(super) async fn advance(
         connection: &mut PgConnection,
         name: &str,
-        position: Position,
+        position: FeedPosition,
     ) -> Result<(), SessionError> {
         let sql = "SELECT pg_catalog.pg_replication_slot_advance(slot_name, $2::text::pg_lsn) \
                    FROM pg_catalog.pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn < $2::text::pg_lsn";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::pgoutput::{Message, MessageError, RELATION};
-use crate::feed::change::{Change, Gathered, Position};
+use crate::feed::change::{FeedChange, FeedPosition, Gathered};
 use crate::feed::log_once::LogOnce;
 use crate::feed::mapping::{BoundRelation, Facts, Mapping, Relation, RowChange, WrongWidth};
 use crate::feed::status::{Health, add, count};
@@ -58,9 +58,9 @@ pub(crate) enum Output {
     /// Nothing to send yet.
     Nothing,
     /// An event to send.
-    Change(Change),
+    Change(FeedChange),
     /// The end of a transaction that changed no key.
-    Passed(Position),
+    Passed(FeedPosition),
 }
 
 /// The reason why a message cannot be read.
@@ -132,7 +132,7 @@ impl Transactions {
     fn understand(&mut self, message: Message<'_>) -> Result<Output, Unreadable> {
         match message {
             Message::Begin { committed_micros, xid } => self.begin(committed_micros, xid),
-            Message::Commit { end } => return Ok(self.commit(Position::new(end))),
+            Message::Commit { end } => return Ok(self.commit(FeedPosition::new(end))),
             Message::Relation { oid, relation } => {
                 let bound = self.mapping.bind(&relation, &self.facts);
                 self.has_altered_table |= self.tables.get(&oid).is_some_and(|known| known.relation != relation);
@@ -222,7 +222,7 @@ impl Transactions {
         }
     }
 
-    fn commit(&mut self, end: Position) -> Output {
+    fn commit(&mut self, end: FeedPosition) -> Output {
         let is_begun = self.open.as_ref().is_some_and(|open| open.is_begun);
         let taken = match is_begun || !self.gathered.is_empty() {
             true => Output::Change(self.part(Some(end))),
@@ -233,7 +233,7 @@ impl Transactions {
         taken
     }
 
-    fn part(&mut self, position: Option<Position>) -> Change {
+    fn part(&mut self, position: Option<FeedPosition>) -> FeedChange {
         let affected = self.gathered.take();
         let open = self.open.get_or_insert_default();
         open.is_begun = true;
@@ -241,7 +241,7 @@ impl Transactions {
         if position.is_some() {
             count(&self.health.counters.transactions);
         }
-        Change { xid: open.xid, committed_at: open.committed_at, affected, position }
+        FeedChange { xid: open.xid, committed_at: open.committed_at, affected, position }
     }
 }
 

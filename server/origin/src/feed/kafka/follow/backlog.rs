@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::Follower;
 use crate::config::fault::Fault;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::feed::kafka::lag::Lag;
 use crate::feed::status::Health;
 use crate::postgres::session_error;
@@ -29,7 +29,7 @@ const CHANGED_ROWS: &str = "
 pub(super) async fn show_lag(
     lag: Arc<Mutex<Lag>>,
     health: Arc<Health>,
-    confirmed: watch::Receiver<Position>,
+    confirmed: watch::Receiver<FeedPosition>,
 ) -> Infallible {
     loop {
         tokio::time::sleep(SHOW_EVERY).await;

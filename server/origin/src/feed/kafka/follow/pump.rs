@@ -10,7 +10,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::Follower;
 use crate::feed::catalog_watch::CatalogWatch;
-use crate::feed::change::{Change, FeedEvent, Gap, Gathered};
+use crate::feed::change::{FeedChange, FeedEvent, Gap, Gathered};
 use crate::feed::kafka::attach::{PartitionReader, Responses};
 use crate::feed::kafka::message::{Message, NamedXid, Op};
 use crate::feed::kafka::offsets::TopicPartition;
@@ -323,14 +323,15 @@ impl Follower {
             // The id may belong to another database. The first event has no id, so it removes the
             // entries of these keys in any case. If the id belongs to this database, the second
             // event ensures that a load is not stored if it does not see the transaction.
-            self.send_change(Change { xid: None, committed_at, affected: affected.clone(), position: None }).await?;
+            self.send_change(FeedChange { xid: None, committed_at, affected: affected.clone(), position: None })
+                .await?;
         }
         let position = self.next_position();
         self.outlet.health.update(|status| status.read = position);
-        self.send_change(Change { xid, committed_at, affected, position: Some(position) }).await
+        self.send_change(FeedChange { xid, committed_at, affected, position: Some(position) }).await
     }
 
-    async fn send_change(&self, change: Change) -> Result<(), End> {
+    async fn send_change(&self, change: FeedChange) -> Result<(), End> {
         self.send_event(change.weight(), FeedEvent::Change(change)).await
     }
 

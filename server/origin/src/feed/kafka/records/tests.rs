@@ -3,7 +3,7 @@ use std::io::Write as _;
 use proptest::prelude::*;
 
 use super::*;
-use crate::feed::kafka::wire::Writer;
+use crate::feed::kafka::wire::WireWriter;
 
 /// Records as a producer writes them. `None` is a message without a value.
 fn records(values: &[Option<&[u8]>]) -> Vec<u8> {
@@ -33,7 +33,7 @@ fn records(values: &[Option<&[u8]>]) -> Vec<u8> {
 }
 
 fn batch(first: i64, attributes: i16, last_delta: i32, count: i32, records: &[u8]) -> Vec<u8> {
-    let mut checked = Writer::default();
+    let mut checked = WireWriter::default();
     checked
         .int16(attributes)
         .int32(last_delta)
@@ -44,7 +44,7 @@ fn batch(first: i64, attributes: i16, last_delta: i32, count: i32, records: &[u8
         .int32(-1)
         .int32(count)
         .put(records);
-    let mut batch = Writer::default();
+    let mut batch = WireWriter::default();
     batch.int64(first).int32(checked.bytes.len() as i32 + 9).int32(0).int8(FORMAT);
     batch.int32(CHECKSUM.checksum(&checked.bytes) as i32).put(&checked.bytes);
     batch.bytes

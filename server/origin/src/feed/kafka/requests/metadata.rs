@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{NO_EPOCH, Request};
-use crate::feed::kafka::wire::{Malformed, Reader, Writer};
+use crate::feed::kafka::wire::{Malformed, WireReader, WireWriter};
 
 /// A broker's description of the Kafka cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Request for MetadataRequest<'_> {
     const LATER_VERSION: i16 = 12;
     const IS_LATER_COMPACT: bool = true;
 
-    fn write(&self, writer: &mut Writer, has_ids: bool) {
+    fn write(&self, writer: &mut WireWriter, has_ids: bool) {
         writer.count(self.0.len());
         for topic in self.0 {
             writer.put(if has_ids { &[0; 16] } else { &[] }).text(topic).tags();
@@ -56,7 +56,7 @@ impl Request for MetadataRequest<'_> {
         }
     }
 
-    fn read(reader: &mut Reader<'_>, has_ids: bool) -> Result<Metadata, Malformed> {
+    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<Metadata, Malformed> {
         let _throttled = reader.int32()?;
         let brokers = reader.list(|reader| {
             let (number, host, port) = (reader.int32()?, reader.text()?, reader.int32()?);
@@ -72,7 +72,7 @@ impl Request for MetadataRequest<'_> {
 }
 
 impl TopicMetadata {
-    fn read(reader: &mut Reader<'_>, has_ids: bool) -> Result<TopicMetadata, Malformed> {
+    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<TopicMetadata, Malformed> {
         let (error, name) = (reader.int16()?, reader.text()?);
         let id = if has_ids { reader.take(16)? } else { &[] };
         let id = if id.iter().all(|byte| *byte == 0) { String::new() } else { hex(id) };
@@ -83,7 +83,7 @@ impl TopicMetadata {
             // Skips the lists of all replicas, of replicas in sync and, with ids, of offline
             // replicas.
             for _ in 0..if has_ids { 3 } else { 2 } {
-                reader.list(Reader::int32)?;
+                reader.list(WireReader::int32)?;
             }
             reader.tags()?;
             Ok(PartitionMetadata { number, leader, epoch })
@@ -106,10 +106,10 @@ mod tests {
 
     #[test]
     fn metadata_is_read_with_and_without_topic_ids() {
-        let mut plain = Writer::default();
+        let mut plain = WireWriter::default();
         plain.int32(0).count(1).int32(4).text("b").int32(9092).text("rack").text("c").int32(4);
         plain.count(1).int16(0).text("t").int8(0).count(1).int16(0).int32(2).int32(4).count(1).int32(4).count(0);
-        let mut with_ids = Writer { is_compact: true, ..Writer::default() };
+        let mut with_ids = WireWriter { is_compact: true, ..WireWriter::default() };
         with_ids.int32(0).count(1).int32(4).text("b").int32(9092).text("").tags().text("c").int32(4);
         with_ids.count(1).int16(0).text("t").put(&[0xab; 16]).int8(0);
         with_ids
@@ -130,7 +130,7 @@ mod tests {
             let topic = TopicMetadata { error: 0, name: "t".into(), id: id.into(), partitions };
             Metadata { brokers: BTreeMap::from([(4, ("b".to_owned(), 9092))]), topics: vec![topic] }
         };
-        assert_eq!(MetadataRequest::read(&mut Reader::new(&plain.bytes), false), Ok(of("", NO_EPOCH)));
-        assert_eq!(MetadataRequest::read(&mut Reader::compact(&with_ids.bytes), true), Ok(of(&"ab".repeat(16), 7)));
+        assert_eq!(MetadataRequest::read(&mut WireReader::new(&plain.bytes), false), Ok(of("", NO_EPOCH)));
+        assert_eq!(MetadataRequest::read(&mut WireReader::compact(&with_ids.bytes), true), Ok(of(&"ab".repeat(16), 7)));
     }
 }

@@ -1,7 +1,7 @@
 //! The requests for the offsets and the messages of partitions.
 
 use super::Request;
-use crate::feed::kafka::wire::{Malformed, Reader, Writer};
+use crate::feed::kafka::wire::{Malformed, WireReader, WireWriter};
 
 /// Consumers send this number in place of a replica's id.
 const CONSUMER: i32 = -1;
@@ -35,13 +35,13 @@ impl Request for ListOffsets<'_> {
     const KEY: i16 = 2;
     const VERSION: i16 = 1;
 
-    fn write(&self, writer: &mut Writer, _: bool) {
+    fn write(&self, writer: &mut WireWriter, _: bool) {
         write_by_topic(writer.int32(CONSUMER), self.partitions, |writer, partition| {
             writer.int32(*partition).int64(self.at);
         });
     }
 
-    fn read(reader: &mut Reader<'_>, _: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, Malformed> {
         by_topic(reader, |reader| {
             let (partition, error) = (reader.int32()?, reader.int16()?);
             let _time = reader.int64()?;
@@ -60,13 +60,13 @@ impl Request for EndOfEpoch<'_> {
     const KEY: i16 = 23;
     const VERSION: i16 = 3;
 
-    fn write(&self, writer: &mut Writer, _: bool) {
+    fn write(&self, writer: &mut WireWriter, _: bool) {
         write_by_topic(writer.int32(CONSUMER), self.0, |writer, (partition, present, asked)| {
             writer.int32(*partition).int32(*present).int32(*asked);
         });
     }
 
-    fn read(reader: &mut Reader<'_>, _: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, Malformed> {
         let _throttled = reader.int32()?;
         by_topic(reader, |reader| {
             let (error, partition, _epoch) = (reader.int16()?, reader.int32()?, reader.int32()?);
@@ -113,7 +113,7 @@ impl Request for Fetch<'_> {
     /// with zstd.
     const LATER_VERSION: i16 = 10;
 
-    fn write(&self, writer: &mut Writer, is_later: bool) {
+    fn write(&self, writer: &mut WireWriter, is_later: bool) {
         // Asks for at least one byte. The response includes messages of producers' open
         // transactions, because the database has already committed the changes that they report.
         writer.int32(CONSUMER).int32(self.max_wait).int32(1).int32(self.max_bytes).int8(0);
@@ -136,7 +136,7 @@ impl Request for Fetch<'_> {
         }
     }
 
-    fn read(reader: &mut Reader<'_>, is_later: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, Malformed> {
         let _throttled = reader.int32()?;
         if is_later {
             let (error, _session) = (reader.int16()?, reader.int32()?);
@@ -157,7 +157,7 @@ impl Request for Fetch<'_> {
     }
 }
 
-fn write_by_topic<T>(writer: &mut Writer, all: &ByTopic<T>, write: impl Fn(&mut Writer, &T)) {
+fn write_by_topic<T>(writer: &mut WireWriter, all: &ByTopic<T>, write: impl Fn(&mut WireWriter, &T)) {
     writer.count(all.len());
     for (topic, partitions) in all {
         writer.text(topic).count(partitions.len());
@@ -166,8 +166,8 @@ fn write_by_topic<T>(writer: &mut Writer, all: &ByTopic<T>, write: impl Fn(&mut 
 }
 
 fn by_topic<T>(
-    reader: &mut Reader<'_>,
-    mut read: impl FnMut(&mut Reader<'_>) -> Result<T, Malformed>,
+    reader: &mut WireReader<'_>,
+    mut read: impl FnMut(&mut WireReader<'_>) -> Result<T, Malformed>,
 ) -> Result<ByTopic<T>, Malformed> {
     reader.list(|reader| Ok((reader.text()?, reader.list(&mut read)?)))
 }

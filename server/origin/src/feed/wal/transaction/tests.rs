@@ -54,11 +54,11 @@ fn a_transaction_is_reported_at_its_end_with_its_full_id() {
     assert_eq!(taken(&mut transactions, [begin(999), insert(1, "7"), insert(1, "8"), insert(1, "7")]), []);
     assert!(transactions.is_open());
     let received = taken(&mut transactions, [commit(50)]);
-    let change = Change {
+    let change = FeedChange {
         xid: Some(Xid(EPOCH + 999)),
         committed_at: Some(SystemTime::UNIX_EPOCH + POSTGRES_EPOCH + Duration::from_secs(1)),
         affected: of_product(AffectedKeys::These(vec!["product:7".into(), "product:8".into()])),
-        position: Some(Position::new(50)),
+        position: Some(FeedPosition::new(50)),
     };
     assert_eq!(received, [Output::Change(change)]);
     assert!(!transactions.is_open());
@@ -69,8 +69,11 @@ fn a_transaction_is_reported_at_its_end_with_its_full_id() {
 #[test]
 fn a_transaction_without_keys_reports_only_its_position() {
     let (mut transactions, health) = transactions();
-    assert_eq!(taken(&mut transactions, [begin(1), insert(2, "7"), commit(60)]), [Output::Passed(Position::new(60))]);
-    assert_eq!(taken(&mut transactions, [begin(1), commit(61)]), [Output::Passed(Position::new(61))]);
+    assert_eq!(
+        taken(&mut transactions, [begin(1), insert(2, "7"), commit(60)]),
+        [Output::Passed(FeedPosition::new(60))]
+    );
+    assert_eq!(taken(&mut transactions, [begin(1), commit(61)]), [Output::Passed(FeedPosition::new(61))]);
     assert_eq!(health.status().counts.unmapped, 1);
 }
 
@@ -79,10 +82,10 @@ fn a_large_transaction_comes_in_parts_and_only_the_last_part_has_a_position() {
     let (mut transactions, _) = transactions();
     let rows = (0..2 * MAX_KEYS_OF_CHANGE).map(|id| insert(1, &id.to_string()));
     let received = taken(&mut transactions, std::iter::once(begin(5)).chain(rows).chain([commit(70)]));
-    let parts: Vec<(usize, Option<Position>)> = received
+    let parts: Vec<(usize, Option<FeedPosition>)> = received
         .iter()
         .map(|taken| match taken {
-            Output::Change(Change { xid: Some(Xid(xid)), affected, position, .. }) if *xid == EPOCH + 5 => {
+            Output::Change(FeedChange { xid: Some(Xid(xid)), affected, position, .. }) if *xid == EPOCH + 5 => {
                 let keys = affected.iter().map(|affected| match &affected.keys {
                     AffectedKeys::These(keys) => keys.len(),
                     _ => panic!("every row has its key"),
@@ -92,7 +95,7 @@ fn a_large_transaction_comes_in_parts_and_only_the_last_part_has_a_position() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(parts, [(MAX_KEYS_OF_CHANGE, None), (MAX_KEYS_OF_CHANGE, None), (0, Some(Position::new(70)))]);
+    assert_eq!(parts, [(MAX_KEYS_OF_CHANGE, None), (MAX_KEYS_OF_CHANGE, None), (0, Some(FeedPosition::new(70)))]);
 }
 
 #[test]
@@ -104,16 +107,16 @@ fn an_unreadable_message_invalidates_all_keys() {
         let received = taken(&mut transactions, [begin(5), unreadable.clone(), insert(1, "1"), commit(80)]);
         assert_eq!(received.len(), 1, "{unreadable:?}");
         let Output::Change(change) = &received[0] else { panic!("{received:?}") };
-        assert_eq!((&change.affected, change.position), (&of_product(AffectedKeys::All), Some(Position::new(80))));
+        assert_eq!((&change.affected, change.position), (&of_product(AffectedKeys::All), Some(FeedPosition::new(80))));
         assert_eq!(health.status().counts.unreadable, 1);
     }
     let (mut transactions, _) = transactions();
     let received = taken(&mut transactions, [b"B?".to_vec(), insert(1, "1"), commit(90)]);
-    let all = Change {
+    let all = FeedChange {
         xid: None,
         committed_at: None,
         affected: of_product(AffectedKeys::All),
-        position: Some(Position::new(90)),
+        position: Some(FeedPosition::new(90)),
     };
     assert_eq!(received, [Output::Change(all)], "a transaction without its start has no id");
 }
@@ -130,6 +133,6 @@ fn a_truncation_invalidates_all_keys_of_the_current_groups() {
     transactions.map(Mapping::default(), Facts::default());
     assert_eq!(
         taken(&mut transactions, [begin(5), truncate, insert(1, "1"), commit(2)]),
-        [Output::Passed(Position::new(2))]
+        [Output::Passed(FeedPosition::new(2))]
     );
 }
