@@ -1,3 +1,4 @@
 //! Scans and writes the text of SQL statements, for Postgres and SQLite.
 
 pub(crate) mod placeholder;
+pub(crate) mod quoting;

@@ -13,8 +13,8 @@ use super::parameters::{Host, Parameters};
 use super::relay;
 use super::url::without_password_in;
 use super::wire::{DialError, Wire, broken};
-use crate::group::invalidation::literal;
 use crate::session::SessionError;
+use crate::sql::quoting::{literal, quoted_name};
 
 /// Version 3.0 of Postgres' protocol.
 const PROTOCOL: i32 = 3 << 16;
@@ -175,5 +175,5 @@ fn startup<'a>(parameters: &'a Parameters, purpose: &Purpose<'a>) -> Vec<(&'stat
 /// The rest of the path stays, because extensions such as citext are usually in `public`.
 fn with_first(schema: &str, search_path: &str) -> String {
     let comma = if search_path.trim().is_empty() { "" } else { ", " };
-    format!("\"{}\"{comma}{search_path}", schema.replace('"', "\"\""))
+    format!("{}{comma}{search_path}", quoted_name(schema))
 }

@@ -11,8 +11,9 @@ use super::keying::{Derived, Keying};
 use super::rules::{Analysis, hides_all_rows};
 use crate::config::fault::Fault;
 use crate::group::GroupConfig;
-use crate::group::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The SQLSTATEs "insufficient privilege" and "lock not available".
 const NO_PRIVILEGE: &str = "42501";

@@ -10,8 +10,9 @@ use super::walk::{Use, Walked};
 use crate::config::fault::Fault;
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
-use crate::group::invalidation::{Invalidation, Name, Open, TableName};
+use crate::group::invalidation::{Invalidation, Open, TableName};
 use crate::group::text::quoted;
+use crate::sql::quoting::Name;
 
 const OR_AUTO: &str = "or write invalidated_by = \"auto\"";
 

@@ -10,7 +10,8 @@ use super::walk::{Use, Walked};
 use crate::config::fault::Fault;
 use crate::feed::{Lookup, Spelling};
 use crate::group::GroupConfig;
-use crate::group::invalidation::{Invalidation, Name, Open, TableName};
+use crate::group::invalidation::{Invalidation, Open, TableName};
+use crate::sql::quoting::{Name, quoted_name};
 
 /// A database in SQL_ASCII has any bytes, and keys have the same.
 const ENCODING_OF_KEYS: &str =
@@ -125,7 +126,7 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
 
 /// A table's name with quotes, because it may be a keyword.
 fn quoted(table: &TableName) -> String {
-    let names = table.schema.iter().chain([&table.name]).map(|name| format!("\"{}\"", name.replace('"', "\"\"")));
+    let names = table.schema.iter().chain([&table.name]).map(|name| quoted_name(name));
     names.collect::<Vec<_>>().join(".")
 }
 

@@ -20,10 +20,11 @@ use super::wal::trial::start_briefly;
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Deriver};
-use crate::group::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::group::{Feed, GroupConfig};
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The time limit for all requests to the database together, and for each request to a Kafka
 /// broker.

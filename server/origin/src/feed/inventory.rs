@@ -16,9 +16,9 @@ use super::usage::Usage;
 use super::wal::slot::ListedSlot;
 use crate::config::OriginConfig;
 use crate::group::Feed;
-use crate::group::invalidation::{Name, literal};
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::{Name, literal};
 
 /// How long the removal waits for a locked table, and for the connections of a node that has just
 /// ended.

@@ -2,8 +2,8 @@
 
 use crate::config::fault::Fault;
 use crate::group::Feed;
-use crate::group::invalidation::Name;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// Describes an error that an administrator has to solve, with a hint. These errors are queries
 /// that took too long, the SQLSTATEs that this function lists for `feed`, and errors for which

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::feed::Lookup;
 use crate::group::pattern::MAX_CAPTURES;
+use crate::sql::quoting::Name;
 
 /// A table whose changes invalidate keys of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -290,26 +291,6 @@ impl fmt::Display for TableName {
 /// Writes names as a list in SQL, with commas between them.
 fn names(columns: &[String]) -> String {
     columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ")
-}
-
-/// Writes a name as in SQL, with double quotes where it needs them.
-pub(crate) struct Name<'n>(pub(crate) &'n str);
-
-impl fmt::Display for Name<'_> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let begins = |sign: char| sign.is_ascii_lowercase() || sign == '_';
-        let is_plain = self.0.starts_with(begins) && self.0.chars().all(|sign| begins(sign) || sign.is_ascii_digit());
-        match is_plain {
-            true => out.write_str(self.0),
-            false => write!(out, "\"{}\"", self.0.replace('"', "\"\"")),
-        }
-    }
-}
-
-/// Writes a text as an SQL literal.
-pub(crate) fn literal(text: &str) -> String {
-    let escaped = text.replace('\'', "''");
-    if escaped.contains('\\') { format!("E'{}'", escaped.replace('\\', "\\\\")) } else { format!("'{escaped}'") }
 }
 
 #[cfg(test)]

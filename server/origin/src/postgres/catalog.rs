@@ -7,9 +7,9 @@ use sqlx::postgres::{PgConnection, PgDatabaseError, PgRow};
 use sqlx::{AssertSqlSafe, Connection, Executor, Row};
 
 use crate::connect::{Database, Purpose, Reported, classified};
-use crate::group::invalidation::literal;
 use crate::logging::text::shortened;
 use crate::session::SessionError;
+use crate::sql::quoting::literal;
 
 /// An open connection. Each call is one message of the simple protocol and one transaction, so that
 /// it works through any pooler.

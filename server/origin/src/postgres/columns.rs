@@ -31,11 +31,6 @@ impl Column {
     }
 }
 
-/// A column's name, quoted for SQL.
-pub(super) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
 /// True if the value is the JSON document in the only column, and not the row as an object.
 pub(super) fn is_document(columns: &[Column]) -> bool {
     matches!(columns, [column] if matches!(column.type_name.as_str(), "json" | "jsonb"))

@@ -6,11 +6,12 @@
 //! Captures are compared as values of their parameter's type in `load`, not as text. So
 //! `price:1.50` finds the row of 1.5, as it does with `load`.
 
-use super::columns::{Column, quoted, refuse_unfit_columns};
+use super::columns::{Column, refuse_unfit_columns};
 use super::describe::{Signature, Type, place_among};
 use super::plan::{Load, Wrapped, trial};
 use crate::group::Shape;
 use crate::session::{ManyQuery, SessionError};
+use crate::sql::quoting::quoted_name;
 
 /// The statement for many keys. `signature` and `columns` describe `load_many`.
 pub(super) fn statement(
@@ -25,10 +26,10 @@ pub(super) fn statement(
     refuse_unfit_columns(Shape::Hash, columns)?;
     refuse_other_columns(load, many, columns)?;
     let matches = load.parameters.iter().zip(1..).map(|(parameter, place)| {
-        format!("__forebay_m.{} = __forebay_k.c{place}", quoted(many.capture(parameter.number)))
+        format!("__forebay_m.{} = __forebay_k.c{place}", quoted_name(many.capture(parameter.number)))
     });
     let values: Vec<String> =
-        load.columns.iter().map(|column| format!("__forebay_m.{}", quoted(&column.name))).collect();
+        load.columns.iter().map(|column| format!("__forebay_m.{}", quoted_name(&column.name))).collect();
     let joins = format!(
         "JOIN __forebay_m ON {} CROSS JOIN LATERAL (SELECT {}) AS __forebay_q",
         matches.collect::<Vec<_>>().join(" AND "),
@@ -93,7 +94,10 @@ fn refuse_other_columns(load: &Load, many: &ManyQuery, columns: &[Column]) -> Re
     if let Some(capture) = captures.iter().find(|capture| column(capture).is_none()) {
         return Err(SessionError::unfit(
             format!("it returns no column \"{capture}\", so its rows cannot be assigned to keys"),
-            format!("select the column that is compared with {{{capture}}}, and name it with AS {}", quoted(capture)),
+            format!(
+                "select the column that is compared with {{{capture}}}, and name it with AS {}",
+                quoted_name(capture)
+            ),
         ));
     }
     for Column { name, type_name, .. } in wanted {

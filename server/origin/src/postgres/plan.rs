@@ -12,13 +12,14 @@
 //! | 4 | the time at which Postgres has analysed the statement | NULL |
 //! | the rest | NULL | the query's columns, or the row as a JSON object |
 
-use super::columns::{Column, is_document, quoted};
+use super::columns::{Column, is_document};
 use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
 use crate::group::Shape;
 use crate::session::{MatchedKey, SessionError};
 use crate::sql::placeholder::Query;
+use crate::sql::quoting::quoted_name;
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
@@ -128,7 +129,7 @@ impl Load {
         if !self.columns.iter().any(is_binary) {
             return "pg_catalog.row_to_json(__forebay_q)".to_owned();
         }
-        let fields = self.columns.iter().map(|column| match quoted(&column.name) {
+        let fields = self.columns.iter().map(|column| match quoted_name(&column.name) {
             name if is_binary(column) => {
                 format!("pg_catalog.translate(pg_catalog.encode(__forebay_q.{name}, 'base64'), E'\\n', '') AS {name}")
             }
@@ -145,7 +146,7 @@ impl Load {
         let values: Vec<String> = if self.is_object() {
             vec![self.object()]
         } else {
-            self.columns.iter().map(|column| format!("__forebay_q.{}", quoted(&column.name))).collect()
+            self.columns.iter().map(|column| format!("__forebay_q.{}", quoted_name(&column.name))).collect()
         };
         format!(
             "SELECT NULL::int8, pg_catalog.pg_current_snapshot(), pg_catalog.pg_is_in_recovery(), 'now'::timestamptz{} \

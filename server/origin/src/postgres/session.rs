@@ -11,8 +11,8 @@ use super::exchange::Progress;
 use super::prepared::{Prepared, Statement};
 use super::writes::ClockReading;
 use crate::connect::{Database, Purpose, Wire, classified};
-use crate::group::invalidation::literal;
 use crate::session::SessionError;
+use crate::sql::quoting::literal;
 
 /// An open connection.
 pub(crate) struct PostgresSession {

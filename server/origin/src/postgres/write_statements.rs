@@ -23,9 +23,9 @@ use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::Statement;
 use super::write_errors::{LOCKED, NOT_ONLY_OF_VALUES};
-use crate::group::invalidation::literal;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
+use crate::sql::quoting::literal;
 use crate::write::plan::PreparedWrite;
 
 /// SQL cannot raise an error. So the gate fails by using this word as the timeout, and the error

@@ -5,7 +5,7 @@ use std::fmt;
 use super::PLACE;
 use super::relation::Relation;
 use crate::config::fault::{Fault, nearest};
-use crate::group::invalidation::Name;
+use crate::sql::quoting::Name;
 
 /// Parts of the names of columns that probably hold secrets.
 const SECRETS: [&str; 8] = ["password", "passwd", "secret", "token", "api_key", "apikey", "private_key", "privatekey"];

@@ -7,9 +7,9 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::relation::{Column, FeedAccess, Kind, Relation};
-use crate::group::invalidation::literal;
 use crate::postgres::{Catalog, session_error};
 use crate::session::SessionError;
+use crate::sql::quoting::literal;
 
 /// All tables, views and foreign tables outside the system schemas. `$1` is the name of the feed.
 /// Its publication has the same name, and its triggers have names that begin with it.

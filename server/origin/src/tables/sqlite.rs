@@ -6,6 +6,7 @@ use sqlx::{ConnectOptions, Connection, Row};
 
 use super::relation::{Column, Kind, Relation};
 use crate::session::SessionError;
+use crate::sql::quoting::quoted_name;
 use crate::sqlite::connect_options;
 
 /// SQLite's name for the opened database file. It stands where Postgres has the name of a schema.
@@ -43,7 +44,7 @@ pub(super) async fn relations(url: &str, timeout: Duration) -> Result<Vec<Relati
 fn relation(name: String, kind: Kind) -> Relation {
     Relation {
         schema: SCHEMA.to_owned(),
-        sql_name: quoted(&name),
+        sql_name: quoted_name(&name),
         name,
         ignores_case: true,
         kind,
@@ -56,16 +57,10 @@ fn column(row: &sqlx::sqlite::SqliteRow) -> Result<Column, sqlx::Error> {
     let name: String = row.try_get("name")?;
     let key_place: i32 = row.try_get("key_place")?;
     Ok(Column {
-        sql_name: quoted(&name),
+        sql_name: quoted_name(&name),
         name,
         key_place: Some(key_place).filter(|place| *place > 0),
         type_name: row.try_get("type_name")?,
         ..Column::default()
     })
-}
-
-/// Every name gets quotes. SQLite has no function like `quote_ident`, which adds them only to names
-/// that need them.
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }

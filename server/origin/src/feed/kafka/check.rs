@@ -13,8 +13,9 @@ use super::publications::advice_on_partitions;
 use super::records::batches;
 use crate::config::fault::Fault;
 use crate::feed::tables::{Survey, Table};
-use crate::group::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The number of offsets at the end of each partition that are read to see the format. The last
 /// ones may be tombstones, or the ends of producers' transactions.

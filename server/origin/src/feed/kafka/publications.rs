@@ -7,9 +7,10 @@ use sqlx::postgres::PgConnection;
 
 use crate::config::fault::Fault;
 use crate::feed::tables::Survey;
-use crate::group::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The schemas and names of the partitions of each partitioned table.
 pub(super) type Partitions = BTreeMap<TableName, Vec<(String, String)>>;

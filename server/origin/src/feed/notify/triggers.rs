@@ -30,7 +30,8 @@ use crc::{CRC_32_ISCSI, Crc};
 use serde_json::json;
 
 use crate::feed::tables::Table;
-use crate::group::invalidation::{Name, TableName, literal};
+use crate::group::invalidation::TableName;
+use crate::sql::quoting::{Name, literal};
 use present::{Function, Trigger};
 
 /// The largest notification in bytes. Postgres refuses 8,000.

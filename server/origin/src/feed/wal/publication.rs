@@ -13,9 +13,10 @@ use crate::feed::lasting::is_passing;
 use crate::feed::tables::{Survey, Table};
 use crate::feed::usage::Usage;
 use crate::group::Feed;
-use crate::group::invalidation::{Name, TableName, literal};
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::{Name, literal};
 
 /// The comment on publications that a feed has created.
 pub(super) const MARK: &str = "Made by Forebay, which also changes and drops it.";

@@ -11,6 +11,7 @@ use crate::connect::{Wire, broken};
 use crate::feed::address::Address;
 use crate::feed::change::FeedPosition;
 use crate::session::SessionError;
+use crate::sql::quoting::{quoted_name, replication_literal};
 
 /// The message that ends a session.
 const TERMINATE: &[u8] = b"X\0\0\0\x04";
@@ -48,9 +49,9 @@ impl ReplicationSession {
         if self.query("SHOW server_encoding").await? == "SQL_ASCII" {
             self.query("SET client_encoding = 'SQL_ASCII'").await?;
         }
-        let publication = publication.replace('"', "\"\"").replace('\'', "''");
+        let publication = replication_literal(&quoted_name(publication));
         let command = format!(
-            "START_REPLICATION SLOT \"{slot}\" LOGICAL {from} (proto_version '1', publication_names '\"{publication}\"')"
+            "START_REPLICATION SLOT \"{slot}\" LOGICAL {from} (proto_version '1', publication_names {publication})"
         );
         write_query(&mut self.wire.socket, &command).await.map_err(broken)?;
         while self.wire.message().await?.tag != b'W' {}

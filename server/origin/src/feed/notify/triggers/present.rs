@@ -6,9 +6,10 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Row};
 
 use super::{FORMER_MARK, KINDS, MARK, Triggers, notify};
-use crate::group::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The functions and triggers that exist in the database.
 #[derive(Debug, Default)]
