@@ -7,6 +7,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use prost::encoding::{decode_varint, encode_varint};
+
 /// A transaction's id with its epoch, as `pg_current_xact_id()` returns it. Postgres uses each id
 /// only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -131,14 +133,14 @@ impl Snapshot {
 
     /// Appends a compact form. It has `xmin`, the distance from `xmin` to `xmax`, the number of
     /// running transactions, and the distance from each of them to the one before. The first
-    /// distance counts from `xmin`. Each byte has seven bits of a number.
+    /// distance counts from `xmin`. Each number is a varint (LEB128).
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_number(out, self.xmin.0);
-        put_number(out, self.xmax.0 - self.xmin.0);
-        put_number(out, self.in_progress.len() as u64);
+        encode_varint(self.xmin.0, out);
+        encode_varint(self.xmax.0 - self.xmin.0, out);
+        encode_varint(self.in_progress.len() as u64, out);
         let mut before = self.xmin.0;
         for xid in &self.in_progress {
-            put_number(out, xid.0 - before);
+            encode_varint(xid.0 - before, out);
             before = xid.0;
         }
     }
@@ -166,29 +168,8 @@ impl Snapshot {
     }
 }
 
-fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 fn number(bytes: &mut &[u8]) -> Result<u64, NoSnapshot> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first().ok_or(NoSnapshot)?;
-        *bytes = rest;
-        let part = u64::from(byte & 0x7f);
-        if shift == 63 && part > 1 {
-            return Err(NoSnapshot);
-        }
-        number |= part << shift;
-        if byte & 0x80 == 0 {
-            return Ok(number);
-        }
-    }
-    Err(NoSnapshot)
+    decode_varint(bytes).map_err(|_| NoSnapshot)
 }
 
 impl FromStr for Snapshot {

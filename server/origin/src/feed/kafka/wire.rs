@@ -4,6 +4,8 @@
 //! *Compact* versions of requests write each length plus one as a varint, and have tagged fields
 //! after each structure. <https://kafka.apache.org/protocol#protocol_types>
 
+use prost::encoding::{decode_varint, encode_varint};
+
 /// The bytes do not follow the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it ends too early, or has an impossible length")]
@@ -59,17 +61,9 @@ impl<'b> WireReader<'b> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// Reads an unsigned varint, which has seven bits in each byte, the lowest first.
+    /// Reads an unsigned varint (LEB128) of at most 64 bits.
     pub(super) fn unsigned_varint(&mut self) -> Result<u64, Malformed> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(number);
-            }
-        }
-        Err(Malformed)
+        decode_varint(&mut self.bytes).map_err(|_| Malformed)
     }
 
     /// Reads a signed varint, which has its sign in the lowest bit.
@@ -87,20 +81,16 @@ impl<'b> WireReader<'b> {
 
     /// Reads the number of elements in a list. Returns 0 for a null list.
     pub(super) fn count(&mut self) -> Result<usize, Malformed> {
-        let count = match self.is_compact {
-            true => self.unsigned_varint()?.saturating_sub(1),
-            false => self.int32()?.max(0) as u64,
-        };
+        let count =
+            if self.is_compact { self.unsigned_varint()?.saturating_sub(1) } else { self.int32()?.max(0) as u64 };
         // Each element takes at least one byte.
         usize::try_from(count).ok().filter(|count| *count <= self.left()).ok_or(Malformed)
     }
 
     /// Reads a text. Returns an empty text for null.
     pub(super) fn text(&mut self) -> Result<String, Malformed> {
-        let length = match self.is_compact {
-            true => self.unsigned_varint()?.saturating_sub(1),
-            false => self.int16()?.max(0) as u64,
-        };
+        let length =
+            if self.is_compact { self.unsigned_varint()?.saturating_sub(1) } else { self.int16()?.max(0) as u64 };
         let bytes = self.take(usize::try_from(length).map_err(|_| Malformed)?)?;
         Ok(String::from_utf8_lossy(bytes).into_owned())
     }
@@ -157,27 +147,21 @@ impl WireWriter {
         self.put(&number.to_be_bytes())
     }
 
-    fn unsigned_varint(&mut self, mut number: u64) -> &mut Self {
-        while number >= 0x80 {
-            self.bytes.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.bytes.push(number as u8);
+    fn unsigned_varint(&mut self, number: u64) -> &mut Self {
+        encode_varint(number, &mut self.bytes);
         self
     }
 
     pub(super) fn count(&mut self, count: usize) -> &mut Self {
-        match self.is_compact {
-            true => self.unsigned_varint(count as u64 + 1),
-            false => self.int32(count as i32),
-        }
+        if self.is_compact { self.unsigned_varint(count as u64 + 1) } else { self.int32(count as i32) }
     }
 
     /// Writes a text of at most 32,767 bytes. Names of topics are shorter.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
-        match self.is_compact {
-            true => self.unsigned_varint(text.len() as u64 + 1),
-            false => self.int16(text.len() as i16),
+        if self.is_compact {
+            self.unsigned_varint(text.len() as u64 + 1)
+        } else {
+            self.int16(text.len() as i16)
         };
         self.put(text.as_bytes())
     }
@@ -210,6 +194,8 @@ mod tests {
         assert_eq!(WireReader::new(&[0x7f, 0xff, 0xff, 0xff]).count(), Err(Malformed));
         assert_eq!(WireReader::compact(&[0xff, 0xff, 0xff, 0xff, 0x7f]).count(), Err(Malformed));
         assert_eq!(WireReader::compact(&[0xff; 12]).unsigned_varint(), Err(Malformed));
+        let of_65_bits = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02];
+        assert_eq!(WireReader::compact(&of_65_bits).unsigned_varint(), Err(Malformed));
         assert_eq!(WireReader::new(&[0xff, 0xff]).text(), Ok(String::new()), "null");
         assert_eq!(WireReader::new(&[0, 3, b'a']).text(), Err(Malformed));
     }

@@ -8,13 +8,8 @@ use crate::feed::kafka::wire::WireWriter;
 /// Records as a producer writes them. `None` is a message without a value.
 fn records(values: &[Option<&[u8]>]) -> Vec<u8> {
     let varint = |number: i64| {
-        let mut bits = ((number << 1) ^ (number >> 63)) as u64;
         let mut bytes = Vec::new();
-        while bits >= 0x80 {
-            bytes.push(bits as u8 | 0x80);
-            bits >>= 7;
-        }
-        bytes.push(bits as u8);
+        prost::encoding::encode_varint(((number << 1) ^ (number >> 63)) as u64, &mut bytes);
         bytes
     };
     let mut all = Vec::new();
