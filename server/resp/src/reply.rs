@@ -75,12 +75,6 @@ impl Reply {
         self.output.chunks()
     }
 
-    /// Puts the unwritten bytes into `slices`, in order and as far as they fit. Returns how many
-    /// slices were set.
-    pub fn fill_io_slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        self.output.chunks_vectored(slices)
-    }
-
     /// Takes the unwritten bytes, in order. Shared values are not copied.
     pub fn take_parts(&mut self) -> Vec<Bytes> {
         self.output.take_parts()
