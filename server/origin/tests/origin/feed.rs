@@ -3,6 +3,19 @@
 //!
 //! In a cluster, one node reads the feed: the *feed leader*. Each new feed leader has a higher
 //! *term*, and takes over the replication slot from the one before.
+//!
+//! The modules test further topics of the feeds `wal` and `notify`, with the helpers of this file.
+
+mod altered;
+mod columns;
+mod definitions;
+mod history;
+mod notify;
+mod origin;
+mod publication;
+mod rows;
+mod safety;
+mod server;
 
 use std::time::{Duration, Instant};
 
