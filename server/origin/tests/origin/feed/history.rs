@@ -1,10 +1,11 @@
 //! A feed reports a gap without a snapshot if the database may have gone back in time, and no gap
 //! if the database has certainly kept all commits.
 
-use forebay_origin::{ChangeFeed, Feed, FeedEvent, FeedState};
-use forebay_test_postgres::TestPostgres;
+mod failover_slots;
 
-use crate::feed::{GROUPS, Shop, change_of, config, gap, gap_behind_changes, next, wait_for, wait_until};
+use forebay_origin::{ChangeFeed, Feed, FeedEvent};
+
+use crate::feed::{GROUPS, Shop, change_of, config, gap, gap_behind_changes, next};
 
 const SLOT: &str = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'";
 
@@ -17,26 +18,6 @@ async fn change_product(shop: &Shop, feed: &mut ChangeFeed, id: u32) {
 async fn assert_begins_anew(feed: &mut ChangeFeed, cause: &str) {
     let received = gap_behind_changes(feed).await;
     assert!(received.reason.contains(cause) && received.after.is_none() && received.groups.len() == 3, "{received:?}");
-}
-
-/// A shop whose standby copies the feed's slot. `None` before PostgreSQL 17.
-async fn with_synchronized_slot() -> Option<(Shop, ChangeFeed, TestPostgres)> {
-    let shop = Shop::open().await;
-    if shop.postgres.version().await < 17 {
-        return None;
-    }
-    shop.sql("SELECT pg_create_physical_replication_slot('standby', true)").await;
-    let settings = [("primary_slot_name", "standby"), ("hot_standby_feedback", "on")];
-    let standby = shop.postgres.standby_with(&settings).await;
-    wait_for(&shop.postgres, "SELECT xmin IS NOT NULL FROM pg_replication_slots", "t").await;
-    let (feed, _) = shop.start_feed().await;
-    shop.postgres.catch_up(&standby).await;
-    let copied =
-        "SELECT pg_sync_replication_slots(); SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary";
-    while !standby.try_sql("postgres", copied).await.is_ok_and(|count| count.ends_with('1')) {
-        shop.sql("SELECT pg_log_standby_snapshot()").await;
-    }
-    Some((shop, feed, standby))
 }
 
 #[tokio::test]
@@ -94,49 +75,5 @@ async fn a_restored_cold_backup_is_a_gap() {
     shop.postgres.replace_by(backup).await;
     assert_begins_anew(&mut feed, "has restarted").await;
     change_product(&shop, &mut feed, 2).await;
-    feed.close().await;
-}
-
-#[tokio::test]
-async fn a_switchover_keeps_the_slot_and_is_no_gap() {
-    let Some((mut shop, mut feed, standby)) = with_synchronized_slot().await else { return };
-    let slot = shop.sql(SLOT).await;
-    change_product(&shop, &mut feed, 1).await;
-    shop.postgres.shut_down().await;
-    standby.sql("postgres", "SELECT pg_promote()").await;
-    standby.sql("postgres", "UPDATE products SET name = 'x' WHERE id = 2").await;
-    shop.postgres.replace_by(standby).await;
-    change_of(&mut feed, "product:2").await;
-    assert_eq!((shop.sql(SLOT).await, feed.status().counts.gaps), (slot, 1));
-    feed.close().await;
-}
-
-#[tokio::test]
-async fn a_failover_that_loses_commits_keeps_the_slot_and_is_a_gap() {
-    let Some((mut shop, mut feed, standby)) = with_synchronized_slot().await else { return };
-    let slot = shop.sql(SLOT).await;
-    standby.sql("postgres", "SELECT pg_promote()").await;
-    change_product(&shop, &mut feed, 1).await;
-    shop.postgres.shut_down().await;
-    shop.postgres.replace_by(standby).await;
-    assert_begins_anew(&mut feed, "another database server has taken over").await;
-    change_product(&shop, &mut feed, 2).await;
-    assert_eq!(shop.sql(SLOT).await, slot);
-    feed.close().await;
-}
-
-#[tokio::test]
-async fn a_feed_whose_changes_wait_for_a_stopped_standby_counts_as_failed() {
-    let Some((shop, mut feed, mut standby)) = with_synchronized_slot().await else { return };
-    shop.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'").await;
-    shop.sql("SELECT pg_reload_conf()").await;
-    shop.sql("ALTER TABLE scores ADD COLUMN more int").await;
-    gap(&mut feed).await;
-    standby.stop().await;
-    shop.sql("UPDATE products SET name = 'x' WHERE id = 1").await;
-    wait_until("the feed notices", &feed, |status| status.last_error.contains("synchronized_standby_slots")).await;
-    standby.start_again().await;
-    change_of(&mut feed, "product:1").await;
-    wait_until("the feed follows", &feed, |status| status.state == FeedState::Following).await;
     feed.close().await;
 }
