@@ -20,6 +20,9 @@ const PAGE_SHIFT: &str = "14";
 const CHUNK_SHIFT: &str = "9";
 
 fn main() {
+    if cfg!(feature = "system") {
+        return;
+    }
     let include = env::var("DEP_MIMALLOC_INCLUDE_DIR").expect("libmimalloc-sys says where mimalloc's headers are");
     let sources = Path::new(&include).with_file_name("src");
     cc::Build::new()
