@@ -36,7 +36,7 @@ thread_local! {
 }
 
 /// From now on, calls that this thread sends to other nodes are queued until it calls
-/// [`send_gathered`], or until they reach [`EARLY_SEND`]. The thread must call [`send_gathered`] in
+/// [`send_gathered`], or until they reach `EARLY_SEND`. The thread must call [`send_gathered`] in
 /// each round of its event loop. So all calls that one round sends to a node form one batch, and
 /// the task that sends them is woken only once.
 pub fn gather_on_this_thread() {
