@@ -17,25 +17,25 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::check::{self, Checked};
+use crate::check::feed_origin;
+use crate::check::{self, CheckReport};
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived;
-use crate::fault::Fault;
 use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover};
-use crate::feed_origin;
+use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
-use crate::group_writes::{GroupWrites, Sending, with_captures};
-use crate::groups::{Groups, Queue, Rules, Served};
+use crate::load::memory::{LoadMemory, UnsentReply};
+use crate::load::preload::{self, MAX_PRELOADED};
+use crate::load::request::{LoadRequest, Recipient, Waiter};
+use crate::load::waiting::WaitingLoads;
+use crate::load::window::WindowClock;
 use crate::load::{LoadError, Loaded, TargetId};
-use crate::load_memory::{LoadMemory, UnsentReply};
-use crate::preload::{self, MAX_PRELOADED};
-use crate::request::{LoadRequest, Recipient, Waiter};
 use crate::session::{MatchedKey, SessionError};
 use crate::status::OriginStatus;
 use crate::tables::{ServedTables, TableSelection, TablesError, TablesWatch, serve_tables};
 use crate::targets::{AllowedTargets, Targets};
-use crate::waiting::WaitingLoads;
-use crate::window::WindowClock;
+use crate::write::batch::{GroupWrites, Sending, with_captures};
 use crate::write::{NewValue, Write, WriteChange, WriteError, Written};
 use change_groups::Batchers;
 
@@ -227,7 +227,7 @@ impl Origin {
     }
 
     /// Checks groups with the databases, without serving them.
-    pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, Checked> {
+    pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, CheckReport> {
         async move { check::prepare(self.config.clone(), groups).await }.boxed()
     }
 

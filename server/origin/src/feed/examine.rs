@@ -18,12 +18,13 @@ use super::wal::server::server_fault;
 use super::wal::slot::ListedSlot;
 use super::wal::trial::start_briefly;
 use crate::config::OriginConfig;
+use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Deriver};
-use crate::fault::Fault;
+use crate::group::invalidation::TableName;
 use crate::group::{Feed, GroupConfig};
-use crate::invalidation::{Name, TableName};
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The time limit for all requests to the database together, and for each request to a Kafka
 /// broker.

@@ -18,11 +18,11 @@ use super::offsets::{Logs, Offsets, Ranges, TopicMemory, ends_of, from_memory, r
 use super::publications::partitions;
 use super::row::{Tables, describe_old_rows};
 use super::tombstones::Deletes;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::address::Address;
 use crate::feed::attempts::{Source, follow_until_closed};
 use crate::feed::catalog_watch::CatalogWatch;
-use crate::feed::change::{FeedEvent, FeedMemory, Gap, Position};
+use crate::feed::change::{FeedEvent, FeedMemory, FeedPosition, Gap};
 use crate::feed::history::Run;
 use crate::feed::log_once::LogOnce;
 use crate::feed::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
@@ -269,10 +269,10 @@ impl Follower {
     }
 
     /// Numbers the next event.
-    fn next_position(&mut self) -> Position {
+    fn next_position(&mut self) -> FeedPosition {
         self.last_event += 1;
         self.lag.lock().sent(self.last_event, Instant::now());
-        Position::new(self.last_event)
+        FeedPosition::new(self.last_event)
     }
 
     /// Sends an event when there is room in the queue, without a time limit. Until then, the feed

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use sqlx::postgres::PgConnection;
 
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::tables::Survey;
-use crate::invalidation::{Name, TableName};
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::Name;
 
 /// The schemas and names of the partitions of each partitioned table.
 pub(super) type Partitions = BTreeMap<TableName, Vec<(String, String)>>;

@@ -8,14 +8,15 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::published::Published;
-use crate::fault::Fault;
+use crate::config::fault::Fault;
 use crate::feed::lasting::is_passing;
 use crate::feed::tables::{Survey, Table};
 use crate::feed::usage::Usage;
 use crate::group::Feed;
-use crate::invalidation::{Name, TableName, literal};
+use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
+use crate::sql::quoting::{Name, literal};
 
 /// The comment on publications that a feed has created.
 pub(super) const MARK: &str = "Made by Forebay, which also changes and drops it.";

@@ -9,8 +9,9 @@ use tokio::io::AsyncWriteExt;
 
 use crate::connect::{Wire, broken};
 use crate::feed::address::Address;
-use crate::feed::change::Position;
+use crate::feed::change::FeedPosition;
 use crate::session::SessionError;
+use crate::sql::quoting::{quoted_name, replication_literal};
 
 /// The message that ends a session.
 const TERMINATE: &[u8] = b"X\0\0\0\x04";
@@ -25,7 +26,7 @@ pub(super) enum Received {
     /// A message of the `pgoutput` plugin.
     Message(Bytes),
     /// A keepalive message. The server has sent all changes before `until`.
-    Keepalive { until: Position, wants_reply: bool },
+    Keepalive { until: FeedPosition, wants_reply: bool },
     /// The server shuts down cleanly, and has sent all of its log.
     Shutdown,
 }
@@ -37,15 +38,20 @@ impl ReplicationSession {
     }
 
     /// Starts the stream at `from`, or at the slot's confirmed position if that is later.
-    pub(super) async fn start(&mut self, slot: &str, publication: &str, from: Position) -> Result<(), SessionError> {
+    pub(super) async fn start(
+        &mut self,
+        slot: &str,
+        publication: &str,
+        from: FeedPosition,
+    ) -> Result<(), SessionError> {
         // Such a database can hold any bytes, and the server ends the stream at a text that is not
         // valid in the client's encoding.
         if self.query("SHOW server_encoding").await? == "SQL_ASCII" {
             self.query("SET client_encoding = 'SQL_ASCII'").await?;
         }
-        let publication = publication.replace('"', "\"\"").replace('\'', "''");
+        let publication = replication_literal(&quoted_name(publication));
         let command = format!(
-            "START_REPLICATION SLOT \"{slot}\" LOGICAL {from} (proto_version '1', publication_names '\"{publication}\"')"
+            "START_REPLICATION SLOT \"{slot}\" LOGICAL {from} (proto_version '1', publication_names {publication})"
         );
         write_query(&mut self.wire.socket, &command).await.map_err(broken)?;
         while self.wire.message().await?.tag != b'W' {}
@@ -75,9 +81,10 @@ impl ReplicationSession {
                 b'd' => {
                     return Ok(match parse_copy_data(message.payload).map_err(broken)? {
                         ReplicationCopyData::XLogData { data, .. } => Received::Message(data),
-                        ReplicationCopyData::KeepAlive { wal_end, reply_requested, .. } => {
-                            Received::Keepalive { until: Position::new(wal_end.as_u64()), wants_reply: reply_requested }
-                        }
+                        ReplicationCopyData::KeepAlive { wal_end, reply_requested, .. } => Received::Keepalive {
+                            until: FeedPosition::new(wal_end.as_u64()),
+                            wants_reply: reply_requested,
+                        },
                     });
                 }
                 b'C' => return Ok(Received::Shutdown),
@@ -92,8 +99,8 @@ impl ReplicationSession {
     /// synchronous standby.
     pub(super) async fn report(
         &mut self,
-        received: Position,
-        confirmed: Option<Position>,
+        received: FeedPosition,
+        confirmed: Option<FeedPosition>,
         wants_reply: bool,
     ) -> Result<(), SessionError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();

@@ -10,8 +10,8 @@ use sqlx::postgres::PgConnection;
 use tokio::sync::watch;
 
 use super::Follower;
-use crate::fault::Fault;
-use crate::feed::change::Position;
+use crate::config::fault::Fault;
+use crate::feed::change::FeedPosition;
 use crate::feed::kafka::lag::Lag;
 use crate::feed::status::Health;
 use crate::postgres::session_error;
@@ -29,7 +29,7 @@ const CHANGED_ROWS: &str = "
 pub(super) async fn show_lag(
     lag: Arc<Mutex<Lag>>,
     health: Arc<Health>,
-    confirmed: watch::Receiver<Position>,
+    confirmed: watch::Receiver<FeedPosition>,
 ) -> Infallible {
     loop {
         tokio::time::sleep(SHOW_EVERY).await;

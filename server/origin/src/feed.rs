@@ -1,0 +1,109 @@
+//! Change feeds: report which keys are outdated because rows in the database have changed.
+//!
+//! | module | content |
+//! |---|---|
+//! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
+//! | `barrier` | tells when the commits up to a moment have taken effect |
+//! | `mapping` | from a changed row to keys; pure |
+//! | `lookup` | reverse queries, from a changed row to keys by joins |
+//! | `tables` | looks up the tables that groups name |
+//! | `definitions`, `catalog_watch` | notice altered tables, views, functions and types |
+//! | `history` | notices that the database may have gone back in time |
+//! | `wal` | the feed that reads the write-ahead log |
+//! | `notify` | the feed of triggers and NOTIFY |
+//! | `kafka` | the feed that reads Kafka topics |
+//! | `attempts`, `outlet`, `settling`, `lasting`, `log_once`, `pace`, `server_state` | shared by the feeds |
+//! | `visibility` | waits until new snapshots see a transaction |
+//! | `address` | opens the feeds' connections |
+//! | `footprint`, `usage` | removes the objects that feeds have created in the database, unless another node uses them |
+//! | `inventory` | lists and removes these objects for `forebay feed` |
+//! | `examine` | finds problems before a feed starts, and prints the SQL that solves them |
+
+mod address;
+mod attempts;
+mod barrier;
+mod catalog_watch;
+mod change;
+mod config;
+mod definitions;
+mod examine;
+mod footprint;
+mod handle;
+mod history;
+mod inventory;
+mod kafka;
+mod lasting;
+mod log_once;
+mod lookup;
+mod mapping;
+mod notify;
+mod outlet;
+mod pace;
+mod server_state;
+mod settling;
+mod status;
+mod tables;
+mod usage;
+mod visibility;
+mod wal;
+
+pub use barrier::{Barrier, BarrierError};
+pub use change::{
+    Affected, AffectedKeys, FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, MAX_BYTES_OF_CHANGE,
+    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
+};
+pub use config::FeedConfig;
+pub use footprint::{FootprintError, Leftover};
+pub use handle::{ChangeFeed, FeedView};
+pub use kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken};
+pub use lookup::{Lookup, Lookups, MAX_KEYS_OF_LOOKUP};
+pub use status::{FeedCounts, FeedState, FeedStatus};
+pub use visibility::{Seen, Visibility};
+pub use wal::slot::ListedSlot;
+
+pub use examine::{feed_sql, try_feeds};
+pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects};
+
+pub(crate) use examine::examine;
+pub(crate) use footprint::Footprint;
+pub(crate) use mapping::Spelling;
+pub(crate) use outlet::GroupsWatch;
+
+use crate::config::fault::Fault;
+use crate::group::Feed;
+
+/// The longest name of a feed, in bytes. The names of replication slots and of connections add a
+/// suffix to it, and Postgres cuts names after 63 bytes.
+const LONGEST_NAME: usize = 40;
+
+/// True if a feed can have this name: lower case letters, digits and `_`, at most 40 of them, and
+/// no digit at the start.
+pub fn is_feed_name(name: &str) -> bool {
+    let is_sign = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    let begins = name.as_bytes().first().is_some_and(|first| !first.is_ascii_digit());
+    begins && name.len() <= LONGEST_NAME && name.bytes().all(is_sign)
+}
+
+/// Follows the changes of the database at `url`.
+///
+/// # Errors
+/// When the name of the feed or the URL is invalid, or the database is SQLite.
+pub(crate) fn follow(url: &str, feed: Feed, config: FeedConfig, groups: GroupsWatch) -> Result<ChangeFeed, Fault> {
+    let refuse = |problem: String, hint: &str| Err(Fault::unplaced("feed", problem, hint));
+    let name = &config.name;
+    if !is_feed_name(name) {
+        return refuse(
+            format!("`{name}` cannot be the name of a replication slot"),
+            "write lower case letters, digits and `_`, at most 40 of them, beginning with a letter or `_`",
+        );
+    }
+    if url.starts_with("sqlite:") {
+        return refuse("SQLite does not report changes".to_owned(), "leave invalidated_by out and set a ttl");
+    }
+    let followed = match feed {
+        Feed::Wal => wal::follow(url, config, groups),
+        Feed::Notify => notify::follow(url, config, groups),
+        Feed::Kafka => kafka::follow(url, config, groups),
+    };
+    followed.or_else(|problem| refuse(problem, "write postgres://user:password@host:5432/database"))
+}
