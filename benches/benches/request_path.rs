@@ -8,7 +8,7 @@ use std::hint::black_box;
 
 use divan::Bencher;
 use forebay_cluster::state::Incarnation;
-use forebay_cluster::{Node, NodeId, NodeNumber, Standing, Topology, slot_of};
+use forebay_cluster::{NodeId, NodeNumber, Standing, Topology, TopologyNode, slot_of};
 use forebay_resp::{Decoder, Frame, Limits, Reply};
 use forebay_store::{Expiry, Store, StoreConfig};
 
@@ -85,7 +85,7 @@ mod route {
 
     #[divan::bench]
     fn slot_and_owner(bencher: Bencher<'_, '_>) {
-        let topology = Topology::solo(Node {
+        let topology = Topology::solo(TopologyNode {
             number: NodeNumber(1),
             id: NodeId::from_bytes([7; 20]),
             host: "127.0.0.1".to_owned(),

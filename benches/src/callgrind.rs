@@ -20,7 +20,7 @@ use crate::wire;
 /// The handler of `CONFIG RESETSTAT`. When it is called, callgrind writes its counts to a file and
 /// starts again from zero. Handlers are called through pointers, so the compiler cannot inline this
 /// function, and callgrind finds it by its name.
-const MARK: &str = "forebay::command::config::reset_statistics*";
+const MARK: &str = "forebay::command::*config::reset_statistics*";
 
 /// The allocation functions of Rust, for any allocator.
 const ALLOCATING: [&str; 3] = ["__rust_alloc", "__rust_alloc_zeroed", "__rust_realloc"];

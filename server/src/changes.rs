@@ -5,7 +5,7 @@
 //! `engine/commit.rs` hands the list to all consumers. So a handler cannot forget to report a key:
 //! if it says nothing, replicas get the key's whole value.
 //!
-//! A command that has changed only its one key needs no [`Changes`]. Its list is one [`KeyChange`]
+//! A command that has changed only its one key needs no [`RunChanges`]. Its list is one [`KeyChange`]
 //! on the stack.
 
 use forebay_resp::Args;
@@ -38,7 +38,7 @@ pub enum Replay<'c> {
 
 /// Collects the changes of a run, command by command.
 #[derive(Default)]
-pub struct Changes {
+pub struct RunChanges {
     ended: Vec<CommandChanges>,
     /// The replays that the running command has named so far.
     replays: Vec<KeyCommand>,
@@ -56,7 +56,7 @@ struct KeyCommand {
     args: Vec<Vec<u8>>,
 }
 
-impl Changes {
+impl RunChanges {
     /// Notes that `command` repeats what the running command does to the key in its first argument.
     pub fn replay_as<'a>(&mut self, db: u16, command: impl IntoIterator<Item = &'a [u8]>) {
         self.replays.push(KeyCommand { db, args: command.into_iter().map(<[u8]>::to_vec).collect() });
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     /// Ends a command that has changed these keys. Each of them is changed twice.
-    fn end(changes: &mut Changes, command: &'static str, changed: &[&str]) {
+    fn end(changes: &mut RunChanges, command: &'static str, changed: &[&str]) {
         let store = Store::new(StoreConfig::default());
         let mut keyspace = store.lock(0, 0);
         keyspace.list_changes(None);
@@ -119,7 +119,7 @@ mod tests {
         changes.end_command(event, keyspace.take_changed_keys(None), Some((Args::from(&args[..]), &own)));
     }
 
-    fn described(changes: &Changes) -> Vec<String> {
+    fn described(changes: &RunChanges) -> Vec<String> {
         let describe = |KeyChange { key, event, replay }: KeyChange<'_>| {
             let replay = match replay {
                 Replay::Command(args) => args.join(&b' '),
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn command_that_changes_only_its_key_is_repeated_once() {
-        let mut changes = Changes::default();
+        let mut changes = RunChanges::default();
         end(&mut changes, "rpush a 1", &["a"]);
         end(&mut changes, "lpop b", &[]);
         end(&mut changes, "rpush a 2", &["a"]);
@@ -141,14 +141,14 @@ mod tests {
 
     #[test]
     fn command_that_changes_another_key_is_not_repeated() {
-        let mut changes = Changes::default();
+        let mut changes = RunChanges::default();
         end(&mut changes, "odd a", &["a", "b"]);
         assert_eq!(described(&changes)[..2], ["odd a: value", "odd b: value"]);
     }
 
     #[test]
     fn named_replay_applies_only_to_its_key_and_command() {
-        let mut changes = Changes::default();
+        let mut changes = RunChanges::default();
         changes.replay_as(0, [&b"srem"[..], b"a", b"x"]);
         end(&mut changes, "spop a", &[]);
         changes.replay_as(0, [&b"lpop"[..], b"a"]);

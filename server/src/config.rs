@@ -35,7 +35,7 @@ use access::{read_peer_tls, read_secrets, read_tls};
 use command_line::CommandLine;
 use file::ConfigFile;
 use origin::{read_groups, read_origin, read_tables};
-use reader::{Complaint, Environment, Reader};
+use reader::{Complaint, Environment, SettingsReader};
 use table::{CONFIG_FILE, SETTINGS};
 
 pub use bind::{Bind, BindAddress};
@@ -194,7 +194,7 @@ impl Invocation {
             let has_groups = command_line.task.has_groups();
             Some(ConfigFile::parse(path.display().to_string(), text, has_groups, &mut faults))
         });
-        let mut reader = Reader { command_line: &command_line, environment, file, faults, ignored: Vec::new() };
+        let mut reader = SettingsReader { command_line: &command_line, environment, file, faults, ignored: Vec::new() };
         let config = Config::read(&mut reader, path);
         match reader.faults.is_empty() {
             true => Ok(Invocation { task: command_line.task, config }),
@@ -204,7 +204,7 @@ impl Invocation {
 }
 
 impl Config {
-    fn read(reader: &mut Reader<'_>, file: Option<PathBuf>) -> Config {
+    fn read(reader: &mut SettingsReader<'_>, file: Option<PathBuf>) -> Config {
         refuse_flags_of_nodes(reader);
         let node = read_node(reader);
         let listeners = ListenerConfig::read(reader);
@@ -265,7 +265,7 @@ pub fn is_setting(key: &str) -> bool {
 }
 
 impl ListenerConfig {
-    fn read(reader: &mut Reader<'_>) -> ListenerConfig {
+    fn read(reader: &mut SettingsReader<'_>) -> ListenerConfig {
         ListenerConfig {
             bind: match reader.command_line.task.is_command() {
                 true => IpAddr::V4(Ipv4Addr::LOCALHOST).into(),
@@ -280,7 +280,7 @@ impl ListenerConfig {
 }
 
 impl IdentityConfig {
-    fn read(reader: &mut Reader<'_>) -> IdentityConfig {
+    fn read(reader: &mut SettingsReader<'_>) -> IdentityConfig {
         IdentityConfig {
             data_dir: reader.value("data-dir", parse::path_or_none),
             node_id: reader.optional("node-id", parse::node_id),
@@ -311,7 +311,7 @@ fn read_file(path: &Path, place: &str, faults: &mut Vec<Fault>) -> Option<String
 }
 
 /// The node that a command connects to: by default the node of this machine.
-fn read_node(reader: &mut Reader<'_>) -> String {
+fn read_node(reader: &mut SettingsReader<'_>) -> String {
     if !reader.command_line.task.is_command() {
         return String::new();
     }
@@ -329,7 +329,7 @@ fn read_node(reader: &mut Reader<'_>) -> String {
 }
 
 /// Refuses flags that a frontend does not have.
-fn refuse_flags_of_nodes(reader: &mut Reader<'_>) {
+fn refuse_flags_of_nodes(reader: &mut SettingsReader<'_>) {
     let task = &reader.command_line.task;
     let flags: Vec<_> = SETTINGS
         .iter()
@@ -344,7 +344,7 @@ fn refuse_flags_of_nodes(reader: &mut Reader<'_>) {
 
 /// Refuses a `--bind` that other machines can connect to, unless there is a password or TLS, or
 /// `--insecure` is given.
-fn refuse_open_listeners(reader: &mut Reader<'_>, bind: IpAddr, is_guarded: bool) {
+fn refuse_open_listeners(reader: &mut SettingsReader<'_>, bind: IpAddr, is_guarded: bool) {
     if reader.command_line.task.is_command() {
         return;
     }

@@ -22,7 +22,7 @@ use tracing::{error, info};
 use crate::engine::Engine;
 use crate::freshness::meter;
 use crate::groups;
-use crate::member::Member;
+use crate::member::LocalMember;
 use crate::node::groups::one_line;
 use events::{EventHandler, Handled};
 
@@ -42,7 +42,7 @@ pub async fn run_feed_leader(engine: Arc<Engine>) -> Infallible {
     let alone_since = engine.node().clock.unix_millis() as u64;
     let mut checks = crate::system::beat::every(CHECK_INTERVAL);
     loop {
-        let may_begin = |_: &u64| engine.node().member().is_none_or(Member::is_ready);
+        let may_begin = |_: &u64| engine.node().member().is_none_or(LocalMember::is_ready);
         let Some(term) = term(&engine, alone_since).filter(may_begin) else {
             checks.tick().await;
             continue;

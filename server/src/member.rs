@@ -33,14 +33,14 @@ pub struct Cluster {
 
 /// The role of a process in its cluster.
 pub enum Participant {
-    Member(Member),
+    Member(LocalMember),
     /// A frontend: it owns no slots and has no vote. It receives the cluster's states from a
     /// member, and forwards requests.
     Frontend(Arc<Watcher>),
 }
 
 /// The state that only a member of a cluster has. Members own slots, frontends do not.
-pub struct Member {
+pub struct LocalMember {
     pub membership: Arc<Membership>,
     pub replication: Arc<Replication>,
     pub hot: Hot,
@@ -58,7 +58,7 @@ pub struct Member {
 
 impl Cluster {
     /// The state of a member. `None` for a frontend.
-    pub fn member(&self) -> Option<&Member> {
+    pub fn member(&self) -> Option<&LocalMember> {
         match &self.participant {
             Participant::Member(member) => Some(member),
             Participant::Frontend(_) => None,
@@ -97,7 +97,7 @@ impl Cluster {
     }
 }
 
-impl Member {
+impl LocalMember {
     /// True if this node may serve its slots.
     #[inline]
     pub fn has_lease(&self) -> bool {

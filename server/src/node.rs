@@ -26,7 +26,7 @@ use crate::client::clients::Clients;
 use crate::client::tracking::Tracking;
 use crate::client::waiting::Waiting;
 use crate::guards::Guard;
-use crate::member::{Cluster, Member, Participant};
+use crate::member::{Cluster, LocalMember, Participant};
 use crate::node::identity::Identity;
 use crate::node::roles::Roles;
 use crate::node::settings::Settings;
@@ -78,7 +78,7 @@ impl Node {
     /// True if this node runs without a cluster. In a cluster, true if this node is a member, has a
     /// lease, and has applied a cluster state that lists it.
     pub fn is_taking_part(&self) -> bool {
-        self.member().is_none_or(Member::is_ready) && self.topology.load().here().is_some()
+        self.member().is_none_or(LocalMember::is_ready) && self.topology.load().here().is_some()
     }
 
     /// The eviction policy that INFO and CONFIG GET report. Without a memory limit, nothing is
@@ -116,7 +116,7 @@ impl Node {
     /// may own them by then.
     #[inline]
     pub fn has_lease(&self) -> bool {
-        self.member().is_none_or(Member::has_lease) || !self.freshness.guards.has(Guard::Lease)
+        self.member().is_none_or(LocalMember::has_lease) || !self.freshness.guards.has(Guard::Lease)
     }
 
     /// True if all nodes understand what this release has added.
@@ -144,7 +144,7 @@ impl Node {
 
     /// The state of a cluster member. `None` for a node without a cluster, and for a frontend.
     #[inline]
-    pub fn member(&self) -> Option<&Member> {
+    pub fn member(&self) -> Option<&LocalMember> {
         self.cluster.as_ref()?.member()
     }
 

@@ -104,20 +104,20 @@ pub struct Replication {
     pub(crate) is_together: AtomicBool,
     /// The number of replicas that must have a write before it is acknowledged.
     pub(crate) needed_replicas: AtomicUsize,
-    /// Each [`Reader`] has a reference to it.
+    /// Each [`ReplicaReader`] has a reference to it.
     readers: Arc<()>,
-    counts: Counts,
+    counts: ReplicationCounts,
 }
 
 /// A client that may read from this node's replicas. While a node has one, owners send it their
 /// changes before they reply to the writers.
-pub struct Reader {
+pub struct ReplicaReader {
     _counted: Arc<()>,
 }
 
 /// Counters of replication since the start.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct ReplicationCounts {
     /// Changes of keys in slots with replicas. Evictions and flushes are not counted.
     pub recorded: AtomicU64,
     /// Full syncs that were started.
@@ -160,7 +160,7 @@ pub trait Host: Send + Sync + 'static {
 }
 
 /// Two ordered streams of frames, to a peer and from it. Dropping either end closes both.
-pub struct Feed {
+pub struct EffectStream {
     pub outgoing: mpsc::Sender<Bytes>,
     pub incoming: mpsc::Receiver<Bytes>,
 }
@@ -184,13 +184,13 @@ impl Replication {
             is_together: AtomicBool::new(false),
             needed_replicas: AtomicUsize::new(0),
             readers: Arc::default(),
-            counts: Counts::default(),
+            counts: ReplicationCounts::default(),
         }
     }
 
     /// Counts a client as a reader of this node's replicas, until the result is dropped.
-    pub fn add_reader(&self) -> Reader {
-        Reader { _counted: Arc::clone(&self.readers) }
+    pub fn add_reader(&self) -> ReplicaReader {
+        ReplicaReader { _counted: Arc::clone(&self.readers) }
     }
 
     /// Reports [`Host::shortage`] to the owners, even if they send no records at present.
@@ -202,7 +202,7 @@ impl Replication {
         Arc::strong_count(&self.readers) > 1
     }
 
-    pub fn counts(&self) -> &Counts {
+    pub fn counts(&self) -> &ReplicationCounts {
         &self.counts
     }
 

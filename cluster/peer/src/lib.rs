@@ -36,7 +36,7 @@ pub use failed_logins::FailedLogins;
 pub use feed::{FeedError, PeerFeed};
 pub use forebay_inline as inline;
 pub use hello::{CallerRefusal, Hello};
-pub use link::{Call, CallError};
+pub use link::{CallError, PeerCall};
 pub use peers::Peers;
 pub use queue::{gather_on_this_thread, send_gathered};
 pub use serve::{Answer, Caller, PeerHandler, PeerService};

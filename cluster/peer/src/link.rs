@@ -85,11 +85,11 @@ pub enum CallError {
 
 /// The pending reply to a call. The request may be carried out even if this value is dropped.
 #[derive(Debug)]
-pub struct Call {
+pub struct PeerCall {
     answer: oneshot::Receiver<Result<Bytes, CallError>>,
 }
 
-impl Future for Call {
+impl Future for PeerCall {
     type Output = Result<Bytes, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -210,12 +210,12 @@ impl Link {
 
     /// Sends a request with the next batch.
     #[inline]
-    pub(crate) fn call(self: &Arc<Self>, epoch: u64, content: &[u8], can_repeat: bool) -> Call {
+    pub(crate) fn call(self: &Arc<Self>, epoch: u64, content: &[u8], can_repeat: bool) -> PeerCall {
         self.call_with(epoch, content.len(), can_repeat, |queue, number| queue.push(number, content))
     }
 
     /// Sends a large request, whose parts are not copied.
-    pub(crate) fn call_parts(self: &Arc<Self>, epoch: u64, parts: Vec<Bytes>, can_repeat: bool) -> Call {
+    pub(crate) fn call_parts(self: &Arc<Self>, epoch: u64, parts: Vec<Bytes>, can_repeat: bool) -> PeerCall {
         let length = parts.iter().map(Bytes::len).sum();
         self.call_with(epoch, length, can_repeat, |queue, number| queue.push_parts(number, parts))
     }
@@ -232,7 +232,7 @@ impl Link {
         length: usize,
         can_repeat: bool,
         push: impl FnOnce(&Arc<Queue>, u64) -> bool,
-    ) -> Call {
+    ) -> PeerCall {
         let (sender, answer) = oneshot::channel();
         self.epoch.fetch_max(epoch, Relaxed);
         if let Err((call, error)) = self.enqueue(PendingCall { answer: sender, can_repeat, began: None }, length, push)
@@ -241,7 +241,7 @@ impl Link {
             calls.unnumbered += 1;
             call.fail(error, &mut calls.failures);
         }
-        Call { answer }
+        PeerCall { answer }
     }
 
     fn enqueue(
@@ -476,14 +476,14 @@ where
 mod tests {
     use super::*;
 
-    fn call(calls: &mut PendingCalls) -> Call {
+    fn call(calls: &mut PendingCalls) -> PeerCall {
         let (sender, answer) = oneshot::channel();
         calls.last_number += 1;
         calls.under_way.insert(calls.last_number, PendingCall { answer: sender, can_repeat: false, began: None });
-        Call { answer }
+        PeerCall { answer }
     }
 
-    fn has_timed_out(call: &mut Call) -> bool {
+    fn has_timed_out(call: &mut PeerCall) -> bool {
         matches!(call.answer.try_recv(), Ok(Err(CallError::Broken)))
     }
 

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use super::counts::CallCounts;
 use super::feed::{FeedError, PeerFeed};
 use super::hello::Hello;
-use super::link::{Call, Link, LinkSettings};
+use super::link::{Link, LinkSettings, PeerCall};
 use super::worker;
 use crate::access::Access;
 
@@ -54,7 +54,7 @@ impl Peers {
     /// and peer port). `can_repeat` is true if a second run of the request does no harm: see
     /// [`Self::give_up`].
     #[inline]
-    pub fn call(&self, address: &str, epoch: u64, content: &[u8], can_repeat: bool) -> Call {
+    pub fn call(&self, address: &str, epoch: u64, content: &[u8], can_repeat: bool) -> PeerCall {
         let own = worker::number().and_then(|worker| self.worker_links.get(worker));
         let links = own.unwrap_or(&self.links);
         if let Some(link) = links.get(address) {
@@ -64,7 +64,7 @@ impl Peers {
     }
 
     /// As [`Self::call`], with the parts of a large request, which are not copied.
-    pub fn call_parts(&self, address: &str, epoch: u64, parts: Vec<Bytes>, can_repeat: bool) -> Call {
+    pub fn call_parts(&self, address: &str, epoch: u64, parts: Vec<Bytes>, can_repeat: bool) -> PeerCall {
         let own = worker::number().and_then(|worker| self.worker_links.get(worker));
         self.link(own.unwrap_or(&self.links), address, own.is_some()).call_parts(epoch, parts, can_repeat)
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::Status;
 use forebay_cluster::membership::admin::{Admin, AdminError};
-use forebay_cluster::state::{Applied, Change, ClusterState, Member, Placement};
+use forebay_cluster::state::{Applied, ClusterState, Member, Placement, StateChange};
 use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
@@ -60,7 +60,7 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
         ClusterAction::Drain { node } => drain::drain(&admin, node).await,
         ClusterAction::Undrain { node } => {
             let number = admin.find(node).await?.number;
-            print_result(&admin.propose(Change::Undrain { number }).await?)
+            print_result(&admin.propose(StateChange::Undrain { number }).await?)
         }
         ClusterAction::Remove { node } => print_result(&admin.remove(node).await?),
         ClusterAction::Rebalance => print_result(&admin.rebalance().await?),

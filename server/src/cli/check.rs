@@ -3,7 +3,7 @@
 use std::fmt;
 
 use forebay_cluster::discovery::Seeds;
-use forebay_origin::{Checked, DerivedGroups, Fault, GroupConfig, ServedTables, serve_tables};
+use forebay_origin::{CheckReport, DerivedGroups, Fault, GroupConfig, ServedTables, serve_tables};
 
 use crate::config::{ClusterRole, Config};
 use crate::front::tls;
@@ -36,7 +36,7 @@ pub async fn check(config: &Config) -> Findings {
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
     let mut checked = match &config.origin {
         Some(origin) => forebay_origin::examine(origin.clone(), groups.clone()).await,
-        None => Checked::default(),
+        None => CheckReport::default(),
     };
     let (advice, feed_sql) = (std::mem::take(&mut checked.advice), std::mem::take(&mut checked.feed_sql));
     let derived = std::mem::take(&mut checked.derived);

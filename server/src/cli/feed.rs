@@ -15,7 +15,7 @@ pub struct Report {
 
 /// The reason why the command has not done all of its work.
 #[derive(Debug, thiserror::Error)]
-pub enum FeedError {
+pub enum FeedCommandError {
     #[error("error: no database is given\n  hint: give --origin postgres://…")]
     NoOrigin,
     #[error("error: the database cannot be read: {0}\n  hint: is it up, and are host, port, user and password right?")]
@@ -33,8 +33,8 @@ pub enum FeedError {
 ///
 /// # Errors
 /// When there is no origin, or it does not answer.
-pub async fn run(action: FeedAction, config: &Config) -> Result<Report, FeedError> {
-    let origin = config.origin.as_ref().ok_or(FeedError::NoOrigin)?;
+pub async fn run(action: FeedAction, config: &Config) -> Result<Report, FeedCommandError> {
+    let origin = config.origin.as_ref().ok_or(FeedCommandError::NoOrigin)?;
     let inventory = match action {
         FeedAction::List => list_feed_objects(origin).await?,
         FeedAction::Remove => remove_feed_objects(origin).await?,
@@ -44,13 +44,13 @@ pub async fn run(action: FeedAction, config: &Config) -> Result<Report, FeedErro
 
 impl Report {
     /// The reason why objects stay that the command should have removed.
-    pub fn failure(&self) -> Option<FeedError> {
+    pub fn failure(&self) -> Option<FeedCommandError> {
         if self.action == FeedAction::Remove && self.inventory.is_in_use {
-            return Some(FeedError::InUse);
+            return Some(FeedCommandError::InUse);
         }
         let refused = self.inventory.objects.iter().filter(|object| object.refusal.is_some());
         let statements: Vec<String> = refused.map(|object| format!("{};", object.removal)).collect();
-        (!statements.is_empty()).then(|| FeedError::Refused(statements.join(" ")))
+        (!statements.is_empty()).then(|| FeedCommandError::Refused(statements.join(" ")))
     }
 }
 

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::mailbox::{self, Mailbox, Push};
 use crate::client::output_limits::Unsent;
 use crate::client::tracking::terms::Terms;
-use crate::replication::Reader;
+use crate::replication::ReplicaReader;
 use id::ClientId;
 
 /// All connections of this node.
@@ -72,7 +72,7 @@ pub struct Client {
     pub no_touch: AtomicBool,
     pub labels: Mutex<Labels>,
     /// Set between READONLY and READWRITE, on a node of a cluster.
-    pub reader: Mutex<Option<Reader>>,
+    pub reader: Mutex<Option<ReplicaReader>>,
     /// The options of client tracking, if the connection tracks.
     pub tracking: Mutex<Option<Box<Terms>>>,
     /// The channels that the connection has subscribed to.

@@ -11,12 +11,12 @@ use forebay_cluster::state::Incarnation;
 use forebay_store::{Key, UnixMillis};
 use smallvec::SmallVec;
 
-use crate::changes::Changes;
+use crate::changes::RunChanges;
 use crate::client::clients::{Client, NOT_QUEUEING};
 use crate::client::tracking::{Mode, Tracks};
 use crate::client::transaction::Transaction;
 use crate::hot::{Asker, Revocation};
-use crate::member::Member;
+use crate::member::LocalMember;
 use crate::replication::Recorded;
 use ahead::Ahead;
 use commits::AwaitedCommits;
@@ -57,7 +57,7 @@ pub struct Session {
     /// none, and always on a node without a cluster.
     pub(crate) replicated: Option<Box<ReplicatedWork>>,
     /// The changes of the run under way. `None` between runs, and for most runs.
-    pub(crate) changes: Option<Box<Changes>>,
+    pub(crate) changes: Option<Box<RunChanges>>,
     /// The node that has forwarded the next request, if it can cache the reply ([`crate::hot`]).
     /// Only on the peer port.
     pub(crate) asker: Option<Asker>,
@@ -190,7 +190,7 @@ impl Session {
 
     /// Makes the next replies wait until no other node answers from an older copy of the key.
     #[inline]
-    pub(crate) fn await_revocation(&mut self, member: &Member, key: &Key<'_>) {
+    pub(crate) fn await_revocation(&mut self, member: &LocalMember, key: &Key<'_>) {
         if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
             self.wait_for(revocation);
         }
@@ -198,7 +198,7 @@ impl Session {
 
     /// Notes a write that this node has made for the session and sent to replicas. With
     /// `--min-acks` above 1, or with `by_all`, the next replies wait for the replicas.
-    pub(crate) fn wrote_here(&mut self, member: &Member, recorded: &Recorded, by_all: bool) {
+    pub(crate) fn wrote_here(&mut self, member: &LocalMember, recorded: &Recorded, by_all: bool) {
         let replicated = self.replicated.get_or_insert_default();
         if member.min_acks > 1 || by_all {
             replicated.unacknowledged.recorded.absorb(recorded);

@@ -23,17 +23,17 @@ pub use terms::{Mode, Terms, Tracks};
 
 /// A reader of a key: a connection of this node, or another node on behalf of its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Reader(pub(crate) u64);
+pub struct ReaderId(pub(crate) u64);
 
 const OF_NODES: u64 = 1 << 63;
 
-impl Reader {
-    pub fn client(id: ClientId) -> Reader {
-        Reader(id)
+impl ReaderId {
+    pub fn client(id: ClientId) -> ReaderId {
+        ReaderId(id)
     }
 
-    pub(crate) fn node(number: u64) -> Reader {
-        Reader(number | OF_NODES)
+    pub(crate) fn node(number: u64) -> ReaderId {
+        ReaderId(number | OF_NODES)
     }
 
     pub(crate) fn as_node(self) -> Option<u64> {
@@ -44,7 +44,7 @@ impl Reader {
 /// The client that makes a change, if it uses NOLOOP. It gets no invalidations for its own changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Writer {
-    pub reader: Reader,
+    pub reader: ReaderId,
     /// The writer's client id at the node to which it is connected.
     pub client: ClientId,
 }

@@ -40,7 +40,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::{Membership, Timing};
-use forebay_cluster::state::{Applied, Change, ClusterState, Member, SlotSet, Standing};
+use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange};
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
 use forebay_resp::{Args, Reply};
 use forebay_store::{Expiry, KEPT};
@@ -52,7 +52,7 @@ use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::engine::Engine;
 use crate::journal::cutoffs::{Cutoffs, JournalReport};
-use crate::journal::record::{Record, Version};
+use crate::journal::record::{KeyRecord, Version};
 use crate::node::Node;
 use crate::writes::behind::flush::former_owner_has_ended_by;
 use crate::writes::behind::pending::{TOGETHER, append, has_groups, visit_pending};
@@ -196,7 +196,8 @@ fn claimable(node: &Node, state: &ClusterState, members: &Members, cutoffs: &Cut
 
 /// Stores the report in the state of the cluster. Returns true if that was done.
 async fn propose(membership: &Membership, here: NodeNumber, report: &JournalReport) -> bool {
-    let change = Change::CallIn { groups: Vec::new(), memories: vec![(JournalReport::name(here), report.to_text())] };
+    let change =
+        StateChange::CallIn { groups: Vec::new(), memories: vec![(JournalReport::name(here), report.to_text())] };
     match membership.propose(change).await {
         Ok(Applied::Done { .. }) => true,
         Ok(other) => {
@@ -246,12 +247,12 @@ async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
 async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
     let mut renewed = Vec::new();
     visit_pending(node, slot, |keyspace, name, record| {
-        let Record::Pending { version, changes, entry } = record else { return };
+        let KeyRecord::Pending { version, changes, entry } = record else { return };
         if version.epoch >= since {
             return;
         }
         let version = Version { epoch: since, ..version };
-        let encoded = Record::Pending { version, changes, entry }.encode();
+        let encoded = KeyRecord::Pending { version, changes, entry }.encode();
         let key = store_key(node, &name);
         let kept = key.in_database(KEPT);
         keyspace.set_string_shared(&kept, &encoded, Expiry::None);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::{Applied, Change, ClusterState, Position, SlotSet};
+use forebay_cluster::state::{Applied, ClusterState, Position, SlotSet, StateChange};
 use tracing::{debug, warn};
 
 use super::follow::role;
@@ -150,7 +150,7 @@ async fn report_as(node: &Node, membership: &Membership, state: &ClusterState, n
         positions.iter().find(|(known, _)| *known == slot).map_or_else(Position::default, |(_, position)| *position)
     };
     let positions = orphaned.into_iter().map(|slot| (slot, position(slot))).collect();
-    let report = Change::Report { number, incarnation: member.incarnation, positions, epoch: state.epoch() };
+    let report = StateChange::Report { number, incarnation: member.incarnation, positions, epoch: state.epoch() };
     match membership.propose(report).await {
         Ok(_) => true,
         Err(error) => {
@@ -226,7 +226,7 @@ async fn drained(node: &Node, slots: &SlotSet, to: NodeNumber) -> SlotSet {
 /// Without this wait, the caller could thaw the slots with their old roles. Returns whether the
 /// slots now belong to `to`.
 async fn agree(membership: &Membership, from: NodeNumber, to: NodeNumber, slots: &SlotSet, epoch: u64) -> bool {
-    let change = Change::HandOver { from, to, slots: slots.clone(), epoch };
+    let change = StateChange::HandOver { from, to, slots: slots.clone(), epoch };
     let applied = membership.see_through(change.clone()).await;
     let mut states = membership.state();
     let _seen = states.wait_for(|state| shows(state, &change, &applied)).await;
@@ -242,7 +242,7 @@ async fn agree(membership: &Membership, from: NodeNumber, to: NodeNumber, slots:
 /// True if `state` is at least as new as the result of a proposed change. A result without an epoch
 /// means that the change had no effect, for example because an earlier attempt had succeeded. If
 /// the change would have an effect in `state`, then `state` is older than the result.
-fn shows(state: &ClusterState, change: &Change, applied: &Applied) -> bool {
+fn shows(state: &ClusterState, change: &StateChange, applied: &Applied) -> bool {
     match applied {
         Applied::Done { epoch } | Applied::Joined { epoch, .. } => state.epoch() >= *epoch,
         Applied::Unchanged | Applied::Refused(_) => {
@@ -299,14 +299,14 @@ mod tests {
                 weight: 1000,
                 version: String::new(),
             };
-            match state.apply(Change::Join { description, incarnation: Incarnation(u64::from(node)) }) {
+            match state.apply(StateChange::Join { description, incarnation: Incarnation(u64::from(node)) }) {
                 Applied::Joined { number, .. } => number,
                 other => panic!("{other:?}"),
             }
         };
         let (first, second) = (join(1), join(2));
         let (incarnation, slots, epoch) = (Incarnation(2), SlotSet::all(), state.epoch());
-        state.apply(Change::Synced { number: second, incarnation, slots, epoch });
+        state.apply(StateChange::Synced { number: second, incarnation, slots, epoch });
         (state, first, second)
     }
 
@@ -314,13 +314,13 @@ mod tests {
     #[test]
     fn slots_are_not_thawed_by_a_state_older_than_the_answer() {
         let (before, from, to) = state();
-        let change = Change::HandOver { from, to, slots: [1, 2].into_iter().collect(), epoch: before.epoch() };
+        let change = StateChange::HandOver { from, to, slots: [1, 2].into_iter().collect(), epoch: before.epoch() };
         let mut after = before.clone();
         let done = after.apply(change.clone());
         let again = after.apply(change.clone());
         assert!(matches!((&done, &again), (Applied::Done { .. }, Applied::Unchanged)), "{done:?} {again:?}");
         let mut down = after.clone();
-        down.apply(Change::Down { number: to, incarnation: Incarnation(2) });
+        down.apply(StateChange::Down { number: to, incarnation: Incarnation(2) });
         let refused = down.apply(change.clone());
         assert!(matches!(refused, Applied::Refused(_)), "{refused:?}");
         for applied in [done, again, refused] {

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{ClusterState, Slot};
-use forebay_cluster::{Node as Member, NodeNumber, SLOT_COUNT, Standing, Topology};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode as Member};
 use forebay_store::Keyspace;
 use tracing::debug;
 

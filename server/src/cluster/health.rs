@@ -10,7 +10,7 @@ use forebay_cluster::state::Standing;
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
-use crate::member::Member;
+use crate::member::LocalMember;
 use crate::node::Node;
 
 /// The warning for a cluster of two members.
@@ -71,7 +71,7 @@ fn is_in_place(state: &ClusterState) -> bool {
     state.is_settled() && state.members().all(|member| !matches!(member.standing, Standing::Down | Standing::Leaving))
 }
 
-fn risks_of(member: &Member, state: &ClusterState) -> Vec<String> {
+fn risks_of(member: &LocalMember, state: &ClusterState) -> Vec<String> {
     let (wanted, possible) = (usize::from(member.min_acks), state.wanted_copies());
     let too_few = (1..wanted).contains(&possible).then(|| {
         format!("--min-acks is {wanted}, but each slot is on only {possible} of the nodes. Writes are acknowledged with fewer copies: add nodes")

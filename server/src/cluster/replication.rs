@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::Change;
+use forebay_cluster::state::StateChange;
 use forebay_cluster::{NodeNumber, peer};
 use tracing::debug;
 
 use crate::node::Node;
-use crate::replication::{Feed, Opener, Replication};
+use crate::replication::{EffectStream, Opener, Replication};
 
 /// The owner proposes that the cluster counts complete replicas as in sync. This is the pause
 /// between two proposals. All replicas on a node that become complete during the pause share one
@@ -31,7 +31,7 @@ impl FeedOpener {
 }
 
 impl Opener for FeedOpener {
-    async fn open(&self, to: NodeNumber) -> Option<Feed> {
+    async fn open(&self, to: NodeNumber) -> Option<EffectStream> {
         let address = self.node.topology.load().node(to)?.peer_address.clone();
         match self.node.cluster.as_ref()?.peers.open_feed(to, &address).await {
             Ok(feed) => Some(feed.into()),
@@ -43,10 +43,10 @@ impl Opener for FeedOpener {
     }
 }
 
-impl From<peer::Feed> for Feed {
-    fn from(feed: peer::Feed) -> Feed {
-        let peer::Feed { outgoing, incoming } = feed;
-        Feed { outgoing, incoming }
+impl From<peer::PeerFeed> for EffectStream {
+    fn from(feed: peer::PeerFeed) -> EffectStream {
+        let peer::PeerFeed { outgoing, incoming } = feed;
+        EffectStream { outgoing, incoming }
     }
 }
 
@@ -69,7 +69,7 @@ pub async fn propose_complete_replicas(replication: Arc<Replication>, membership
             for (number, slots) in complete {
                 let Some(member) = state.member(number) else { continue };
                 let incarnation = member.incarnation;
-                let change = Change::Synced { number, incarnation, slots, epoch };
+                let change = StateChange::Synced { number, incarnation, slots, epoch };
                 if let Err(error) = membership.propose(change).await {
                     debug!(%number, %error, "the cluster has not confirmed complete replicas yet");
                 }

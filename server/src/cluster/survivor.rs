@@ -13,7 +13,7 @@ use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
 use tracing::{error, info, warn};
 
 use crate::command::server::config::copy_parameters;
-use crate::journal::record::Record;
+use crate::journal::record::KeyRecord;
 use crate::node::Node;
 use crate::writes::behind;
 
@@ -90,11 +90,13 @@ fn copy_slot(from: &Keyspace<'_>, store: &Store, slot: u16) -> usize {
 /// a returning node cannot repeat the write.
 fn adopt_record(keyspace: &mut Keyspace<'_>, key: &forebay_store::Key<'_>) {
     let stored = keyspace.peek(key).and_then(|entry| match entry.value() {
-        ValueRef::String(text) => Record::decode(text.to_vec()),
+        ValueRef::String(text) => KeyRecord::decode(text.to_vec()),
         _ => None,
     });
     match stored {
-        Some(done @ Record::Done { .. }) => keyspace.set_string(key, &done.of_former_cluster().encode(), Expiry::Keep),
+        Some(done @ KeyRecord::Done { .. }) => {
+            keyspace.set_string(key, &done.of_former_cluster().encode(), Expiry::Keep)
+        }
         _ => keyspace.discard(key),
     }
 }

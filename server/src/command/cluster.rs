@@ -14,7 +14,7 @@ mod role;
 mod shards;
 mod slots;
 
-use forebay_cluster::{Node, slot_of};
+use forebay_cluster::{TopologyNode, slot_of};
 
 use super::table::help;
 use crate::call::spec::{Categories, Flags, Spec};
@@ -232,7 +232,7 @@ fn my_shard_id(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     Ok(Flow::Continue)
 }
 
-fn myself(layout: &Layout) -> Result<&Node, CommandError> {
+fn myself(layout: &Layout) -> Result<&TopologyNode, CommandError> {
     layout.topology.here().ok_or(CommandError::text("CLUSTERDOWN This process is not a member of the cluster"))
 }
 
@@ -261,7 +261,7 @@ fn count_failure_reports(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 /// The node whose id is argument 2.
-fn named_node<'l>(call: &Call<'_>, layout: &'l Layout) -> Result<&'l Node, CommandError> {
+fn named_node<'l>(call: &Call<'_>, layout: &'l Layout) -> Result<&'l TopologyNode, CommandError> {
     let named = layout.topology.nodes().iter().find(|node| node.id.as_str().as_bytes() == call.arg(2));
     named.ok_or_else(|| CommandError::from(format!("ERR Unknown node {}", call.text(2))))
 }

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_cluster::{Node, SLOT_COUNT};
+use forebay_cluster::{SLOT_COUNT, TopologyNode};
 use forebay_origin::{Derived, Fault, Groups, Rules, Xid};
 use forebay_resp::Reply;
-use forebay_store::{Access, Key, Keyspace, Presence};
+use forebay_store::{Key, Keyspace, Presence, ReadOptions};
 
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
 use crate::call::{Call, Flow};
@@ -131,7 +131,7 @@ pub(super) const TABLE: &[Spec] = &[
 
 fn explain(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let key = &call.keys[0];
-    keyspace.set_access(Access { allow_stale: true, ..keyspace.access() });
+    keyspace.set_access(ReadOptions { allow_stale: true, ..keyspace.access() });
     let mut facts = Facts::new();
     facts.place(call, key);
     facts.entry(call, keyspace, key);
@@ -358,7 +358,7 @@ fn topology(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     call.reply.bulk(b"nodes");
     call.reply.array(topology.nodes().len());
     for node in topology.nodes() {
-        let is_node = |other: &Node| other.number == node.number;
+        let is_node = |other: &TopologyNode| other.number == node.number;
         let mut facts = Facts::new();
         facts.number("number", i64::from(node.number.0));
         facts.text("id", node.id.as_str());

@@ -12,7 +12,7 @@ pub(crate) mod scan;
 pub(crate) mod sort;
 
 use forebay_resp::Args;
-use forebay_store::{Access, Key, Keyspace, ObjectType, Presence};
+use forebay_store::{Key, Keyspace, ObjectType, Presence, ReadOptions};
 
 use crate::call::Call;
 use crate::call::options::OptionParser;
@@ -113,17 +113,17 @@ const SAME_OBJECT: CommandError = CommandError::text("ERR source and destination
 /// Looks up a key for a command that reads. This counts as a hit or a miss, but not as a use of the
 /// value.
 pub(super) fn look(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<ObjectType> {
-    look_with(keyspace, key, Access { no_touch: true, ..keyspace.access() })
+    look_with(keyspace, key, ReadOptions { no_touch: true, ..keyspace.access() })
 }
 
 /// Looks up a key for a command that writes. This counts neither as a hit or a miss, nor as a use
 /// of the value. While the origin fails, reads may get an expired value. Here, such a value counts
 /// as missing, because no change may build on it.
 pub(super) fn look_to_write(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<ObjectType> {
-    look_with(keyspace, key, Access { no_touch: true, count: false, allow_stale: false })
+    look_with(keyspace, key, ReadOptions { no_touch: true, count: false, allow_stale: false })
 }
 
-fn look_with(keyspace: &mut Keyspace<'_>, key: &Key<'_>, access: Access) -> Option<ObjectType> {
+fn look_with(keyspace: &mut Keyspace<'_>, key: &Key<'_>, access: ReadOptions) -> Option<ObjectType> {
     let usual = keyspace.access();
     keyspace.set_access(access);
     let found = keyspace.read(key).map(|value| value.object_type());

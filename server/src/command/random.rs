@@ -1,10 +1,9 @@
 //! HRANDFIELD, SRANDMEMBER and ZRANDMEMBER return random elements. SPOP also removes them.
 
 use std::collections::HashSet;
-use std::hash::Hash;
 
 use forebay_resp::Protocol;
-use forebay_store::{Encoding, HashRef, Keyspace, Member, SetRef, SortedSetRef};
+use forebay_store::{Encoding, HashRef, Keyspace, SetMember, SetRef, SortedSetRef};
 use rand::seq::SliceRandom;
 
 use crate::call::Call;
@@ -23,120 +22,64 @@ const SHORTEST_BULK: usize = 6;
 const SPARSE_SHARE: usize = 3;
 
 /// A collection from which elements can be drawn.
-pub(super) trait Draw {
-    /// An element, and for hashes and sorted sets also its value or score.
-    type Element: Copy;
-    /// The part of an element that differs from those of all others.
-    type Name: Eq + Hash;
-
-    fn len(&self) -> usize;
-    /// True if each draw would walk through the elements.
-    fn is_compact(&self) -> bool;
-    fn draw(&self, random: u64) -> Option<Self::Element>;
-    fn all(&self) -> Vec<Self::Element>;
-    fn name(element: Self::Element) -> Self::Name;
-    fn write(call: &mut Call<'_>, element: Self::Element);
-    /// Writes the value or the score.
-    fn write_value(call: &mut Call<'_>, element: Self::Element);
+pub(super) enum Pool<'c> {
+    Hash(HashRef<'c>),
+    Set(SetRef<'c>),
+    SortedSet(SortedSetRef<'c>),
 }
 
-impl<'h> Draw for HashRef<'h> {
-    type Element = (&'h [u8], &'h [u8]);
-    type Name = &'h [u8];
-
-    fn len(&self) -> usize {
-        HashRef::len(self)
-    }
-
-    fn is_compact(&self) -> bool {
-        self.encoding() == Encoding::Compact
-    }
-
-    fn draw(&self, random: u64) -> Option<Self::Element> {
-        self.random(random)
-    }
-
-    fn all(&self) -> Vec<Self::Element> {
-        self.iter().collect()
-    }
-
-    fn name((field, _): Self::Element) -> Self::Name {
-        field
-    }
-
-    fn write(call: &mut Call<'_>, (field, _): Self::Element) {
-        call.reply.bulk(field);
-    }
-
-    fn write_value(call: &mut Call<'_>, (_, value): Self::Element) {
-        call.reply.bulk(value);
-    }
+/// A field or member. Its name differs from those of all other elements.
+#[derive(Clone, Copy)]
+pub(super) struct Element<'c> {
+    pub(super) name: SetMember<'c>,
+    value: ElementValue<'c>,
 }
 
-impl<'s> Draw for SetRef<'s> {
-    type Element = Member<'s>;
-    type Name = Member<'s>;
+#[derive(Clone, Copy)]
+enum ElementValue<'c> {
+    None,
+    Bytes(&'c [u8]),
+    Score(f64),
+}
 
-    fn len(&self) -> usize {
-        SetRef::len(self)
+impl<'c> Pool<'c> {
+    /// The number of elements, and whether each draw would walk through them.
+    fn size(&self) -> (usize, bool) {
+        let (len, encoding) = match self {
+            Pool::Hash(hash) => (hash.len(), hash.encoding()),
+            Pool::Set(set) => (set.len(), set.encoding()),
+            Pool::SortedSet(set) => (set.len(), set.encoding()),
+        };
+        (len, encoding == Encoding::Compact)
     }
 
-    fn is_compact(&self) -> bool {
-        self.encoding() == Encoding::Compact
+    fn draw(&self, random: u64) -> Option<Element<'c>> {
+        match self {
+            Pool::Hash(hash) => hash.random(random).map(field),
+            Pool::Set(set) => set.random(random).map(member),
+            Pool::SortedSet(set) => set.random(random).map(scored),
+        }
     }
 
-    fn draw(&self, random: u64) -> Option<Self::Element> {
-        self.random(random)
-    }
-
-    fn all(&self) -> Vec<Self::Element> {
-        self.iter().collect()
-    }
-
-    fn name(member: Self::Element) -> Self::Name {
-        member
-    }
-
-    fn write(call: &mut Call<'_>, member: Self::Element) {
-        call.reply.bulk(member.as_bytes(&mut itoa::Buffer::new()));
-    }
-
-    fn write_value(_: &mut Call<'_>, _: Self::Element) {
-        unreachable!("the members of a set have no values");
+    fn all(&self) -> Vec<Element<'c>> {
+        match self {
+            Pool::Hash(hash) => hash.iter().map(field).collect(),
+            Pool::Set(set) => set.iter().map(member).collect(),
+            Pool::SortedSet(set) => set.iter().map(scored).collect(),
+        }
     }
 }
 
-impl<'s> Draw for SortedSetRef<'s> {
-    type Element = (&'s [u8], f64);
-    type Name = &'s [u8];
+fn field<'c>((name, value): (&'c [u8], &'c [u8])) -> Element<'c> {
+    Element { name: SetMember::Bytes(name), value: ElementValue::Bytes(value) }
+}
 
-    fn len(&self) -> usize {
-        SortedSetRef::len(self)
-    }
+fn member(name: SetMember<'_>) -> Element<'_> {
+    Element { name, value: ElementValue::None }
+}
 
-    fn is_compact(&self) -> bool {
-        self.encoding() == Encoding::Compact
-    }
-
-    fn draw(&self, random: u64) -> Option<Self::Element> {
-        self.random(random)
-    }
-
-    fn all(&self) -> Vec<Self::Element> {
-        self.iter().collect()
-    }
-
-    fn name((member, _): Self::Element) -> Self::Name {
-        member
-    }
-
-    fn write(call: &mut Call<'_>, (member, _): Self::Element) {
-        call.reply.bulk(member);
-    }
-
-    fn write_value(call: &mut Call<'_>, (_, score): Self::Element) {
-        call.reply.double(score);
-    }
+fn scored((name, score): (&[u8], f64)) -> Element<'_> {
+    Element { name: SetMember::Bytes(name), value: ElementValue::Score(score) }
 }
 
 /// The arguments after the key.
@@ -185,32 +128,34 @@ impl Request {
 pub(super) fn hrandfield(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let request = Request::parse(call, Some("WITHVALUES"))?;
     let hash = keyspace.read_hash(&call.keys[0])?;
-    reply_with(call, hash, &request)
+    reply_with(call, hash.map(Pool::Hash), &request)
 }
 
 pub(super) fn srandmember(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let request = Request::parse(call, None)?;
     let set = keyspace.read_set(&call.keys[0])?;
-    reply_with(call, set, &request)
+    reply_with(call, set.map(Pool::Set), &request)
 }
 
 pub(super) fn zrandmember(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let request = Request::parse(call, Some("WITHSCORES"))?;
     let set = keyspace.read_sorted_set(&call.keys[0])?;
-    reply_with(call, set, &request)
+    reply_with(call, set.map(Pool::SortedSet), &request)
 }
 
-fn reply_with<C: Draw>(call: &mut Call<'_>, collection: Option<C>, request: &Request) -> Result<(), CommandError> {
+fn reply_with(call: &mut Call<'_>, collection: Option<Pool<'_>>, request: &Request) -> Result<(), CommandError> {
     match (request.count, collection) {
         (Count::One, collection) => match collection.and_then(|collection| collection.draw(rand::random())) {
-            Some(element) => C::write(call, element),
+            Some(element) => write(call, element, false),
             None => call.reply.null(),
         },
         (Count::Different(_) | Count::Repeating(_), None) => call.reply.array(0),
         (Count::Different(count), Some(collection)) => {
             let picked = pick_different(&collection, count);
             write_head(call, picked.len(), request.with_values);
-            picked.into_iter().for_each(|element| write::<C>(call, element, request.with_values));
+            for element in picked {
+                write(call, element, request.with_values);
+            }
         }
         (Count::Repeating(count), Some(collection)) => {
             return write_repeating(call, &collection, count, request.with_values);
@@ -220,24 +165,24 @@ fn reply_with<C: Draw>(call: &mut Call<'_>, collection: Option<C>, request: &Req
 }
 
 /// Picks `count` different elements, or all if there are fewer.
-pub(super) fn pick_different<C: Draw>(collection: &C, count: usize) -> Vec<C::Element> {
-    let len = collection.len();
+pub(super) fn pick_different<'c>(collection: &Pool<'c>, count: usize) -> Vec<Element<'c>> {
+    let (len, is_compact) = collection.size();
     if count >= len {
         return collection.all();
     }
-    if collection.is_compact() || count > len / SPARSE_SHARE {
+    if is_compact || count > len / SPARSE_SHARE {
         let mut all = collection.all();
         let (picked, _) = all.partial_shuffle(&mut rand::rng(), count);
         return picked.to_vec();
     }
     let draws = std::iter::from_fn(|| collection.draw(rand::random()));
     let mut seen = HashSet::with_capacity(count);
-    draws.filter(|element| seen.insert(C::name(*element))).take(count).collect()
+    draws.filter(|element| seen.insert(element.name)).take(count).collect()
 }
 
-fn write_repeating<C: Draw>(
+fn write_repeating(
     call: &mut Call<'_>,
-    collection: &C,
+    collection: &Pool<'_>,
     count: usize,
     with_values: bool,
 ) -> Result<(), CommandError> {
@@ -247,14 +192,17 @@ fn write_repeating<C: Draw>(
     write_head(call, count, with_values);
     let limit = call.reply.len() + MAX_REPEATED_BYTES;
     // Each pick from a compact collection would walk through it. So list its elements once.
-    let listed = if collection.is_compact() { collection.all() } else { Vec::new() };
+    let (_, is_compact) = collection.size();
+    let listed = if is_compact { collection.all() } else { Vec::new() };
     for _ in 0..count {
         let draw: u64 = rand::random();
         let picked = match listed.as_slice() {
             [] => collection.draw(draw),
             listed => Some(listed[(draw % listed.len() as u64) as usize]),
         };
-        picked.into_iter().for_each(|element| write::<C>(call, element, with_values));
+        if let Some(element) = picked {
+            write(call, element, with_values);
+        }
         if call.reply.len() > limit {
             return Err(too_many());
         }
@@ -276,12 +224,14 @@ fn write_head(call: &mut Call<'_>, count: usize, with_values: bool) {
     }
 }
 
-fn write<C: Draw>(call: &mut Call<'_>, element: C::Element, with_values: bool) {
+fn write(call: &mut Call<'_>, element: Element<'_>, with_values: bool) {
     if with_values && call.reply.protocol() == Protocol::Resp3 {
         call.reply.array(2);
     }
-    C::write(call, element);
-    if with_values {
-        C::write_value(call, element);
+    call.reply.bulk(element.name.as_bytes(&mut itoa::Buffer::new()));
+    match element.value {
+        ElementValue::Bytes(value) if with_values => call.reply.bulk(value),
+        ElementValue::Score(score) if with_values => call.reply.double(score),
+        _ => {}
     }
 }

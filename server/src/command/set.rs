@@ -8,7 +8,7 @@ pub(crate) mod algebra;
 use forebay_store::Keyspace;
 
 use super::key::scan::sscan;
-use super::random::{pick_different, srandmember};
+use super::random::{Pool, pick_different, srandmember};
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::error::CommandError;
@@ -188,11 +188,11 @@ fn spop(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let key = &call.keys[0];
     let popped = keyspace.update_set(key, false, |set| {
         let mut scratch = itoa::Buffer::new();
-        let picked = pick_different(&set.as_ref(), count.unwrap_or(1));
-        let picked: Vec<Vec<u8>> = picked.iter().map(|member| member.as_bytes(&mut scratch).to_vec()).collect();
-        picked.iter().for_each(|member| {
+        let picked = pick_different(&Pool::Set(set.as_ref()), count.unwrap_or(1));
+        let picked: Vec<Vec<u8>> = picked.iter().map(|member| member.name.as_bytes(&mut scratch).to_vec()).collect();
+        for member in &picked {
             set.remove(member);
-        });
+        }
         picked
     })?;
     match (&popped, count) {

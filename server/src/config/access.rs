@@ -4,14 +4,14 @@ use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::{Access, PeerTls, PeerTlsError, PeerTlsFiles};
 use forebay_origin::Fault;
 
-use super::reader::{Complaint, Reader};
+use super::reader::{Complaint, SettingsReader};
 use super::{Config, TlsConfig, parse};
 
 /// The fewest characters of a cluster's secret. A stranger at the address of a former node can
 /// test guesses against a proof without any limit.
 const SHORTEST_SECRET: usize = 16;
 
-pub(super) fn read_tls(reader: &mut Reader<'_>) -> Option<TlsConfig> {
+pub(super) fn read_tls(reader: &mut SettingsReader<'_>) -> Option<TlsConfig> {
     let cert = reader.optional("tls-cert", parse::path);
     let key = reader.optional("tls-key", parse::path);
     let ca = reader.optional("tls-ca", parse::path);
@@ -26,7 +26,7 @@ pub(super) fn read_tls(reader: &mut Reader<'_>) -> Option<TlsConfig> {
     }
 }
 
-pub(super) fn read_peer_tls(reader: &mut Reader<'_>) -> Option<PeerTlsFiles> {
+pub(super) fn read_peer_tls(reader: &mut SettingsReader<'_>) -> Option<PeerTlsFiles> {
     let name = reader.optional("peer-tls-name", parse::text);
     let parts = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"].map(|name| (name, reader.optional(name, parse::path)));
     match parts {
@@ -41,7 +41,7 @@ pub(super) fn read_peer_tls(reader: &mut Reader<'_>) -> Option<PeerTlsFiles> {
     }
 }
 
-pub(super) fn read_secrets(reader: &mut Reader<'_>) -> Option<ClusterSecrets> {
+pub(super) fn read_secrets(reader: &mut SettingsReader<'_>) -> Option<ClusterSecrets> {
     let faults = reader.faults.len();
     let first = reader.optional("cluster-secret", secret);
     let is_missing = first.is_none() && reader.faults.len() == faults;

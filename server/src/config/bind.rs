@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::reader::{Complaint, Reader};
+use super::reader::{Complaint, SettingsReader};
 
 /// One or more addresses. The first is the main one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct BindAddress {
 }
 
 impl Bind {
-    pub(super) fn read(reader: &mut Reader<'_>) -> Bind {
+    pub(super) fn read(reader: &mut SettingsReader<'_>) -> Bind {
         let mut given = reader.all("bind", addresses).concat();
         if given.is_empty() {
             given = reader.value("bind", addresses);

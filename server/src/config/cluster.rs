@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use forebay_cluster::discovery::Discovery;
 use forebay_cluster::state::Placement;
 
-use super::reader::{Complaint, Reader};
+use super::reader::{Complaint, SettingsReader};
 use super::{Task, parse};
 
 /// The process's role in a cluster.
@@ -58,7 +58,7 @@ pub struct ClusterConfig {
 }
 
 impl ClusterRole {
-    pub(super) fn read(reader: &mut Reader<'_>) -> ClusterRole {
+    pub(super) fn read(reader: &mut SettingsReader<'_>) -> ClusterRole {
         match reader.command_line.task {
             Task::Frontend => ClusterRole::Frontend(FrontendConfig::read(reader)),
             Task::Cluster(_) | Task::Groups(_) | Task::Feed(_) => ClusterRole::Alone,
@@ -78,7 +78,7 @@ impl ClusterRole {
 }
 
 impl FrontendConfig {
-    fn read(reader: &mut Reader<'_>) -> FrontendConfig {
+    fn read(reader: &mut SettingsReader<'_>) -> FrontendConfig {
         let config = FrontendConfig {
             join: reader.all("join", parse::host_and_port),
             discover: reader.optional("discover", parse::discovery),
@@ -94,7 +94,7 @@ impl FrontendConfig {
 }
 
 impl ClusterConfig {
-    fn read(reader: &mut Reader<'_>) -> Option<ClusterConfig> {
+    fn read(reader: &mut SettingsReader<'_>) -> Option<ClusterConfig> {
         let peer_port = reader.value("peer-port", parse::port_or_off);
         let config = ClusterConfig {
             peer_port: peer_port.unwrap_or_default(),

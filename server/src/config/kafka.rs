@@ -3,9 +3,9 @@
 use forebay_origin::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 
 use super::parse;
-use super::reader::{Complaint, Reader};
+use super::reader::{Complaint, SettingsReader};
 
-pub(super) fn read_kafka(reader: &mut Reader<'_>) -> KafkaConfig {
+pub(super) fn read_kafka(reader: &mut SettingsReader<'_>) -> KafkaConfig {
     let first_topic = reader.value("feed-topic", parse::topic);
     let mut topics = reader.all("feed-topic", parse::topic);
     if topics.is_empty() {
@@ -19,7 +19,7 @@ pub(super) fn read_kafka(reader: &mut Reader<'_>) -> KafkaConfig {
     KafkaConfig { brokers, topics, tls, certificate, login: read_login(reader) }
 }
 
-fn read_certificate(reader: &mut Reader<'_>, tls: &KafkaTls) -> Option<KafkaCertificate> {
+fn read_certificate(reader: &mut SettingsReader<'_>, tls: &KafkaTls) -> Option<KafkaCertificate> {
     match (reader.optional("feed-tls-cert", parse::text), reader.optional("feed-tls-key", parse::text)) {
         (None, None) => None,
         (Some(_), None) => refuse(reader, "feed-tls-cert", "it has no key", "give --feed-tls-key, too"),
@@ -29,7 +29,7 @@ fn read_certificate(reader: &mut Reader<'_>, tls: &KafkaTls) -> Option<KafkaCert
     }
 }
 
-fn read_login(reader: &mut Reader<'_>) -> Option<KafkaLogin> {
+fn read_login(reader: &mut SettingsReader<'_>) -> Option<KafkaLogin> {
     let mechanism = reader.value("feed-sasl", parse::mechanism);
     let (user, password) = (reader.optional("feed-user", parse::text), reader.optional("feed-password", parse::text));
     match (user, password, read_token(reader), mechanism) {
@@ -49,7 +49,7 @@ fn read_login(reader: &mut Reader<'_>) -> Option<KafkaLogin> {
     }
 }
 
-fn read_token(reader: &mut Reader<'_>) -> Option<KafkaToken> {
+fn read_token(reader: &mut SettingsReader<'_>) -> Option<KafkaToken> {
     let file = reader.optional("feed-token-file", parse::path).map(KafkaToken::File);
     let command = reader.optional("feed-token-command", parse::text).map(KafkaToken::Command);
     if file.is_some() && command.is_some() {
@@ -58,7 +58,7 @@ fn read_token(reader: &mut Reader<'_>) -> Option<KafkaToken> {
     file.or(command)
 }
 
-fn refuse<T>(reader: &mut Reader<'_>, setting: &str, problem: &str, hint: &str) -> Option<T> {
+fn refuse<T>(reader: &mut SettingsReader<'_>, setting: &str, problem: &str, hint: &str) -> Option<T> {
     reader.refuse(setting, Complaint::new(problem, hint));
     None
 }

@@ -7,10 +7,10 @@ use forebay_origin::{Fault, GroupConfig, GroupsFile, OriginConfig, TableSelectio
 
 use super::kafka::read_kafka;
 use super::origin_url::{with_default_user, with_password_file};
-use super::reader::{Complaint, Reader};
+use super::reader::{Complaint, SettingsReader};
 use super::{GroupsAction, Task, parse, read_file};
 
-pub(super) fn read_origin(reader: &mut Reader<'_>) -> Option<OriginConfig> {
+pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfig> {
     let environment = reader.environment;
     let password_file = reader.optional("origin-password-file", parse::path);
     let complete = |url: String| with_password_file(with_default_user(url, environment), password_file.as_deref());
@@ -54,7 +54,7 @@ pub(super) fn read_origin(reader: &mut Reader<'_>) -> Option<OriginConfig> {
 /// The groups of the configuration file, then those of the groups file, and the warnings about
 /// both.
 pub(super) fn read_groups(
-    reader: &mut Reader<'_>,
+    reader: &mut SettingsReader<'_>,
     config_file: Option<&PathBuf>,
     has_origin: bool,
 ) -> (Vec<GroupConfig>, Vec<Fault>) {
@@ -85,7 +85,7 @@ pub(super) fn read_groups(
 }
 
 /// The tables that are served. `forebay groups suggest` uses all tables unless some are named.
-pub(super) fn read_tables(reader: &mut Reader<'_>, has_origin: bool) -> Option<TableSelection> {
+pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> Option<TableSelection> {
     let is_suggestion = reader.command_line.task == Task::Groups(GroupsAction::Suggest);
     // Joined again, because the environment's value was split at blanks, and a quoted name can
     // contain blanks.

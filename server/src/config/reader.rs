@@ -15,7 +15,7 @@ use super::setting::Setting;
 pub(super) type Environment<'e> = dyn Fn(&str) -> Option<OsString> + 'e;
 
 /// Reads settings and collects their faults.
-pub(super) struct Reader<'r> {
+pub(super) struct SettingsReader<'r> {
     pub(super) command_line: &'r CommandLine,
     pub(super) environment: &'r Environment<'r>,
     pub(super) file: Option<ConfigFile>,
@@ -56,7 +56,7 @@ impl Complaint {
     }
 }
 
-impl Reader<'_> {
+impl SettingsReader<'_> {
     /// The value of a setting that has a default.
     ///
     /// # Panics

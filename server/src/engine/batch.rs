@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::Guard;
 use arrayvec::ArrayVec;
-use forebay_cluster::{Node as Member, Topology};
+use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::{Key, MAX_PREFETCHED};
 use smallvec::SmallVec;

@@ -16,7 +16,7 @@ use super::{Engine, Request};
 use crate::call::spec::Flags;
 use crate::changes::{KeyChange, Replay};
 use crate::client::session::Session;
-use crate::member::Member;
+use crate::member::LocalMember;
 
 impl Engine {
     /// Makes `keyspace` list its changes if they have a consumer. No request can begin to wait for
@@ -87,7 +87,7 @@ impl Engine {
 /// it could be lost with its owner after a client has read it. But a slot that lacks replicas accepts
 /// no writes, so reads need not wait until a new replica is filled.
 #[inline]
-fn await_declared_keys(member: &Member, session: &mut Session, request: &Request<'_>) {
+fn await_declared_keys(member: &LocalMember, session: &mut Session, request: &Request<'_>) {
     let keys = request.keys.unwrap_or_default();
     let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
     if member.min_acks > 1 || by_all {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use forebay_cluster::{Node as Member, SLOT_COUNT, Standing, Topology};
+use forebay_cluster::{SLOT_COUNT, Standing, Topology, TopologyNode as Member};
 use forebay_resp::{Args, Protocol, Reply};
 
 use super::forward::{self, ForwardOutcome};

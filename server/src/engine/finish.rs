@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_cluster::peer::{Call, CallError};
+use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
@@ -34,7 +34,7 @@ pub enum Wait {
     /// then starts over.
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
-    Forward { call: Call, sent: Sent },
+    Forward { call: PeerCall, sent: Sent },
     /// The replies to all requests that were sent ahead; this request is one of them.
     Ahead,
     /// The owners of its keys: each runs the part with its own keys.

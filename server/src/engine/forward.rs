@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use forebay_cluster::peer::{Call, CallError, MAX_CALL, MAX_CONTENT};
-use forebay_cluster::{Node as Member, Topology};
+use forebay_cluster::peer::{CallError, MAX_CALL, MAX_CONTENT, PeerCall};
+use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
@@ -154,7 +154,7 @@ impl PackedRequests {
         }
     }
 
-    pub(super) fn send(mut self, node: &Node, topology: &Topology, owner: &str) -> Option<Call> {
+    pub(super) fn send(mut self, node: &Node, topology: &Topology, owner: &str) -> Option<PeerCall> {
         let cluster = node.cluster.as_ref()?;
         if self.packed[0] & TRACKS != 0 {
             let token = node.tracking.subscriptions.token(owner).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The keys of a request: their locks, and the loads of those that the store lacks.
 
 use forebay_resp::Args;
-use forebay_store::{Access, Key, Keyspace, Presence};
+use forebay_store::{Key, Keyspace, Presence, ReadOptions};
 use smallvec::SmallVec;
 
 use super::{Engine, Request};
@@ -68,7 +68,7 @@ impl Engine {
             keys => self.node.store.lock_slots(keys.iter().map(Key::slot), session.now),
         };
         if session.no_touch {
-            keyspace.set_access(Access { no_touch: true, ..Access::default() });
+            keyspace.set_access(ReadOptions { no_touch: true, ..ReadOptions::default() });
         }
         keyspace
     }

@@ -2,8 +2,8 @@
 //! parts, and runs its own part as if another node had sent it.
 
 use bytes::Buf;
-use forebay_cluster::peer::Call;
-use forebay_cluster::{Node as Member, Topology};
+use forebay_cluster::peer::PeerCall;
+use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_resp::{Args, Protocol, Reply};
 
 use super::forward::{self, ForwardOutcome, PackedRequests};
@@ -22,7 +22,7 @@ impl Engine {
         protocol: Protocol,
         topology: &Topology,
         member: &Member,
-    ) -> Option<Call> {
+    ) -> Option<PeerCall> {
         if topology.number_here() == Some(member.number) {
             return None;
         }
@@ -70,7 +70,7 @@ impl Engine {
 
 /// Waits for the outcome of a part that was sent to another member.
 pub(super) async fn outcome(
-    call: Call,
+    call: PeerCall,
     (session, command): (&mut Session, &Command),
     topology: &Topology,
     member: &Member,

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::peer::{Answer, Caller, Feed, PeerHandler};
+use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler};
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
@@ -181,7 +181,7 @@ impl PeerHandler for PeerRequests {
         });
     }
 
-    fn feed(&self, caller: &Caller, feed: Feed) -> Result<(), String> {
+    fn feed(&self, caller: &Caller, feed: PeerFeed) -> Result<(), String> {
         let (Some(from), Some(member)) = (caller.number, self.engine.node().member()) else {
             return Err("only members of the same cluster can send each other changes for their replicas".to_owned());
         };

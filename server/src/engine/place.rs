@@ -1,6 +1,6 @@
 //! Locks the keys of a request, and decides whether it runs on this node's entries now.
 
-use forebay_cluster::{Node, SLOT_COUNT, Topology};
+use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode};
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace};
 
@@ -13,7 +13,7 @@ use crate::client::session::ahead::Sent;
 use crate::error::CommandError;
 use crate::freshness::sweep;
 use crate::hot::Found;
-use crate::member::Member;
+use crate::member::LocalMember;
 
 impl Engine {
     /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but only
@@ -127,7 +127,7 @@ impl Engine {
         let flags = command.spec.flags;
         let must_be_replicated =
             flags.contains(Flags::WRITE) && !flags.intersects(Flags::ON_ALL_REPLICAS | Flags::INVALIDATES);
-        let lacks = |member: &Member| keys.iter().any(|key| member.replication.lacks_replicas(key.slot()));
+        let lacks = |member: &LocalMember| keys.iter().any(|key| member.replication.lacks_replicas(key.slot()));
         must_be_replicated && self.node.member().is_some_and(lacks)
     }
 
@@ -137,7 +137,7 @@ impl Engine {
         session: &mut Session,
         request: &Request<'_>,
         keys: &[Key<'_>],
-        owner: &Node,
+        owner: &TopologyNode,
         reply: &mut Reply,
     ) -> Result<Step, CommandError> {
         let Request { command, args, topology, .. } = *request;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use forebay_cluster::{Node as Member, Topology};
+use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_store::Key;
 
 use super::{Step, Wait, forward};

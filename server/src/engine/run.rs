@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_resp::Reply;
-use forebay_store::{Access, Key, Keyspace};
+use forebay_store::{Key, Keyspace, ReadOptions};
 
 use super::keys::Keys;
 use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
@@ -268,7 +268,7 @@ impl Engine {
         keys: &[Key<'k>],
         load_results: &[LoadResult],
     ) -> fill::UsedOnce<'k> {
-        keyspace.set_access(Access { count: false, ..keyspace.access() });
+        keyspace.set_access(ReadOptions { count: false, ..keyspace.access() });
         // If a key has a pending write-behind entry, the loaded values may be older than that
         // entry.
         let is_old = keys.iter().any(|key| self.node.writes.behind.is_pending(keyspace, key));

@@ -14,7 +14,7 @@
 //!   the keys in another order, and lists the slot from its beginning.
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::{Node as Member, SLOT_COUNT, Topology, slot_of};
+use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode as Member, slot_of};
 use forebay_resp::{Args, Reply};
 use forebay_store::CURSOR_BITS;
 

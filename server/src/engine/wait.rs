@@ -1,6 +1,6 @@
 //! WAIT: the number of replicas that hold a client's writes.
 
-use forebay_cluster::peer::Call;
+use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Protocol};
 
@@ -65,13 +65,13 @@ impl Engine {
 
     /// Asks a node that has written for the session. `None` if it has restarted or left the cluster
     /// since.
-    fn ask_writer(&self, session: &Session, args: Args<'_>, writer: Incarnation) -> Option<Call> {
+    fn ask_writer(&self, session: &Session, args: Args<'_>, writer: Incarnation) -> Option<PeerCall> {
         let topology = self.node.topology.load_full();
         let member = topology.nodes().iter().find(|member| member.incarnation == writer)?;
         self.ask(session, self.resolved(args), args.iter(), Protocol::Resp2, &topology, member)
     }
 
-    fn ask_others(&self, session: &Session, args: Args<'_>) -> Vec<(Incarnation, Option<Call>)> {
+    fn ask_others(&self, session: &Session, args: Args<'_>) -> Vec<(Incarnation, Option<PeerCall>)> {
         let topology = self.node.topology.load_full();
         let members = topology.nodes().iter().filter(|member| may_own(member));
         let ask = |member| self.ask(session, self.resolved(args), args.iter(), Protocol::Resp2, &topology, member);
@@ -80,7 +80,7 @@ impl Engine {
 }
 
 /// Another node's answer. `None` if it did not answer with a number.
-async fn count_elsewhere(call: Call) -> Option<usize> {
+async fn count_elsewhere(call: PeerCall) -> Option<usize> {
     match forward::take(&mut call.await.ok()?)? {
         ForwardOutcome::Replied(mut content) => number(&mut content, b':').and_then(|held| usize::try_from(held).ok()),
         ForwardOutcome::Again { .. } | ForwardOutcome::Uncertain | ForwardOutcome::Refused(_) => None,

@@ -24,7 +24,7 @@ use crate::error::CommandError;
 use crate::freshness::fill::LoadResult;
 use crate::freshness::sweep;
 use crate::writes::scratch::{self, Copied};
-use crate::writes::store::{After, Change, Settled, settle};
+use crate::writes::store::{After, OriginWrite, Settled, settle};
 use crate::writes::{behind, change};
 
 /// The most keys of one request that are written at the same time.
@@ -39,7 +39,7 @@ enum Prepared {
     /// The key is not owned here, or no longer written to the origin.
     Elsewhere(Step),
     Write {
-        change: Box<Change>,
+        change: Box<OriginWrite>,
         /// True if the write is sent to the origin later (write-behind).
         is_behind: bool,
     },
@@ -199,7 +199,7 @@ impl Engine {
         self.commit(session, &request, &mut keyspace);
         let ran = scratch::run(&self.node, session, (command, args), key, copied.as_ref(), reply)?;
         let Some(change) = change::of(command.spec, args, &rules.group, &ran)? else { return Ok(Prepared::Nothing) };
-        let change = Box::new(Change {
+        let change = Box::new(OriginWrite {
             key: bytes::Bytes::copy_from_slice(key.bytes()),
             base: self.node.freshness.memory.seen_by_entry(key.slot(), key.bytes()),
             fence: keyspace.begin_load(key),

@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::{Applied, Change as Agreed};
-use forebay_origin::{Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, Gap, Lookups, Position, Visibility, Xid};
+use forebay_cluster::state::{Applied, StateChange as Agreed};
+use forebay_origin::{
+    Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility, Xid,
+};
 use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -53,7 +55,7 @@ pub(crate) struct EventHandler {
 /// What the feed learns when an event and all earlier ones are applied.
 pub(super) enum Handled {
     /// The position to confirm, if the event has one.
-    UpTo(Option<Position>),
+    UpTo(Option<FeedPosition>),
     Barrier(Barrier),
 }
 

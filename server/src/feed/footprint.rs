@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::state::Change;
+use forebay_cluster::state::StateChange;
 use forebay_origin::{Feed, FeedMemory, Origin};
 use tracing::{info, warn};
 
@@ -59,7 +59,7 @@ pub(crate) async fn remove_at_the_end(node: &Node) {
 /// True for a node without a cluster, and for the only member of one. Members that are down may
 /// come back, and then need the feeds.
 fn is_alone(node: &Node) -> bool {
-    let is_only = |member: &crate::member::Member| member.membership.state().borrow().members().count() == 1;
+    let is_only = |member: &crate::member::LocalMember| member.membership.state().borrow().members().count() == 1;
     !node.is_frontend() && node.member().is_none_or(is_only)
 }
 
@@ -68,6 +68,6 @@ fn is_alone(node: &Node) -> bool {
 async fn forget_checkpoints(node: &Node) {
     let Some(member) = node.member() else { return };
     let memories = [Feed::Wal, Feed::Notify].map(|feed| (feed.as_str().to_owned(), String::new())).to_vec();
-    let forgetting = member.membership.propose(Change::CallIn { groups: Vec::new(), memories });
+    let forgetting = member.membership.propose(StateChange::CallIn { groups: Vec::new(), memories });
     let _late = tokio::time::timeout(LIMIT, forgetting).await;
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, Value};
-use forebay_store::{Access, Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, UnixMillis};
+use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis};
 use smallvec::SmallVec;
 
 use crate::error::CommandError;
@@ -189,7 +189,7 @@ pub(crate) fn use_once<'k>(
 }
 
 fn allow_stale(keyspace: &mut Keyspace<'_>) {
-    keyspace.set_access(Access { allow_stale: true, ..keyspace.access() });
+    keyspace.set_access(ReadOptions { allow_stale: true, ..keyspace.access() });
 }
 
 /// The error of a failed load of one of these keys, if there is one.

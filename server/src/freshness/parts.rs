@@ -28,7 +28,7 @@ use forebay_store::Key;
 
 use crate::error::CommandError;
 use crate::node::Node;
-use crate::node::freshness::memory::Load;
+use crate::node::freshness::memory::LoadFacts;
 use crate::node::freshness::parts::{Member, Parts, parts_of};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses};
 
@@ -59,7 +59,7 @@ pub(crate) enum Listed {
 
 /// Enters the key of a load, and returns true if the load has seen the changes of the key's parts.
 /// Call it under the lock of the key's shard.
-pub fn admits(node: &Node, rules: &Rules, key: &[u8], load: Load<'_>, now: Instant) -> bool {
+pub fn admits(node: &Node, rules: &Rules, key: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
     node.freshness.parts.enter(rules, key);
     parts_of(rules, key).all(|part| node.freshness.memory.admits_part(slot_of(&part), &part, load, now))
 }

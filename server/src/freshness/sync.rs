@@ -21,7 +21,7 @@ mod leader;
 use std::time::Duration;
 
 use forebay_cluster::Release;
-use forebay_cluster::peer::Call;
+use forebay_cluster::peer::PeerCall;
 use forebay_origin::Feed;
 
 use crate::node::Node;
@@ -94,7 +94,7 @@ async fn attempt(node: &Node, scope: Scope) -> Result<(), SyncError> {
 
 /// While the cluster has no feed leader, a frontend asks any owner, which knows whether there are
 /// feeds at all.
-fn ask_leader(node: &Node, scope: Scope) -> Option<Call> {
+fn ask_leader(node: &Node, scope: Scope) -> Option<PeerCall> {
     let (cluster, topology) = (node.cluster.as_ref()?, node.topology.load());
     let leader = cluster.state().borrow().feed_leader().and_then(|number| topology.node(number));
     let asked = leader.or_else(|| topology.owner_of(0)).filter(|asked| Some(asked.number) != topology.number_here())?;

@@ -9,9 +9,9 @@ use forebay_cluster::membership::groups::{
     AppliedGroups, ApplyGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, WarmGroup, Warming,
 };
 use forebay_cluster::membership::{Membership, ProposeError};
-use forebay_cluster::state::{Applied, Change, ClusterState, Description, Member};
+use forebay_cluster::state::{Applied, ClusterState, Description, Member, StateChange};
 use forebay_origin::{
-    Checked, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy, length, parse_groups,
+    CheckReport, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy, length, parse_groups,
     to_toml,
 };
 use futures_util::FutureExt;
@@ -122,7 +122,7 @@ impl GroupsService {
             let hint = "apply them through a node that has one, or pass --unchecked";
             return Err(refused("this node has no origin where the groups' SQL could be prepared", hint));
         };
-        let Checked { faults, primary_unreachable, replicas_unreachable, .. } = origin.check(groups.to_vec()).await;
+        let CheckReport { faults, primary_unreachable, replicas_unreachable, .. } = origin.check(groups.to_vec()).await;
         if !faults.is_empty() {
             return Err(GroupsError::Faults(faults.iter().map(ToString::to_string).collect()));
         }
@@ -184,7 +184,7 @@ fn refuse_equal_fingerprints(before: &[GroupConfig], after: &[GroupConfig]) -> R
 async fn raise_level(membership: &Membership, state: &ClusterState, groups: &[GroupConfig]) -> Result<(), GroupsError> {
     let Some(newest) = newest_setting(groups).filter(|newest| state.level() < newest.since) else { return Ok(()) };
     refuse_older_members(state, &newest)?;
-    match membership.propose(Change::raise_level(newest.since)).await {
+    match membership.propose(StateChange::raise_level(newest.since)).await {
         Ok(Applied::Refused(refusal)) => Err(refused(&refusal.to_string(), "apply the groups again")),
         Ok(_) => Ok(()),
         Err(error) => Err(refused(&error.to_string(), "the groups are as before: apply yours again")),
@@ -242,7 +242,7 @@ fn refuse_older_members(state: &ClusterState, new: &NewSetting<'_>) -> Result<()
 async fn agree(membership: &Membership, state: &ClusterState, text: String) -> Result<u64, GroupsError> {
     let before = version_of(state).unwrap_or_default();
     // The leader decides whether anything differs, because the state of this node may be old.
-    match membership.propose(Change::SetGroups { text: text.clone(), over: Some(before) }).await {
+    match membership.propose(StateChange::SetGroups { text: text.clone(), over: Some(before) }).await {
         Ok(Applied::Done { .. } | Applied::Joined { .. }) => Ok(before + 1),
         Ok(Applied::Unchanged) => Ok(version_here(membership, &text).await.unwrap_or(before)),
         Ok(Applied::Refused(refusal)) => {
@@ -362,7 +362,7 @@ mod tests {
                 weight: 1000,
                 version: version.to_owned(),
             };
-            state.apply(Change::Join { description, incarnation: Incarnation(1) });
+            state.apply(StateChange::Join { description, incarnation: Incarnation(1) });
             state.clone()
         };
         let (latest, mixed) = (join(1, "0.4.0"), join(2, "0.1.0"));

@@ -12,8 +12,8 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use crc::{CRC_64_XZ, Crc};
-use forebay_cluster::state::{Change, ClusterState};
-use forebay_origin::{Fault, Feed, FeedState, Following, GroupConfig, Origin, Position, ServedTables};
+use forebay_cluster::state::{ClusterState, StateChange};
+use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfig, Origin, ServedTables};
 use tracing::{info, warn};
 
 use super::follow::replace;
@@ -63,7 +63,7 @@ pub async fn watch(node: &Node) -> Infallible {
 }
 
 /// The position of the feed `wal`, while it works.
-fn end_of_log(node: &Node) -> Option<Position> {
+fn end_of_log(node: &Node) -> Option<FeedPosition> {
     let feeds = node.freshness.feeds().into_iter();
     feeds
         .filter(|(feed, status)| *feed == Feed::Wal && status.state == FeedState::Following)
@@ -75,7 +75,7 @@ async fn announce(node: &Node) -> bool {
     let (Some(member), text) = (node.member(), announcement(node).await) else { return true };
     let is_known = text == agreed(&member.membership.state().borrow());
     let memories = [(CHECKPOINT.to_owned(), text)].into_iter().collect();
-    is_known || member.membership.propose(Change::CallIn { groups: Vec::new(), memories }).await.is_ok()
+    is_known || member.membership.propose(StateChange::CallIn { groups: Vec::new(), memories }).await.is_ok()
 }
 
 /// The hashes of this node's groups of tables. The text is never empty, which stands for no

@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 use super::damage::Damage;
 use super::line::{self, APPENDED, CONFIRMED, HEAD, Line};
-use super::record::{Record, Version};
+use super::record::{KeyRecord, Version};
 use super::{Live, Message, reading};
 
 /// The file is rewritten when it is longer than this and less than a quarter of it is still needed.
@@ -168,7 +168,7 @@ impl Pages {
     /// is rewritten.
     fn adopt(&mut self) -> io::Result<()> {
         for (version, encoded) in self.live.values_mut() {
-            if let Some(record) = Record::decode(encoded.clone()).map(Record::of_former_cluster) {
+            if let Some(record) = KeyRecord::decode(encoded.clone()).map(KeyRecord::of_former_cluster) {
                 (*version, *encoded) = (record.version(), record.encode());
             }
         }

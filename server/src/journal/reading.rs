@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::checksums::{CRC, Checksums};
 use super::line::{APPENDED, Fields, Line};
-use super::record::Record;
+use super::record::KeyRecord;
 
 /// A part of the file that is not an intact line.
 pub(super) struct DamagedPart {
@@ -28,7 +28,7 @@ pub(super) enum Loss {
 
 /// Calls `found` for each intact line, in their order.
 pub(super) fn read(content: &Bytes, mut found: impl FnMut(Line)) -> Vec<DamagedPart> {
-    let reader = Reader { content, checksums: OnceCell::new() };
+    let reader = LineReader { content, checksums: OnceCell::new() };
     let (mut at, mut damaged) = (0, Vec::new());
     while at < content.len() {
         let (end, line) = match reader.intact(at) {
@@ -48,13 +48,13 @@ pub(super) fn read(content: &Bytes, mut found: impl FnMut(Line)) -> Vec<DamagedP
     damaged
 }
 
-struct Reader<'c> {
+struct LineReader<'c> {
     content: &'c Bytes,
     /// Computed at the first damage.
     checksums: OnceCell<Checksums<'c>>,
 }
 
-impl Reader<'_> {
+impl LineReader<'_> {
     /// The intact line at this position.
     fn intact(&self, at: usize) -> Option<Fields> {
         Fields::at(self.content, at).filter(|fields| self.has_its_checksum(fields))
@@ -90,6 +90,6 @@ impl Reader<'_> {
     fn confirmed_end(&self, fields: &Fields) -> Option<usize> {
         let end = fields.end.min(self.content.len());
         let record = self.content.get(fields.key.end..end).filter(|_| fields.kind == APPENDED)?;
-        Record::may_have_length(record, fields.end - fields.key.end).then_some(end)
+        KeyRecord::may_have_length(record, fields.end - fields.key.end).then_some(end)
     }
 }

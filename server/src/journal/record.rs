@@ -18,7 +18,7 @@ pub struct Version {
 
 /// Says whether the database still needs changes of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum KeyRecord {
     /// The database does not have these changes yet. `entry` is the value that reads get, or `None`
     /// if the key no longer exists.
     Pending { version: Version, changes: Changes, entry: Option<Bytes> },
@@ -87,16 +87,16 @@ impl Changes {
     }
 }
 
-impl Record {
+impl KeyRecord {
     pub fn version(&self) -> Version {
         match self {
-            Record::Pending { version, .. } | Record::Done { version } => *version,
+            KeyRecord::Pending { version, .. } | KeyRecord::Done { version } => *version,
         }
     }
 
     /// The same record, as one of [`Version::FORMER_CLUSTER`].
-    pub fn of_former_cluster(mut self) -> Record {
-        let (Record::Pending { version, .. } | Record::Done { version }) = &mut self;
+    pub fn of_former_cluster(mut self) -> KeyRecord {
+        let (KeyRecord::Pending { version, .. } | KeyRecord::Done { version }) = &mut self;
         version.epoch = Version::FORMER_CLUSTER;
         self
     }
@@ -104,18 +104,18 @@ impl Record {
     /// The bytes that count for `--write-behind-max`. A value counts once, although the record has
     /// it both as the change and as the entry.
     pub fn weight(&self, key: &[u8]) -> u64 {
-        let Record::Pending { changes, entry, .. } = self else { return 0 };
+        let KeyRecord::Pending { changes, entry, .. } = self else { return 0 };
         (OVERHEAD + key.len() + changes.bytes().max(entry.as_ref().map_or(0, Bytes::len))) as u64
     }
 
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         let Version { epoch, sequence } = self.version();
-        let kind = if matches!(self, Record::Pending { .. }) { PENDING } else { DONE };
+        let kind = if matches!(self, KeyRecord::Pending { .. }) { PENDING } else { DONE };
         out.put_u8(kind);
         out.put_u64_le(epoch);
         out.put_u64_le(sequence);
-        let Record::Pending { changes, entry, .. } = self else { return out.into() };
+        let KeyRecord::Pending { changes, entry, .. } = self else { return out.into() };
         out.put_u8(u8::from(changes.removes));
         match &changes.saves {
             None => out.put_u8(NOTHING),
@@ -137,12 +137,12 @@ impl Record {
     }
 
     /// `None` if the bytes are not a valid record.
-    pub fn decode(bytes: impl Into<Bytes>) -> Option<Record> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Option<KeyRecord> {
         let mut bytes = bytes.into();
         let kind = bytes.try_get_u8().ok()?;
         let version = Version { epoch: bytes.try_get_u64_le().ok()?, sequence: bytes.try_get_u64_le().ok()? };
         if kind == DONE {
-            return bytes.is_empty().then_some(Record::Done { version });
+            return bytes.is_empty().then_some(KeyRecord::Done { version });
         }
         let removes = bytes.try_get_u8().ok().filter(|_| kind == PENDING)? != 0;
         let saves = match bytes.try_get_u8().ok()? {
@@ -159,7 +159,7 @@ impl Record {
             _ => return None,
         };
         let entry = take(&mut bytes)?;
-        bytes.is_empty().then_some(Record::Pending { version, changes: Changes { removes, saves }, entry })
+        bytes.is_empty().then_some(KeyRecord::Pending { version, changes: Changes { removes, saves }, entry })
     }
 
     /// True if the lengths within a pending record agree with this total length. `bytes` may be
@@ -253,17 +253,17 @@ mod tests {
         ) {
             let version = Version { epoch, sequence };
             let record = match done {
-                true => Record::Done { version },
-                false => Record::Pending { version, changes: Changes { removes, saves }, entry },
+                true => KeyRecord::Done { version },
+                false => KeyRecord::Pending { version, changes: Changes { removes, saves }, entry },
             };
             let bytes = record.encode();
-            prop_assert_eq!(Record::decode(bytes.clone()), Some(record));
-            prop_assert_eq!(Record::may_have_length(&bytes, bytes.len()), !done);
-            prop_assert!(!Record::may_have_length(&bytes, bytes.len() + 1));
+            prop_assert_eq!(KeyRecord::decode(bytes.clone()), Some(record));
+            prop_assert_eq!(KeyRecord::may_have_length(&bytes, bytes.len()), !done);
+            prop_assert!(!KeyRecord::may_have_length(&bytes, bytes.len() + 1));
             for length in 0..bytes.len() {
-                prop_assert_eq!(Record::decode(bytes.slice(..length)), None);
+                prop_assert_eq!(KeyRecord::decode(bytes.slice(..length)), None);
             }
-            let _read = Record::decode(rest);
+            let _read = KeyRecord::decode(rest);
         }
 
         /// Merged changes leave the same row as single changes. This holds even if the database

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::line::{APPENDED, HEAD, Line};
 use super::pages::REWRITE_FROM;
 use super::reading::Loss;
-use super::record::{Changes, Record};
+use super::record::{Changes, KeyRecord};
 use super::*;
 
 fn version(sequence: u64) -> Version {
@@ -24,7 +24,7 @@ async fn append(journal: &Journal, key: &str, sequence: u64) {
 fn record(sequence: u64, value: &[u8]) -> Bytes {
     let value = Bytes::copy_from_slice(value);
     let changes = Changes { removes: false, saves: Some(NewValue::Whole(value.clone())) };
-    Record::Pending { version: version(sequence), changes, entry: Some(value) }.encode()
+    KeyRecord::Pending { version: version(sequence), changes, entry: Some(value) }.encode()
 }
 
 /// The line of a write of this key.

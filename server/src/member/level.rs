@@ -7,10 +7,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_cluster::state::{Applied, Change, Placement};
+use forebay_cluster::state::{Applied, Placement, StateChange};
 use forebay_cluster::{ClusterState, Release};
 
-use super::Member;
+use super::LocalMember;
 use crate::error::CommandError;
 
 /// The level of lists, sets, sorted sets and transactions, and of several changes in one replication
@@ -20,7 +20,7 @@ pub const COLLECTIONS: Release = Release::new(0, 3);
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 
-impl Member {
+impl LocalMember {
     /// True if all nodes understand what this release has added. The level never falls.
     #[inline]
     pub fn has_level(&self, level: Release) -> bool {
@@ -54,7 +54,7 @@ impl Member {
                 "ERR {subject} release {level} on all nodes, and node {id} has version {version}: upgrade it first"
             )));
         }
-        let is_agreed = match self.membership.propose(Change::raise_level(level)).await {
+        let is_agreed = match self.membership.propose(StateChange::raise_level(level)).await {
             Ok(Applied::Refused(_)) | Err(_) => false,
             Ok(_) => {
                 let has_level = states.wait_for(|state| state.level() >= level);

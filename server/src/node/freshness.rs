@@ -21,7 +21,7 @@ pub struct Freshness {
     pub memory: Memory,
     pub parts: parts::Parts,
     pub refreshes: refreshes::Refreshes,
-    pub counts: Counts,
+    pub counts: FreshnessCounts,
     /// The delays from the commit of a change to its arrival at this node, by the clocks of the
     /// database and of this node.
     pub delays: Delays,
@@ -37,7 +37,7 @@ pub struct Freshness {
 
 /// Counters since the start, for changes and loads of the keys that this node owns.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct FreshnessCounts {
     /// Changed keys that were reported.
     pub changed: AtomicU64,
     /// Entries that were removed.
@@ -88,7 +88,7 @@ impl Freshness {
         self.feeds().iter().map(|(_, status)| status.unconfirmed_for.as_millis() as u64).max().unwrap_or_default()
     }
 
-    pub(crate) fn count(&self, counter: impl FnOnce(&Counts) -> &AtomicU64) {
+    pub(crate) fn count(&self, counter: impl FnOnce(&FreshnessCounts) -> &AtomicU64) {
         counter(&self.counts).fetch_add(1, Relaxed);
     }
 }

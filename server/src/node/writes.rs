@@ -13,19 +13,19 @@ use turns::Turns;
 pub struct Writes {
     pub turns: Turns,
     pub behind: Behind,
-    pub counts: Counts,
+    pub counts: WriteCounts,
 }
 
 impl Writes {
     pub fn new(behind: Behind) -> Writes {
-        Writes { turns: Turns::default(), behind, counts: Counts::default() }
+        Writes { turns: Turns::default(), behind, counts: WriteCounts::default() }
     }
 }
 
 /// Counters of the writes with `through` and `around` that this node has made as the keys' owner,
 /// since its start.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct WriteCounts {
     /// Writes that the database accepted.
     pub written: AtomicU64,
     /// Writes that the database refused.

@@ -20,7 +20,7 @@ use forebay_cluster::state::Position;
 use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
-use reader::Reader;
+use reader::FieldReader;
 
 /// Bytes of the length before each record.
 pub(super) const LENGTH: usize = 4;
@@ -120,7 +120,7 @@ impl Shortage {
 /// The bytes are not a valid record or reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a peer has sent an invalid replication message")]
-pub struct Malformed;
+pub struct MalformedRecord;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -216,12 +216,8 @@ impl<'w> Writer<'w> {
         large
     }
 
-    fn number(self, mut number: u64) -> Self {
-        while number > 0x7f {
-            self.out.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.out.push(number as u8);
+    fn number(self, number: u64) -> Self {
+        prost::encoding::encode_varint(number, self.out);
         self
     }
 
@@ -321,12 +317,12 @@ impl<'r> Record<'r> {
 
     /// # Errors
     /// When the bytes are not a valid record. `bytes` does not include the length.
-    pub fn read(bytes: &'r [u8]) -> Result<Record<'r>, Malformed> {
-        let (kind, mut reader) = Reader::new(bytes)?;
+    pub fn read(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
+        let (kind, mut reader) = FieldReader::new(bytes)?;
         let slot = reader.slot()?;
         let record = match kind {
             Kind::Joint => match reader.parts(Record::read_part)? {
-                effects if effects.is_empty() => return Err(Malformed),
+                effects if effects.is_empty() => return Err(MalformedRecord),
                 effects => Record::Joint { effects },
             },
             Kind::Follow => Record::Follow {
@@ -348,7 +344,7 @@ impl<'r> Record<'r> {
                 horizon: reader.time()?,
                 digest: u64::from_le_bytes(reader.array()?),
             },
-            Kind::Processed | Kind::Diverged | Kind::Refused => return Err(Malformed),
+            Kind::Processed | Kind::Diverged | Kind::Refused => return Err(MalformedRecord),
         };
         reader.end(record)
     }
@@ -356,10 +352,10 @@ impl<'r> Record<'r> {
 
 impl<'r> Record<'r> {
     /// Reads one of the changes of several slots.
-    fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, Malformed> {
-        match Kind::ALL.get(usize::from(*bytes.first().ok_or(Malformed)?)) {
+    fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
+        match Kind::ALL.get(usize::from(*bytes.first().ok_or(MalformedRecord)?)) {
             Some(Kind::Put | Kind::Remove | Kind::Run | Kind::Together) => Record::read(bytes),
-            _ => Err(Malformed),
+            _ => Err(MalformedRecord),
         }
     }
 }
@@ -409,7 +405,7 @@ impl<'r> Effect<'r> {
         }
     }
 
-    fn read(kind: Kind, place: (u16, u64), reader: &mut Reader<'r>) -> Result<Effect<'r>, Malformed> {
+    fn read(kind: Kind, place: (u16, u64), reader: &mut FieldReader<'r>) -> Result<Effect<'r>, MalformedRecord> {
         Ok(match kind {
             Kind::Put => Effect::Put { db: reader.db()?, key: reader.bytes()?, entry: reader.rest() },
             Kind::Remove => Effect::Remove { db: reader.db()?, key: reader.bytes()? },
@@ -423,16 +419,16 @@ impl<'r> Effect<'r> {
                     args.push(reader.bytes()?);
                 }
                 if key_at >= count {
-                    return Err(Malformed);
+                    return Err(MalformedRecord);
                 }
                 Effect::Run { db, now, key_at, size, args }
             }
             Kind::Flush => {
                 let db = reader.number()?.checked_sub(1);
-                Effect::Flush { db: db.map(u16::try_from).transpose().map_err(|_| Malformed)? }
+                Effect::Flush { db: db.map(u16::try_from).transpose().map_err(|_| MalformedRecord)? }
             }
             Kind::Together => Effect::Together { effects: reader.parts(|bytes| Effect::read_part(bytes, place))? },
-            _ => return Err(Malformed),
+            _ => return Err(MalformedRecord),
         })
     }
 }
@@ -440,10 +436,10 @@ impl<'r> Effect<'r> {
 impl<'r> Effect<'r> {
     /// Reads one of several changes that were written together. They must not be nested, so that
     /// the depth of recursion is limited.
-    fn read_part(bytes: &'r [u8], place: (u16, u64)) -> Result<Effect<'r>, Malformed> {
-        let (kind, mut reader) = Reader::new(bytes)?;
+    fn read_part(bytes: &'r [u8], place: (u16, u64)) -> Result<Effect<'r>, MalformedRecord> {
+        let (kind, mut reader) = FieldReader::new(bytes)?;
         if kind == Kind::Together || place != (reader.slot()?, reader.number()?) {
-            return Err(Malformed);
+            return Err(MalformedRecord);
         }
         let effect = Effect::read(kind, place, &mut reader)?;
         reader.end(effect)
@@ -466,8 +462,8 @@ impl ReplicaReply {
 
     /// # Errors
     /// As for [`Record::read`].
-    pub fn read(bytes: &Bytes) -> Result<ReplicaReply, Malformed> {
-        let (kind, mut reader) = Reader::new(bytes)?;
+    pub fn read(bytes: &Bytes) -> Result<ReplicaReply, MalformedRecord> {
+        let (kind, mut reader) = FieldReader::new(bytes)?;
         let slot = reader.slot()?;
         let reply = match kind {
             Kind::Processed => ReplicaReply::Processed {
@@ -477,7 +473,7 @@ impl ReplicaReply {
             },
             Kind::Diverged => ReplicaReply::Diverged { slot },
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
-            _ => return Err(Malformed),
+            _ => return Err(MalformedRecord),
         };
         reader.end(reply)
     }

@@ -1,4 +1,4 @@
-//! The owner's end of a [`Feed`]: sends the records in a peer's outbox, and full syncs of the slots
+//! The owner's end of a [`EffectStream`]: sends the records in a peer's outbox, and full syncs of the slots
 //! that the peer requests.
 
 use std::collections::HashMap;
@@ -12,11 +12,11 @@ use forebay_cluster::peer::inline;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::effect::{Malformed, ReplicaReply};
+use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
 use super::full_sync::FullSyncs;
 use super::peer::Peer;
-use super::{Feed, Host, Replication};
+use super::{EffectStream, Host, Replication};
 
 /// The pause before a feed is opened again, after it could not be opened or has ended. The pause
 /// doubles each time, up to the longest one. After a feed that lasted longer than
@@ -27,7 +27,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Opens feeds to peers.
 pub trait Opener: Send + Sync + 'static {
     /// Opens a feed to the peer. `None` if the peer cannot be reached.
-    fn open(&self, to: NodeNumber) -> impl Future<Output = Option<Feed>> + Send;
+    fn open(&self, to: NodeNumber) -> impl Future<Output = Option<EffectStream>> + Send;
 }
 
 impl Replication {
@@ -52,14 +52,14 @@ impl Replication {
     /// function takes the [`Peer`] itself and not its number. When a node leaves and returns, its
     /// number gets a new `Peer` with a feed of its own. A connection to the old `Peer` may open
     /// seconds later, and must not take records out of the new outbox.
-    pub(super) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, feed: Feed) {
+    pub(super) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, feed: EffectStream) {
         if peer.is_retired() {
             return;
         }
         if peer.outbox.is_cut() {
             self.restart(peer);
         }
-        let Feed { outgoing, incoming } = feed;
+        let EffectStream { outgoing, incoming } = feed;
         let base = peer.outbox.base();
         tokio::select! {
             () = self.send_records(host, peer, outgoing) => {}
@@ -121,7 +121,7 @@ impl Replication {
         peer: &Arc<Peer>,
         base: u64,
         mut incoming: mpsc::Receiver<Bytes>,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), MalformedRecord> {
         let (mut assembler, mut last_removal) = (Assembler::default(), 0);
         while let Some(mut frame) = incoming.recv().await {
             while let Some(reply) = assembler.next(&mut frame)? {

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::effect::{LENGTH, MAX_RECORD, Malformed};
+use super::effect::{LENGTH, MAX_RECORD, MalformedRecord};
 
 /// Reassembles records. Most records are complete in one frame, and are returned without a copy.
 #[derive(Default)]
@@ -17,7 +17,7 @@ impl Assembler {
     ///
     /// # Errors
     /// When the announced length is 0 or above the limit.
-    pub(super) fn next(&mut self, frame: &mut Bytes) -> Result<Option<Bytes>, Malformed> {
+    pub(super) fn next(&mut self, frame: &mut Bytes) -> Result<Option<Bytes>, MalformedRecord> {
         if self.begun.is_empty()
             && let Some(whole) = record_length(frame)?.filter(|whole| *whole <= frame.len())
         {
@@ -50,12 +50,12 @@ impl Assembler {
 
 /// The length of the record that begins here, including the bytes of the length itself. `None` if
 /// the length itself is incomplete.
-fn record_length(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+fn record_length(bytes: &[u8]) -> Result<Option<usize>, MalformedRecord> {
     let Some(length) = bytes.first_chunk::<LENGTH>() else {
         return Ok(None);
     };
     let length = u32::from_le_bytes(*length) as usize;
-    if length == 0 || length > MAX_RECORD { Err(Malformed) } else { Ok(Some(LENGTH + length)) }
+    if length == 0 || length > MAX_RECORD { Err(MalformedRecord) } else { Ok(Some(LENGTH + length)) }
 }
 
 #[cfg(test)]
@@ -100,7 +100,7 @@ mod tests {
     fn a_record_with_an_invalid_length_is_refused() {
         for length in [0, u32::MAX] {
             let mut frame = Bytes::copy_from_slice(&length.to_le_bytes());
-            assert_eq!(Assembler::default().next(&mut frame), Err(Malformed));
+            assert_eq!(Assembler::default().next(&mut frame), Err(MalformedRecord));
         }
     }
 }

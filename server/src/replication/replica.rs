@@ -1,4 +1,4 @@
-//! The replica's end of a [`Feed`]: applies the records that an owner of slots sends to this node.
+//! The replica's end of a [`EffectStream`]: applies the records that an owner of slots sends to this node.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -13,11 +13,11 @@ use forebay_resp::Args;
 use forebay_store::{DigestLimits, Key, Keyspace};
 use smallvec::SmallVec;
 
-use super::effect::{Effect, Malformed, Record, ReplicaReply};
+use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::Assembler;
 use super::outbox::{FEW_BYTES, FEW_RECORDS};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
-use super::{Feed, Host, Replication};
+use super::{EffectStream, Host, Replication};
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the feed ends, and the owner opens a new one.
@@ -27,7 +27,7 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 enum FeedError {
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    MalformedRecord(#[from] MalformedRecord),
     #[error("the cluster state of epoch {0}, which the peer uses, has not arrived here")]
     Behind(u64),
     #[error(
@@ -51,7 +51,7 @@ enum Fault {
 impl Replication {
     /// Applies the records that a peer sends, until the feed ends. Called for each feed that a peer
     /// opens to this node.
-    pub async fn follow(&self, host: &dyn Host, from: NodeNumber, feed: Feed) {
+    pub async fn follow(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) {
         let error = match self.follow_to_end(host, from, feed).await {
             Ok(()) | Err(FeedError::Disconnected | FeedError::Superseded) => return,
             Err(error) => error,
@@ -59,8 +59,8 @@ impl Replication {
         tracing::warn!(peer = from.0, %error, "replication with a peer was interrupted, and starts again");
     }
 
-    async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: Feed) -> Result<(), FeedError> {
-        let Feed { outgoing, mut incoming } = feed;
+    async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) -> Result<(), FeedError> {
+        let EffectStream { outgoing, mut incoming } = feed;
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
         loop {
             let mut frame = tokio::select! {
@@ -168,7 +168,7 @@ impl Replication {
             };
             let fault = match done {
                 Ok(()) => None,
-                Err(ApplyError::Malformed) => return Err(Malformed.into()),
+                Err(ApplyError::Malformed) => return Err(MalformedRecord.into()),
                 Err(ApplyError::Fault(fault)) => {
                     log.detach_from(feed);
                     Some(fault)

@@ -131,7 +131,7 @@ async fn live(seed: u64, steps: usize) {
         cluster.nodes.iter().for_each(|node| node.replication.audit_slot(&**node, slot));
     }
     cluster.settle(&slots()).await;
-    let sum = |count: fn(&Counts) -> &AtomicU64| {
+    let sum = |count: fn(&ReplicationCounts) -> &AtomicU64| {
         cluster.nodes.iter().map(|node| count(node.replication.counts()).load(Relaxed)).sum::<u64>()
     };
     assert!(sum(|counts| &counts.carried_out) > 0 && sum(|counts| &counts.compared) > 0);
@@ -237,7 +237,7 @@ fn a_write_waits_for_promotable_replicas_only() {
             () = yield_times(20_000) => true,
         };
         assert!(waits, "the write did not wait for a disconnected replica that still counts as in sync");
-        let down = |number: NodeNumber, incarnation| forebay_cluster::state::Change::Down { number, incarnation };
+        let down = |number: NodeNumber, incarnation| forebay_cluster::state::StateChange::Down { number, incarnation };
         cluster.state.apply(down(ill.number, ill.incarnation));
         owner.apply_state(&cluster.state);
         assert!(owner.replication.held_by_all(&recorded).await, "the owner counts the write as lost");
@@ -343,7 +343,7 @@ fn a_change_in_a_database_that_a_replica_lacks_is_not_acknowledged() {
         records.send(record.into()).await.unwrap();
         drop(records);
         let before = replica.replication.standing(slot);
-        replica.replication.follow(&*replica, owner.number, Feed { outgoing, incoming }).await;
+        replica.replication.follow(&*replica, owner.number, EffectStream { outgoing, incoming }).await;
         assert!(replies.recv().await.is_none(), "the replica acknowledged the record");
         assert_eq!(replica.replication.standing(slot), before);
     });
@@ -366,7 +366,7 @@ fn a_write_from_before_a_change_of_owner_stays_unacknowledged() {
         let (from, to) = (other.number, owner.number);
         if !owner.owns(slot) {
             let (slots, epoch) = ([slot].into_iter().collect(), cluster.state.epoch());
-            cluster.state.apply(forebay_cluster::state::Change::HandOver { from, to, slots, epoch });
+            cluster.state.apply(forebay_cluster::state::StateChange::HandOver { from, to, slots, epoch });
             cluster.nodes.iter().for_each(|node| node.apply_state(&cluster.state));
         }
         assert!(owner.owns(slot), "the slot did not return to this node");
@@ -529,15 +529,15 @@ struct SlowOpener {
 }
 
 impl Opener for SlowOpener {
-    async fn open(&self, _to: NodeNumber) -> Option<Feed> {
+    async fn open(&self, _to: NodeNumber) -> Option<EffectStream> {
         self.begun.fetch_add(1, Relaxed);
         self.allowed.acquire().await.unwrap().forget();
         let (outgoing, received) = mpsc::channel(1);
         let (replies, incoming) = mpsc::channel(1);
         let (replica, from) = (Arc::clone(&self.replica.lock()), self.from);
-        let feed = Feed { outgoing: replies, incoming: received };
+        let feed = EffectStream { outgoing: replies, incoming: received };
         tokio::spawn(async move { replica.replication.follow(&*replica, from, feed).await });
-        Some(Feed { outgoing, incoming })
+        Some(EffectStream { outgoing, incoming })
     }
 }
 
@@ -608,7 +608,7 @@ fn records_of_a_node_that_is_not_the_owner_are_refused() {
         effect::Record::Effect { slot, sequence: 1_000, effect }.write(&mut record);
         records.send(record.into()).await.unwrap();
         drop(records);
-        replica.replication.follow(&*replica, stranger.number, Feed { outgoing, incoming }).await;
+        replica.replication.follow(&*replica, stranger.number, EffectStream { outgoing, incoming }).await;
         assert!(replies.recv().await.is_some(), "the sender gets no refusal");
 
         owner.execute(0, &[b"set", b"{a}1", b"v"]);
@@ -659,7 +659,7 @@ fn a_deposed_owner_gets_no_acknowledgement() {
         let owner = cluster.owner(slot);
         let mut later = cluster.state.clone();
         let (number, incarnation) = (owner.number, owner.incarnation);
-        later.apply(forebay_cluster::state::Change::Down { number, incarnation });
+        later.apply(forebay_cluster::state::StateChange::Down { number, incarnation });
         cluster.nodes.iter().filter(|node| !Arc::ptr_eq(node, &owner)).for_each(|node| node.apply_state(&later));
         let before = cluster.nodes.iter().map(|node| node.replication.standing(slot).1).max();
         let recorded = owner.execute(0, &[b"set", b"{a}1", b"late"]);

@@ -7,7 +7,7 @@ mod families;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_origin::{
-    BATCH_SIZE_BOUNDS, BreakerState, Feed, FeedState, FeedStatus, GroupStatus, OriginStatus, Role, TargetStatus,
+    BATCH_SIZE_BOUNDS, BreakerState, Feed, FeedState, FeedStatus, GroupStatus, OriginStatus, TargetRole, TargetStatus,
 };
 use prometheus::proto::{Histogram, LabelPair};
 use prometheus::{Encoder, TextEncoder};
@@ -408,8 +408,8 @@ const BREAKER_STATES: [(BreakerState, &str); 4] = [
 
 fn target_labels(target: &TargetStatus, further: Option<(&str, &str)>) -> Vec<LabelPair> {
     let role = match target.role {
-        Role::Primary => "primary",
-        Role::Replica => "replica",
+        TargetRole::Primary => "primary",
+        TargetRole::Replica => "replica",
     };
     let number = target.id.0.to_string();
     let mut labels = vec![("target", number.as_str()), ("role", role)];

@@ -19,7 +19,7 @@ pub struct Section {
 }
 
 pub struct Note {
-    pub health: Health,
+    pub health: OverallHealth,
     pub text: String,
 }
 
@@ -27,7 +27,7 @@ pub struct Note {
 pub enum Cell {
     Text(String),
     Count(u64),
-    State(Health, String),
+    State(OverallHealth, String),
     /// The time since an event. `None` if it has not happened.
     Ago(Option<Duration>),
     /// The name of a node, and the address of its page.
@@ -39,7 +39,7 @@ pub enum Cell {
 
 /// How urgent a state is. The page shows it as a colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
+pub enum OverallHealth {
     Plain,
     Good,
     /// An operator should know the state, but it is no failure. Most such states end by themselves.
@@ -82,7 +82,7 @@ impl Section {
         Section { title, notes: Vec::new(), columns, rows: Vec::new() }
     }
 
-    fn note(&mut self, health: Health, text: impl Into<String>) {
+    fn note(&mut self, health: OverallHealth, text: impl Into<String>) {
         self.notes.push(Note { health, text: text.into() });
     }
 }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_section_is_aligned_and_has_no_control_characters() {
         let mut section = Section::new("Groups", &["name", "loads", "last error"]);
-        section.note(Health::Bad, "one fails");
+        section.note(OverallHealth::Bad, "one fails");
         section.rows.push(vec![Cell::Text("a\x1b[2J\nb".to_owned()), Cell::Count(7), Cell::Ago(None)]);
         assert_eq!(section.to_string(), "Groups\n  one fails\n  name     loads  last error\n  a [2J b  7      -\n");
     }

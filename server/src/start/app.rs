@@ -293,8 +293,8 @@ fn build(
 }
 
 /// The description of a node without a cluster, which has no port for other nodes.
-fn alone(NodeAddress { id, host, zone }: NodeAddress, ports: Ports) -> forebay_cluster::Node {
-    forebay_cluster::Node {
+fn alone(NodeAddress { id, host, zone }: NodeAddress, ports: Ports) -> forebay_cluster::TopologyNode {
+    forebay_cluster::TopologyNode {
         number: NodeNumber(1),
         id,
         peer_address: address(&host, 0),

@@ -29,7 +29,7 @@ use crate::engine::peers::PeerRequests;
 use crate::engine::replica_host::ReplicationHost;
 use crate::groups::GroupsService;
 use crate::hot::Hot;
-use crate::member::{Cluster, Member, Participant};
+use crate::member::{Cluster, LocalMember, Participant};
 use crate::node::Node;
 use crate::replication::{Host, Replication};
 use crate::system::thread::RuntimeThread;
@@ -101,7 +101,7 @@ pub(crate) async fn join(
     let started = raft_thread.handle().spawn(Membership::start(membership, listeners.raft)).await;
     let membership = Arc::new(started.map_err(std::io::Error::other)??);
     let hot = Hot::default();
-    let member = Member {
+    let member = LocalMember {
         replication: Arc::new(Replication::new(Arc::clone(&hot.grants))),
         hot,
         level: Release::OLDEST.into(),

@@ -46,9 +46,9 @@ impl NodeAddress {
 }
 
 /// The ECS task that this process runs in, if ECS answers.
-async fn task(config: &Config) -> Option<ecs::Task> {
+async fn task(config: &Config) -> Option<ecs::EcsTask> {
     let endpoint = config.ecs_metadata.as_ref()?;
-    match ecs::Task::ask(endpoint).await {
+    match ecs::EcsTask::ask(endpoint).await {
         Ok(task) => {
             info!(zone = task.zone, address = task.address.map(|address| address.to_string()), "this is an ECS task");
             Some(task)

@@ -31,7 +31,7 @@ const OWN_ADDRESS: &str = "awsvpc";
 
 /// The facts about the task that a node uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Task {
+pub struct EcsTask {
     /// Derived from the task's ARN, so every process of this task has the same id, and no other
     /// task has it.
     pub node_id: NodeId,
@@ -85,17 +85,17 @@ struct Network {
     addresses: Option<Vec<Option<String>>>,
 }
 
-impl Task {
+impl EcsTask {
     /// Reads the description from the endpoint, with several attempts.
     ///
     /// # Errors
     /// If all attempts fail.
-    pub async fn ask(endpoint: &str) -> Result<Task, TaskError> {
+    pub async fn ask(endpoint: &str) -> Result<EcsTask, TaskError> {
         let mut attempt = 1;
         loop {
             let asked = tokio::time::timeout(TIMEOUT, describe(endpoint)).await;
             match asked.unwrap_or(Err(TaskError::Late)) {
-                Ok(description) => return Ok(Task::of(&description)),
+                Ok(description) => return Ok(EcsTask::of(&description)),
                 Err(error) if attempt == ATTEMPTS => return Err(error),
                 Err(_) => attempt += 1,
             }
@@ -103,7 +103,7 @@ impl Task {
         }
     }
 
-    fn of(description: &Description) -> Task {
+    fn of(description: &Description) -> EcsTask {
         let networks =
             description.containers.iter().flatten().flat_map(|container| container.networks.iter().flatten());
         // All containers of a task share its address.
@@ -112,7 +112,7 @@ impl Task {
         let digest = Sha256::digest(description.arn.as_bytes());
         let mut id = [0; 20];
         id.copy_from_slice(&digest[..20]);
-        Task {
+        EcsTask {
             node_id: NodeId::from_bytes(id),
             zone: description.zone.clone().filter(|zone| !zone.is_empty()),
             address: addresses.find_map(|address| address.parse().ok()),
@@ -164,8 +164,8 @@ mod tests {
         "AvailabilityZone": "us-west-2a", "LaunchType": "FARGATE"
     }"#;
 
-    fn task(json: &str) -> Task {
-        Task::of(&serde_json::from_str(json).expect("a description"))
+    fn task(json: &str) -> EcsTask {
+        EcsTask::of(&serde_json::from_str(json).expect("a description"))
     }
 
     #[test]

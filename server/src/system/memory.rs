@@ -228,6 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(not(feature = "system-allocator"))]
     fn the_allocator_rounds_sizes_as_the_store_counts_them() {
         for size in (1..=1024).chain((1..=128).map(|kib| kib << 10)) {
             assert_eq!(mimalloc::good_size(size), allocated_size(size), "{size} bytes");
@@ -235,6 +236,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(not(feature = "system-allocator"))]
     fn blocks_have_the_counted_size_and_the_requested_alignment() {
         // SAFETY: a block is written within its size, and freed with its layout.
         let usable = |layout| unsafe {

@@ -54,7 +54,7 @@ pub struct CommandTotals {
 
 /// The traffic of all threads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Traffic {
+pub struct ClientTraffic {
     pub bytes_in: u64,
     pub bytes_out: u64,
     /// How often a socket read returned data.
@@ -96,8 +96,8 @@ impl PerWorker {
         self.workers.iter().map(of_worker).sum()
     }
 
-    pub fn traffic(&self) -> Traffic {
-        self.workers.iter().fold(Traffic::default(), |sum, worker| Traffic {
+    pub fn traffic(&self) -> ClientTraffic {
+        self.workers.iter().fold(ClientTraffic::default(), |sum, worker| ClientTraffic {
             bytes_in: sum.bytes_in + worker.bytes_in.load(Relaxed),
             bytes_out: sum.bytes_out + worker.bytes_out.load(Relaxed),
             reads: sum.reads + worker.reads.load(Relaxed),

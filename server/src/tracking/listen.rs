@@ -14,10 +14,10 @@ use futures_util::stream::FuturesUnordered;
 use tracing::debug;
 
 use super::notify;
-use crate::client::tracking::message::{self, Change, ChangedKeys, SubscriptionRequest};
+use crate::client::tracking::message::{self, ChangedKeys, SubscriptionRequest, TrackedChange};
 use crate::client::tracking::subscribers::SIGN_OF_LIFE;
 use crate::client::tracking::subscriptions::Token;
-use crate::client::tracking::{Reader, Writer};
+use crate::client::tracking::{ReaderId, Writer};
 use crate::member::Cluster;
 use crate::node::Node;
 
@@ -62,7 +62,7 @@ enum OwnerAnswer {
     Begun(Option<(u64, u64)>),
     /// The version of the prefixes that the owner knows.
     PrefixesKnown(Option<u64>),
-    Change(Option<Vec<Change>>),
+    Change(Option<Vec<TrackedChange>>),
     PauseOver,
 }
 
@@ -291,9 +291,9 @@ impl Listener<'_> {
 const SENDING: u64 = u64::MAX;
 
 /// Passes an owner's change on to the clients.
-fn apply_change(node: &Node, Change { what, quiet }: &Change) {
+fn apply_change(node: &Node, TrackedChange { what, quiet }: &TrackedChange) {
     let tracking = &node.tracking;
-    let writer = (*quiet != 0).then(|| Writer { reader: Reader::client(*quiet), client: *quiet });
+    let writer = (*quiet != 0).then(|| Writer { reader: ReaderId::client(*quiet), client: *quiet });
     match what {
         ChangedKeys::Key(key) => {
             let readers = tracking.table.take(forebay_cluster::slot_of(key), key);

@@ -6,13 +6,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use forebay_cluster::{SLOT_COUNT, Topology};
-use forebay_store::Watcher;
+use forebay_store::KeyWatcher;
 
 use crate::client::clients::Client;
 use crate::client::mailbox::Push;
 use crate::client::tracking::table::Readers;
 use crate::client::tracking::terms::Terms;
-use crate::client::tracking::{Reader, WRITER, Writer};
+use crate::client::tracking::{ReaderId, WRITER, Writer};
 use crate::node::Node;
 
 thread_local! {
@@ -49,7 +49,7 @@ fn send(client: &Arc<Client>, push: Push) {
 /// Receives the store's reports of changed keys.
 struct NodeWatcher(Weak<Node>);
 
-impl Watcher for NodeWatcher {
+impl KeyWatcher for NodeWatcher {
     fn changed(&self, slot: u16, key: &[u8]) {
         if let Some(node) = self.0.upgrade() {
             changed(&node, slot, key);
@@ -118,7 +118,7 @@ pub fn decide(node: &Node) {
 
 /// Remembers a reader of the key. Call it before the run that has read the key unlocks the
 /// key's shard.
-pub fn remember(node: &Node, slot: u16, key: &[u8], reader: Reader) {
+pub fn remember(node: &Node, slot: u16, key: &[u8], reader: ReaderId) {
     if !node.roles.get(slot).owns() {
         node.tracking.has_replica_readers.store(true, Relaxed);
     }
@@ -126,7 +126,7 @@ pub fn remember(node: &Node, slot: u16, key: &[u8], reader: Reader) {
 }
 
 /// Remembers a connection whose read is about to be forwarded to the key's owner.
-pub fn remember_elsewhere(node: &Node, slot: u16, key: &[u8], reader: Reader, owner: Option<&str>) {
+pub fn remember_elsewhere(node: &Node, slot: u16, key: &[u8], reader: ReaderId, owner: Option<&str>) {
     enter(node, slot, key, reader);
     let is_subscribed = owner.is_some_and(|owner| node.tracking.subscriptions.token(owner).is_some());
     if !is_subscribed {
@@ -137,7 +137,7 @@ pub fn remember_elsewhere(node: &Node, slot: u16, key: &[u8], reader: Reader, ow
     }
 }
 
-fn enter(node: &Node, slot: u16, key: &[u8], reader: Reader) {
+fn enter(node: &Node, slot: u16, key: &[u8], reader: ReaderId) {
     node.tracking.table.enter(slot, key, reader);
     shrink_table(node);
 }
@@ -220,7 +220,7 @@ fn invalidate_keys(node: &Node, taken: Vec<(Bytes, Readers)>) {
     }
 }
 
-pub(super) fn invalidate(node: &Node, reader: Reader, key: &Bytes, writer: Option<Writer>) {
+pub(super) fn invalidate(node: &Node, reader: ReaderId, key: &Bytes, writer: Option<Writer>) {
     if let Some(number) = reader.as_node() {
         return node.tracking.subscribers.notify(number, key, writer);
     }
@@ -240,7 +240,7 @@ pub(super) fn invalidate(node: &Node, reader: Reader, key: &Bytes, writer: Optio
 pub(super) fn broadcast(node: &Node, key: &Bytes, writer: Option<Writer>) {
     let named = node.tracking.prefixes.read().of(key);
     for (prefix, id) in named {
-        if writer.is_some_and(|writer| writer.reader == Reader::client(id)) {
+        if writer.is_some_and(|writer| writer.reader == ReaderId::client(id)) {
             continue;
         }
         if let Some(client) = node.clients.get(id) {

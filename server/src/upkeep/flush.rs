@@ -2,7 +2,7 @@
 
 use forebay_store::Garbage;
 
-use crate::member::Member;
+use crate::member::LocalMember;
 use crate::node::Node;
 use crate::replication::Recorded;
 use crate::tracking;
@@ -29,7 +29,7 @@ pub fn flush(node: &Node, db: Option<u16>) -> Flushed {
     flushed
 }
 
-fn flush_own(node: &Node, member: &Member, db: Option<u16>) -> Flushed {
+fn flush_own(node: &Node, member: &LocalMember, db: Option<u16>) -> Flushed {
     let (topology, mut is_settled) = (node.topology.load_full(), true);
     let (garbage, recorded) = member.replication.flush(&node.store, db, &mut |slot| {
         let serves = node.roles.get(slot).serves();

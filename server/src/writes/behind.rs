@@ -54,7 +54,7 @@ use std::time::Duration;
 use forebay_store::{Fill, Key, Keyspace, Presence, UnixMillis};
 
 use super::scratch;
-use crate::journal::record::Record;
+use crate::journal::record::KeyRecord;
 use crate::node::Node;
 use crate::replication::Duty;
 
@@ -78,7 +78,7 @@ const LINGER: Duration = Duration::from_millis(300);
 /// True if the key has a pending record, so that the database's value is outdated and must not
 /// be loaded. A missing entry is restored from the record. Called with the key's shard locked.
 pub fn recall(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
-    let Some(Record::Pending { entry, .. }) = node.writes.behind.record(keyspace, key) else { return false };
+    let Some(KeyRecord::Pending { entry, .. }) = node.writes.behind.record(keyspace, key) else { return false };
     if keyspace.presence(key) != Presence::Missing {
         return true;
     }

@@ -21,7 +21,7 @@ use crate::replication::Recorded;
 use crate::upkeep::room::make_room;
 
 /// A change of one key, to be made at the origin and in the cache.
-pub struct Change {
+pub struct OriginWrite {
     pub key: Bytes,
     pub group: GroupId,
     pub rules: Rules,
@@ -44,7 +44,7 @@ pub struct Change {
 pub enum After {
     /// The complete value. `None` if the key has no value any more.
     Whole(Option<Value>),
-    /// The former value, with the fields of [`Change::change`] changed. So a large collection need
+    /// The former value, with the fields of [`OriginWrite::change`] changed. So a large collection need
     /// not be copied for each write. `former` is the encoded former entry, which is needed for
     /// write-behind alone, and is empty otherwise.
     Changed { former: Vec<u8> },
@@ -71,7 +71,7 @@ pub struct Settled {
 /// # Errors
 /// When the database has not made the change: then the cache stays as it was. Also when it is
 /// unknown whether the database has made the change: then the cache removes the key.
-pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, CommandError> {
+pub async fn settle(node: &Node, change: OriginWrite, turn: Turn) -> Result<Settled, CommandError> {
     let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
     let counts = &node.writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
@@ -100,7 +100,7 @@ pub async fn settle(node: &Node, change: Change, turn: Turn) -> Result<Settled, 
 
 /// Ends a write that failed. `forgets` is true if the database may have the change: then the cache
 /// removes the key.
-fn give_up(node: &Node, change: &Change, forgets: bool) {
+fn give_up(node: &Node, change: &OriginWrite, forgets: bool) {
     let key = key_of(node, change);
     let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
     let _as_before = keyspace.end_load(&key, &change.fence);
@@ -132,7 +132,7 @@ enum Standing {
 
 /// Stores the new value. Replicas remove the old value first. Otherwise a replica could be promoted
 /// and serve the old value after a client has seen the new one.
-async fn store(node: &Node, change: &Change, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Settled {
+async fn store(node: &Node, change: &OriginWrite, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Settled {
     let rows = written.rows;
     let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, receiver) {
         Standing::Moved => {
@@ -182,7 +182,12 @@ async fn store(node: &Node, change: &Change, written: &Written, receiver: Option
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
-fn remove_old_value(node: &Node, change: &Change, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Standing {
+fn remove_old_value(
+    node: &Node,
+    change: &OriginWrite,
+    written: &Written,
+    receiver: Option<&EntryReceiver<'_>>,
+) -> Standing {
     let key = key_of(node, change);
     let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
     let mut kept = receiver.and_then(EntryReceiver::take);
@@ -225,7 +230,7 @@ fn remove_old_value(node: &Node, change: &Change, written: &Written, receiver: O
 fn rules_to_keep(
     node: &Node,
     key: &Key<'_>,
-    change: &Change,
+    change: &OriginWrite,
     written: &Written,
     now: UnixMillis,
 ) -> Option<fill::Rules> {
@@ -250,7 +255,7 @@ fn rules_to_keep(
 fn put(
     keyspace: &mut Keyspace<'_>,
     key: &Key<'_>,
-    change: &Change,
+    change: &OriginWrite,
     former: &mut Option<OwnedEntry>,
     rules: fill::Rules,
 ) -> bool {
@@ -272,7 +277,7 @@ fn put(
 /// True if the write has changed a row. A `save` that only removes members of a set or a sorted set
 /// may report no rows, because Postgres counts only the rows of a statement's last part. In the
 /// example in `docs/writes.md`, this is an INSERT after a DELETE.
-fn is_in_database(change: &Change, group: &Group, written: &Written) -> bool {
+fn is_in_database(change: &OriginWrite, group: &Group, written: &Written) -> bool {
     let only_removes = match &change.change {
         WriteChange::Save(NewValue::Fields(fields)) => fields.iter().all(|(_, value)| value.is_none()),
         _ => false,
@@ -281,7 +286,7 @@ fn is_in_database(change: &Change, group: &Group, written: &Written) -> bool {
 }
 
 /// The snapshot of an entry with the new value, if it is known.
-fn snapshot_with_change(change: &Change, written: &Written) -> Option<Arc<Snapshot>> {
+fn snapshot_with_change(change: &OriginWrite, written: &Written) -> Option<Arc<Snapshot>> {
     match (&change.change, written.xid) {
         (WriteChange::Save(NewValue::Fields(_)), Some(xid)) => {
             Some(Arc::new(Snapshot::clone(change.base.as_deref()?).and(xid)))
@@ -299,6 +304,6 @@ fn free(node: &Node, entry: Option<OwnedEntry>) {
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(node: &Node, change: &'c Change) -> Key<'c> {
+fn key_of<'c>(node: &Node, change: &'c OriginWrite) -> Key<'c> {
     node.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

@@ -19,7 +19,7 @@ use crate::list::{Chunks, ListMut};
 use crate::object_type::ObjectType;
 use crate::prefetch::fetch_line;
 use crate::set::{self, SetMut};
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 use crate::sorted_set::{RankedMembers, SortedSetMut};
 
 /// The format of a compact collection.
@@ -232,7 +232,7 @@ impl NewCollection {
     /// The collection that `fill` makes of an empty one.
     pub(crate) fn build(
         form: CompactForm,
-        settings: &Settings,
+        settings: &StoreSettings,
         seed: HashSeed,
         fill: impl FnOnce(&mut Edit<'_>),
     ) -> Self {
@@ -266,7 +266,7 @@ impl NewCollection {
 /// report what they have done.
 pub(crate) struct Edit<'a> {
     place: Place<'a>,
-    settings: &'a Settings,
+    settings: &'a StoreSettings,
     seed: HashSeed,
     is_changed: bool,
     /// True if an element has been removed.
@@ -295,15 +295,15 @@ pub(crate) enum CompactBuffer<'e> {
 impl<'a> Edit<'a> {
     /// The entry's value must be a collection.
     #[inline]
-    pub(crate) fn of_entry(entry: &'a mut Entry, settings: &'a Settings, seed: HashSeed) -> Self {
+    pub(crate) fn of_entry(entry: &'a mut Entry, settings: &'a StoreSettings, seed: HashSeed) -> Self {
         Edit { place: Place::Entry(entry), settings, seed, is_changed: false, has_shrunk: false }
     }
 
-    pub(crate) fn of_new(new: &'a mut NewCollection, settings: &'a Settings, seed: HashSeed) -> Self {
+    pub(crate) fn of_new(new: &'a mut NewCollection, settings: &'a StoreSettings, seed: HashSeed) -> Self {
         Edit { place: Place::New(new), settings, seed, is_changed: false, has_shrunk: false }
     }
 
-    pub(crate) fn settings(&self) -> &'a Settings {
+    pub(crate) fn settings(&self) -> &'a StoreSettings {
         self.settings
     }
 

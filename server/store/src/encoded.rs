@@ -30,7 +30,7 @@ use crate::entry::{Entry, FillInfo, Meta, Value, ValueView};
 use crate::entry_ref::ValueRef;
 use crate::key::HashSeed;
 use crate::object_type::ObjectType;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 use crate::string::{changed_value, compact_shared, text_value};
 use crate::varint::{checked_varint, encode_varint};
 
@@ -169,7 +169,7 @@ impl<'b> Decoded<'b> {
     }
 
     pub(crate) fn of(bytes: &'b [u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader { rest: bytes };
+        let mut reader = EntryReader { rest: bytes };
         let [version, kind, fields] = reader.array()?;
         if version != VERSION || fields & !FIELDS != 0 || (fields & REFRESH != 0 && fields & FILLED == 0) {
             return Err(Malformed);
@@ -194,11 +194,11 @@ impl<'b> Decoded<'b> {
     }
 
     /// Passes the value to `put`, which stores it in an entry.
-    pub(crate) fn with_value(&self, settings: &Settings, seed: HashSeed, put: impl FnOnce(Value<'_>)) {
+    pub(crate) fn with_value(&self, settings: &StoreSettings, seed: HashSeed, put: impl FnOnce(Value<'_>)) {
         match self.kind {
             Kind::Absent => put(Value::Absent),
             Kind::Integer => {
-                let mut reader = Reader { rest: self.value };
+                let mut reader = EntryReader { rest: self.value };
                 put(Value::Integer(reader.number().expect("the value has been checked")));
             }
             Kind::Text => match self.shared.filter(|_| self.value.len() >= NOT_COPIED) {
@@ -216,7 +216,7 @@ impl<'b> Decoded<'b> {
     /// Adds the elements to an empty collection.
     fn fill_collection(&self, edit: &mut Edit<'_>, object_type: ObjectType) {
         const CHECKED: &str = "the value has been checked";
-        let mut reader = Reader { rest: self.value };
+        let mut reader = EntryReader { rest: self.value };
         for _ in 0..reader.length().expect(CHECKED) {
             object_type.add(edit, reader.element(object_type).expect(CHECKED));
         }
@@ -226,7 +226,7 @@ impl<'b> Decoded<'b> {
 /// Checks an encoded collection. It must have at least one element, because the store has no empty
 /// collections.
 fn check_elements(bytes: &[u8], object_type: ObjectType) -> Result<(), Malformed> {
-    let mut reader = Reader { rest: bytes };
+    let mut reader = EntryReader { rest: bytes };
     let elements = reader.length()?;
     for _ in 0..elements {
         reader.element(object_type)?;
@@ -252,11 +252,11 @@ impl Kind {
     }
 }
 
-struct Reader<'b> {
+struct EntryReader<'b> {
     rest: &'b [u8],
 }
 
-impl<'b> Reader<'b> {
+impl<'b> EntryReader<'b> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (array, rest) = self.rest.split_first_chunk().ok_or(Malformed)?;
         self.rest = rest;

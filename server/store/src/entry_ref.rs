@@ -8,7 +8,7 @@ use crate::hash::HashRef;
 use crate::list::ListRef;
 use crate::object_type::{Encoding, ObjectType};
 use crate::set::SetRef;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 use crate::sorted_set::SortedSetRef;
 use crate::string::StringRef;
 
@@ -130,12 +130,12 @@ impl<'a> ValueRef<'a> {
 pub struct EntryRef<'a> {
     entry: &'a Entry,
     index_share: usize,
-    settings: &'a Settings,
+    settings: &'a StoreSettings,
     now: UnixMillis,
 }
 
 impl<'a> EntryRef<'a> {
-    pub(crate) fn new(entry: &'a Entry, index_share: usize, settings: &'a Settings, now: UnixMillis) -> Self {
+    pub(crate) fn new(entry: &'a Entry, index_share: usize, settings: &'a StoreSettings, now: UnixMillis) -> Self {
         EntryRef { entry, index_share, settings, now }
     }
 

@@ -38,7 +38,7 @@ use std::str::FromStr;
 use crate::UnixMillis;
 use crate::entry::Entry;
 use crate::random::Random;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 pub use evictor::EvictStep;
 pub(crate) use lrfu::LrfuStats;
@@ -110,7 +110,7 @@ trait Algorithm {
 /// The time of an access, and the settings that apply.
 pub(crate) struct AccessContext<'s> {
     pub(crate) now: UnixMillis,
-    pub(crate) settings: &'s Settings,
+    pub(crate) settings: &'s StoreSettings,
     /// Random bits are derived from this number. So it should differ from access to access, as a
     /// counter does.
     pub(crate) seed: u64,

@@ -20,7 +20,7 @@ use crate::eviction::AccessContext;
 use crate::garbage::Garbage;
 use crate::key::Key;
 use crate::locking::LockedShards;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 use crate::shard::{Lookup, Shard};
 use crate::store::Store;
 use crate::table::RecordPlace;
@@ -43,7 +43,7 @@ pub struct Keyspace<'s> {
     shards: LockedShards<'s>,
     garbage: Garbage,
     now: UnixMillis,
-    access: Access,
+    access: ReadOptions,
     /// See [`Self::load_first`].
     is_loadable: Option<&'s Loadable<'s>>,
     changes: u64,
@@ -55,7 +55,7 @@ pub struct Keyspace<'s> {
 
 /// Options for reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct ReadOptions {
     /// Reads do not change the metadata for eviction.
     pub no_touch: bool,
     /// Reads also return stale values. A value is stale for [`Fill::stale_for_ms`] milliseconds
@@ -65,9 +65,9 @@ pub struct Access {
     pub count: bool,
 }
 
-impl Default for Access {
+impl Default for ReadOptions {
     fn default() -> Self {
-        Access { no_touch: false, allow_stale: false, count: true }
+        ReadOptions { no_touch: false, allow_stale: false, count: true }
     }
 }
 
@@ -79,7 +79,7 @@ pub enum Presence {
     /// The key is known not to exist at the origin, the SQL database behind the cache.
     Absent,
     /// The key may exist at the origin, but the store has no value for it. A stale value is no
-    /// value here, unless [`Access::allow_stale`] is set.
+    /// value here, unless [`ReadOptions::allow_stale`] is set.
     Missing,
 }
 
@@ -102,7 +102,7 @@ impl<'s> Keyspace<'s> {
             shards,
             garbage: Garbage::default(),
             now,
-            access: Access::default(),
+            access: ReadOptions::default(),
             is_loadable: None,
             changes: 0,
             listing: Listing::default(),
@@ -124,12 +124,12 @@ impl<'s> Keyspace<'s> {
     }
 
     /// The settings for reads through this view.
-    pub fn access(&self) -> Access {
+    pub fn access(&self) -> ReadOptions {
         self.access
     }
 
     /// Sets [`Self::access`].
-    pub fn set_access(&mut self, access: Access) {
+    pub fn set_access(&mut self, access: ReadOptions) {
         self.access = access;
     }
 
@@ -171,7 +171,7 @@ impl<'s> Keyspace<'s> {
     }
 
     /// The key's value for a client. The read counts as a hit or a miss, and for eviction as a use
-    /// of the key. [`Access`] can switch off both.
+    /// of the key. [`ReadOptions`] can switch off both.
     #[inline]
     pub fn read(&mut self, key: &Key<'_>) -> Option<ValueRef<'_>> {
         ValueRef::of(self.find_to_read(key)?.value())
@@ -213,7 +213,7 @@ impl<'s> Keyspace<'s> {
         self.shard(key).entry(key, place).deadline()
     }
 
-    /// Records a use of the key, even with [`Access::no_touch`]. Returns true if the key exists.
+    /// Records a use of the key, even with [`ReadOptions::no_touch`]. Returns true if the key exists.
     pub fn touch(&mut self, key: &Key<'_>) -> bool {
         let found = self.find_live(key);
         if let Some(place) = found {
@@ -340,7 +340,7 @@ impl<'s> Keyspace<'s> {
         entry.set_access(settings.policy().touched(entry.access(), &context));
     }
 
-    /// Notifies the store's [`Watcher`](crate::Watcher) that the key has changed. For WATCH, this
+    /// Notifies the store's [`KeyWatcher`](crate::Watcher) that the key has changed. For WATCH, this
     /// counts as a write.
     pub fn announce(&mut self, key: &Key<'_>) {
         let shard = self.shard_mut(key);
@@ -358,7 +358,7 @@ impl<'s> Keyspace<'s> {
         self.shard_mut(key).changed(key, changes);
     }
 
-    fn settings(&self) -> &'s Settings {
+    fn settings(&self) -> &'s StoreSettings {
         self.store.settings()
     }
 
@@ -376,7 +376,7 @@ impl<'s> Keyspace<'s> {
 
 /// Records a read in the entry. Returns true if the caller must report a due refresh.
 #[inline(always)]
-fn note_read(entry: &mut Entry, access: Access, context: &AccessContext<'_>) -> bool {
+fn note_read(entry: &mut Entry, access: ReadOptions, context: &AccessContext<'_>) -> bool {
     entry.make_shareable();
     if !access.no_touch {
         entry.set_access(context.settings.policy().touched(entry.access(), context));

@@ -76,21 +76,21 @@ pub use hash::{HashMut, HashRef, Pairs};
 pub use integer::{LONGEST_INTEGER, parse_integer};
 pub use key::Key;
 pub use keyspace::{
-    Access, AddError, ChangedKeys, Expiry, Fill, FillOutcome, FillValue, Keyspace, NotLoaded, OwnedEntry, Presence,
-    SlotCursor, Stamp, UpdateError, VisitedEntry, WrongType,
+    AddError, ChangedKeys, Expiry, Fill, FillOutcome, FillValue, Keyspace, NotLoaded, OwnedEntry, Presence,
+    ReadOptions, SlotCursor, Stamp, UpdateError, VisitedEntry, WrongType,
 };
 pub use list::{Elements, ListMut, ListRef};
 pub use loads::Fence;
 pub use object_type::{Encoding, ObjectType};
 pub use placement::SLOTS;
 pub use prefetch::{MAX_PREFETCHED, prefetch_value};
-pub use set::{Member, Members, SetMut, SetRef};
-pub use settings::Settings;
+pub use set::{Members, SetMember, SetMut, SetRef};
+pub use settings::StoreSettings;
 pub use sorted_set::{Ranked, SortedSetMut, SortedSetRef};
 pub use store::{Store, StoreConfig};
 pub use string::{StringMut, StringRef, StringView};
 pub use table::CURSOR_BITS;
-pub use watch::Watcher;
+pub use watch::KeyWatcher;
 
 /// Milliseconds since 1970-01-01 00:00 UTC.
 pub type UnixMillis = i64;

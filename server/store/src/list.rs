@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
 use crate::object_type::Encoding;
 use crate::packed::{self, Boundary, Packed, packed_len};
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 use chunks::ChunkedElements;
 pub(crate) use chunks::Chunks;
@@ -140,7 +140,7 @@ impl ListLimits {
 
     /// A positive `list-max-listpack-size` is a number of elements. The numbers from -1 to -5 stand
     /// for 4, 8, 16, 32 and 64 KiB.
-    pub(crate) fn from_settings(settings: &Settings) -> Self {
+    pub(crate) fn from_settings(settings: &StoreSettings) -> Self {
         match settings.list_max_compact_size() {
             elements @ 0.. => ListLimits { bytes: Self::SAFE_BYTES, elements: elements.max(1) as usize },
             level => ListLimits { bytes: 4096 << (level.max(-5).unsigned_abs() - 1), elements: usize::MAX },

@@ -36,14 +36,14 @@ enum Form<'a> {
 
 /// A member of a set, as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Member<'a> {
+pub enum SetMember<'a> {
     /// The member is the decimal text of this number.
     Integer(i64),
     /// The member's bytes.
     Bytes(&'a [u8]),
 }
 
-impl<'a> Member<'a> {
+impl<'a> SetMember<'a> {
     /// The member's bytes. The text of a number is written to `scratch`.
     #[inline]
     pub fn as_bytes<'s>(&self, scratch: &'s mut itoa::Buffer) -> &'s [u8]
@@ -51,8 +51,8 @@ impl<'a> Member<'a> {
         'a: 's,
     {
         match self {
-            Member::Integer(number) => scratch.format(*number).as_bytes(),
-            Member::Bytes(bytes) => bytes,
+            SetMember::Integer(number) => scratch.format(*number).as_bytes(),
+            SetMember::Bytes(bytes) => bytes,
         }
     }
 }
@@ -108,12 +108,12 @@ impl<'a> SetRef<'a> {
     }
 
     /// A random member. `draw` must be 64 random bits. `None` if there are no members.
-    pub fn random(&self, draw: u64) -> Option<Member<'a>> {
+    pub fn random(&self, draw: u64) -> Option<SetMember<'a>> {
         let pick = draw.checked_rem(self.len() as u64)? as usize;
         match self.form {
-            Form::Integers(set) => Some(Member::Integer(set.get(pick))),
-            Form::Compact(sequence) => items(sequence).nth(pick).map(Member::Bytes),
-            Form::Table(table) => table.random(draw).map(|(member, _)| Member::Bytes(member)),
+            Form::Integers(set) => Some(SetMember::Integer(set.get(pick))),
+            Form::Compact(sequence) => items(sequence).nth(pick).map(SetMember::Bytes),
+            Form::Table(table) => table.random(draw).map(|(member, _)| SetMember::Bytes(member)),
         }
     }
 
@@ -151,14 +151,14 @@ enum EitherMembers<'a> {
 }
 
 impl<'a> Iterator for Members<'a> {
-    type Item = Member<'a>;
+    type Item = SetMember<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<Member<'a>> {
+    fn next(&mut self) -> Option<SetMember<'a>> {
         match &mut self.0 {
-            EitherMembers::Integers(set, places) => places.next().map(|at| Member::Integer(set.get(at))),
-            EitherMembers::Compact(members) => members.next().map(Member::Bytes),
-            EitherMembers::Table(members) => members.next().map(Member::Bytes),
+            EitherMembers::Integers(set, places) => places.next().map(|at| SetMember::Integer(set.get(at))),
+            EitherMembers::Compact(members) => members.next().map(SetMember::Bytes),
+            EitherMembers::Table(members) => members.next().map(SetMember::Bytes),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::eviction::{EvictionPolicy, LrfuStats};
 /// Settings that a command may change at any time. A change applies from the next access on. Stored
 /// values stay as they are until they are written again.
 #[derive(Debug)]
-pub struct Settings {
+pub struct StoreSettings {
     hash_max_compact_entries: AtomicUsize,
     hash_max_compact_value: AtomicUsize,
     list_max_compact_size: AtomicI32,
@@ -24,10 +24,10 @@ pub struct Settings {
     lrfu_stats: LrfuStats,
 }
 
-impl Default for Settings {
+impl Default for StoreSettings {
     /// The defaults of Redis 7, but with the default [`EvictionPolicy`] of this crate.
     fn default() -> Self {
-        Settings {
+        StoreSettings {
             hash_max_compact_entries: AtomicUsize::new(512),
             hash_max_compact_value: AtomicUsize::new(64),
             list_max_compact_size: AtomicI32::new(-2),
@@ -46,7 +46,7 @@ impl Default for Settings {
     }
 }
 
-impl Settings {
+impl StoreSettings {
     /// The most fields that a hash may have in the compact encoding (`listpack`).
     #[inline]
     pub fn hash_max_compact_entries(&self) -> usize {

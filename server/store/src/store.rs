@@ -10,9 +10,9 @@ use crate::key::{HashSeed, Key};
 use crate::keyspace::Keyspace;
 use crate::locking::{LockedShard, LockedShards, ShardCell};
 use crate::placement::{Placement, SLOTS};
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 use crate::shard::Shard;
-use crate::watch::{Watch, Watcher};
+use crate::watch::{KeyWatcher, Watch};
 
 /// The configuration of a store.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +38,7 @@ pub struct Store {
     placement: Placement,
     databases: u16,
     seed: HashSeed,
-    settings: Settings,
+    settings: StoreSettings,
     watch: Arc<Watch>,
 }
 
@@ -53,7 +53,7 @@ impl Store {
         let watch = Arc::new(Watch::default());
         let cell = |number| ShardCell::new(Shard::new(number, placement, config.databases, seed, Arc::clone(&watch)));
         let cells = (0..config.shards).map(cell).collect();
-        Store { cells, placement, databases: config.databases, seed, settings: Settings::default(), watch }
+        Store { cells, placement, databases: config.databases, seed, settings: StoreSettings::default(), watch }
     }
 
     /// The number of databases that clients can select. [`INTERNAL_DB`] does not count.
@@ -71,7 +71,7 @@ impl Store {
     ///
     /// # Panics
     /// If there is a watcher already.
-    pub fn watch_by(&self, watcher: Box<dyn Watcher>) {
+    pub fn watch_by(&self, watcher: Box<dyn KeyWatcher>) {
         self.watch.set_watcher(watcher);
     }
 
@@ -87,7 +87,7 @@ impl Store {
     }
 
     /// The settings that can be changed at run time.
-    pub fn settings(&self) -> &Settings {
+    pub fn settings(&self) -> &StoreSettings {
         &self.settings
     }
 

@@ -1,5 +1,8 @@
 //! Lengths in as few bytes as possible (LEB128): seven bits in each byte, the low ones first. The
 //! top bit is set if another byte follows.
+//!
+//! Formats between nodes use prost's varints. These functions also read lengths backward, and write
+//! them without a buffer.
 
 /// Maximum bytes of an encoded 32-bit length.
 pub(crate) const MAX_VARINT: usize = 5;

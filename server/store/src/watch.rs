@@ -1,11 +1,11 @@
-//! Notifies an observer, the [`Watcher`], of changed keys.
+//! Notifies an observer, the [`KeyWatcher`], of changed keys.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// An observer of changed keys. The store calls it while the key's shard is locked. So the watcher
 /// must not lock the store, and must return soon.
-pub trait Watcher: Send + Sync {
+pub trait KeyWatcher: Send + Sync {
     /// Called when a read of the key may have another result than before. Possible causes are a
     /// client's change, a fill, an invalidation, replication, expiry and eviction.
     ///
@@ -23,7 +23,7 @@ pub trait Watcher: Send + Sync {
 #[derive(Default)]
 pub(crate) struct Watch {
     is_on: AtomicBool,
-    watcher: OnceLock<Box<dyn Watcher>>,
+    watcher: OnceLock<Box<dyn KeyWatcher>>,
 }
 
 impl Watch {
@@ -38,7 +38,7 @@ impl Watch {
         self.is_on.store(is_on, Relaxed);
     }
 
-    pub(crate) fn set_watcher(&self, watcher: Box<dyn Watcher>) {
+    pub(crate) fn set_watcher(&self, watcher: Box<dyn KeyWatcher>) {
         assert!(self.watcher.set(watcher).is_ok(), "a store has one watcher");
     }
 
@@ -57,7 +57,7 @@ impl Watch {
     }
 
     #[cold]
-    fn notify(&self, report: impl FnOnce(&dyn Watcher)) {
+    fn notify(&self, report: impl FnOnce(&dyn KeyWatcher)) {
         if let Some(watcher) = self.watcher.get() {
             report(&**watcher);
         }
@@ -76,7 +76,7 @@ mod tests {
     #[derive(Default)]
     struct Recorder(Arc<Mutex<Vec<String>>>);
 
-    impl Watcher for Recorder {
+    impl KeyWatcher for Recorder {
         fn changed(&self, _: u16, key: &[u8]) {
             self.0.lock().push(String::from_utf8_lossy(key).into_owned());
         }

@@ -3,7 +3,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use forebay_store::{Access, Expiry, Store, StoreConfig};
+use forebay_store::{Expiry, ReadOptions, Store, StoreConfig};
 
 /// Counts the allocations of each thread.
 struct Counting;
@@ -48,7 +48,7 @@ fn a_hit_allocates_nothing() {
         let during = allocations(|| {
             let key = store.key(0, 7, b"key");
             let mut keyspace = store.lock(7, NOW);
-            keyspace.set_access(Access { allow_stale: true, ..Access::default() });
+            keyspace.set_access(ReadOptions { allow_stale: true, ..ReadOptions::default() });
             let string = keyspace.read_string(&key).unwrap().unwrap();
             assert_eq!(string.as_bytes(&mut scratch), value.as_bytes());
         });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use forebay_store::{
-    Access, AddError, Expiry, ExpiryShare, Fence, Fill, FillOutcome, FillValue, Garbage, Key, Presence, Store,
+    AddError, Expiry, ExpiryShare, Fence, Fill, FillOutcome, FillValue, Garbage, Key, Presence, ReadOptions, Store,
     StoreConfig, StringView, UnixMillis, UpdateError, ValueRef,
 };
 use proptest::prelude::*;
@@ -455,7 +455,7 @@ impl Harness {
         assert_eq!(keyspace.read(key).map(seen), present.map(|entry| entry.value.clone()), "{place:?}");
         assert_eq!(keyspace.missed(), presence == Presence::Missing);
         let served = present.or(self.model.stale(place, self.now)).map(|entry| entry.value.clone());
-        keyspace.set_access(Access { allow_stale: true, ..Access::default() });
+        keyspace.set_access(ReadOptions { allow_stale: true, ..ReadOptions::default() });
         assert_eq!(keyspace.read(key).map(seen), served, "{place:?}, if stale values are allowed");
         assert!(keyspace.peek(key).is_none_or(|entry| entry.memory_usage(None) > 0));
     }

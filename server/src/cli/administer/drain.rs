@@ -137,7 +137,7 @@ fn keeps_slots(state: &ClusterState, number: NodeNumber) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use forebay_cluster::state::Change;
+    use forebay_cluster::state::StateChange;
     use forebay_cluster::{ClusterId, Description, Incarnation, NodeId};
 
     #[test]
@@ -146,11 +146,11 @@ mod tests {
         let numbers: Vec<_> = (1..=2).map(|node| join(&mut state, node)).collect();
         let before = state.clone();
         let number = numbers[0];
-        let applied = state.apply(Change::Drain { number });
+        let applied = state.apply(StateChange::Drain { number });
         assert!(!has_begun(&applied, &before, number), "the state is older than the drain");
         assert!(has_begun(&applied, &state, number) && !keeps_slots(&state, number));
         assert!(has_begun(&Applied::Unchanged, &state, number), "another command has drained it before");
-        state.apply(Change::Undrain { number });
+        state.apply(StateChange::Undrain { number });
         assert!(has_begun(&applied, &state, number) && keeps_slots(&state, number));
         assert!(!keeps_slots(&state, NodeNumber(9)), "it was removed");
     }
@@ -166,7 +166,7 @@ mod tests {
         );
         assert_eq!(watch.see(&state, now + REPEAT / 2).expect("still"), [""; 0], "nothing has changed");
         assert_eq!(watch.see(&state, now + REPEAT).expect("still"), lines, "the line is repeated");
-        state.apply(Change::Down { number, incarnation: Incarnation(1) });
+        state.apply(StateChange::Down { number, incarnation: Incarnation(1) });
         let lines = watch.see(&state, now + REPEAT).expect("it holds no slots").join("\n");
         assert!(lines.contains("owns 0 slots") && lines.ends_with("you can stop and remove it"), "{lines}");
         assert!(watch.is_done);
@@ -188,7 +188,7 @@ mod tests {
         let mut state = ClusterState::new(ClusterId([1; 16]), 2);
         let number = join(&mut state, 1);
         join(&mut state, 2);
-        let applied = state.apply(Change::Drain { number });
+        let applied = state.apply(StateChange::Drain { number });
         (state, Watch::new(number, applied, Instant::now()))
     }
 
@@ -205,7 +205,7 @@ mod tests {
             weight: 1000,
             version: "test".to_owned(),
         };
-        match state.apply(Change::Join { description, incarnation: Incarnation(1) }) {
+        match state.apply(StateChange::Join { description, incarnation: Incarnation(1) }) {
             Applied::Joined { number, .. } => number,
             other => panic!("it may join: {other:?}"),
         }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_cluster::Node as Member;
-use forebay_cluster::peer::{Call, CallError};
+use forebay_cluster::TopologyNode as Member;
+use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
 
 /// The states of the next requests, in order, and the bundles that were sent for them. A bundle has
@@ -33,7 +33,7 @@ pub(crate) struct Bundle {
 }
 
 pub(crate) enum BundleState {
-    Waiting(Call),
+    Waiting(PeerCall),
     Answered(Bytes),
     Failed(CallError),
 }
@@ -87,7 +87,7 @@ impl Ahead {
 
     /// Adds the next bundle. `call` is `None` if the bundle could not be sent, because this node
     /// has no cluster.
-    pub(crate) fn add_bundle(&mut self, call: Option<Call>, sent: Sent) {
+    pub(crate) fn add_bundle(&mut self, call: Option<PeerCall>, sent: Sent) {
         let alone = || BundleState::Failed(CallError::Unreachable("this node has no cluster".to_owned()));
         self.bundles.push(Bundle { sent, state: call.map_or_else(alone, BundleState::Waiting) });
     }

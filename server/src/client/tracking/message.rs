@@ -48,7 +48,7 @@ pub(crate) struct Drained {
 
 /// A change that an owner reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct TrackedChange {
     pub(crate) what: ChangedKeys,
     /// The id of the client that has made the change, if it is connected to the listening node and
     /// uses NOLOOP. This client gets no invalidation for the change. 0 if there is no such client.
@@ -139,7 +139,7 @@ pub(crate) fn unknown() -> BytesMut {
     BytesMut::from(&[UNKNOWN][..])
 }
 
-pub(super) fn put_change(out: &mut BytesMut, change: &Change) {
+pub(super) fn put_change(out: &mut BytesMut, change: &TrackedChange) {
     let (kind, key): (u8, &[u8]) = match &change.what {
         ChangedKeys::Key(key) => (KEY, key),
         ChangedKeys::OfPrefix(key) => (OF_PREFIX, key),
@@ -160,7 +160,7 @@ pub(crate) fn take_token(mut answer: Bytes) -> Option<u64> {
     take_u64(&mut answer).filter(|_| answer.is_empty())
 }
 
-pub(crate) fn take_changes(mut answer: Bytes) -> Option<Vec<Change>> {
+pub(crate) fn take_changes(mut answer: Bytes) -> Option<Vec<TrackedChange>> {
     let mut all = Vec::new();
     while answer.has_remaining() {
         let kind = answer.get_u8();
@@ -172,7 +172,7 @@ pub(crate) fn take_changes(mut answer: Bytes) -> Option<Vec<Change>> {
             EVERYTHING => ChangedKeys::Everything,
             _ => return None,
         };
-        all.push(Change { what, quiet });
+        all.push(TrackedChange { what, quiet });
     }
     Some(all)
 }
@@ -231,7 +231,7 @@ mod tests {
             assert_eq!(SubscriptionRequest::read(ask.write().freeze()), Some(ask));
         }
         let all = [ChangedKeys::Key(Bytes::from("k")), ChangedKeys::OfPrefix(Bytes::new()), ChangedKeys::Everything];
-        let all = all.map(|what| Change { what, quiet: 9 });
+        let all = all.map(|what| TrackedChange { what, quiet: 9 });
         let mut answer = known();
         all.iter().for_each(|change| put_change(&mut answer, change));
         let answer = of_known(answer.freeze()).expect("the token is valid");

@@ -14,8 +14,8 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::message::{self, Change, ChangedKeys, put_change};
-use super::{Reader, Writer};
+use super::message::{self, ChangedKeys, TrackedChange, put_change};
+use super::{ReaderId, Writer};
 
 /// The longest time that the owner waits for a change before it answers a request for changes. An
 /// answer without changes shows the listening node that the owner is alive.
@@ -54,7 +54,7 @@ pub(crate) struct Subscriber {
 }
 
 struct Queue {
-    changes: Vec<Change>,
+    changes: Vec<TrackedChange>,
     /// The bytes of the keys in `changes`.
     bytes: usize,
     /// The number of changes since the token began, with those that were fetched or dropped.
@@ -79,9 +79,9 @@ impl Subscribers {
     }
 
     /// The reader that a token stands for. `None` if the token is unknown or has ended.
-    pub fn reader(&self, token: u64) -> Option<Reader> {
+    pub fn reader(&self, token: u64) -> Option<ReaderId> {
         let all = self.all.read();
-        all.get(&(token >> RANDOM_BITS)).filter(|one| one.token == token).map(|one| Reader::node(one.number))
+        all.get(&(token >> RANDOM_BITS)).filter(|one| one.token == token).map(|one| ReaderId::node(one.number))
     }
 
     /// Queues the change of a key for one listening node.
@@ -156,14 +156,14 @@ impl Subscriber {
 
     fn put(&self, what: ChangedKeys, writer: Option<Writer>) {
         let quiet =
-            writer.filter(|writer| writer.reader == Reader::node(self.number)).map_or(0, |writer| writer.client);
+            writer.filter(|writer| writer.reader == ReaderId::node(self.number)).map_or(0, |writer| writer.client);
         let mut queue = self.queue.lock();
         queue.bytes += key_bytes(&what);
         queue.total += 1;
         queue.is_over |= queue.changes.len() >= MAX_QUEUED || queue.bytes > MAX_QUEUED_BYTES;
         match queue.is_over {
             true => queue.changes = Vec::new(),
-            false => queue.changes.push(Change { what, quiet }),
+            false => queue.changes.push(TrackedChange { what, quiet }),
         }
         drop(queue);
         self.arrived.notify_one();
@@ -256,7 +256,7 @@ mod tests {
     fn an_unused_token_ends_and_is_not_given_again() {
         let (subscribers, now) = (Subscribers::default(), Instant::now());
         let token = subscribers.begin(Vec::new(), now).expect("room");
-        assert_eq!(subscribers.reader(token), Some(Reader::node(token >> RANDOM_BITS)));
+        assert_eq!(subscribers.reader(token), Some(ReaderId::node(token >> RANDOM_BITS)));
         assert_eq!(subscribers.reader(token ^ 1), None);
         assert!(!subscribers.clear_up(now + SILENCE));
         assert!(subscribers.clear_up(now + SILENCE + Duration::from_millis(1)) && subscribers.is_empty());

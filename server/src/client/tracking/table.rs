@@ -9,13 +9,13 @@ use forebay_cluster::SLOT_COUNT;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::Reader;
+use super::ReaderId;
 
 /// The number of slots that share one lock.
 const SLOTS_OF_PART: u16 = 64;
 
 /// The readers of one key. Most keys have one.
-pub(crate) type Readers = SmallVec<[Reader; 2]>;
+pub(crate) type Readers = SmallVec<[ReaderId; 2]>;
 
 /// The readers of each key, for a limited number of keys. As in Redis, keys with the same name in
 /// different databases share one entry.
@@ -38,7 +38,7 @@ impl Default for TrackingTable {
 }
 
 impl TrackingTable {
-    pub(crate) fn enter(&self, slot: u16, key: &[u8], reader: Reader) {
+    pub(crate) fn enter(&self, slot: u16, key: &[u8], reader: ReaderId) {
         let mut part = self.part(slot).lock();
         match part.get_mut(key) {
             Some(readers) if readers.contains(&reader) => return,
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     fn enter(table: &TrackingTable, key: &str, reader: u64) {
-        table.enter(forebay_cluster::slot_of(key.as_bytes()), key.as_bytes(), Reader(reader));
+        table.enter(forebay_cluster::slot_of(key.as_bytes()), key.as_bytes(), ReaderId(reader));
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
         }
         assert_eq!((table.keys(), table.items()), (2, 3));
         let slot = forebay_cluster::slot_of(b"a");
-        assert_eq!(table.take(slot, b"a").as_slice(), [Reader(1), Reader(2)]);
+        assert_eq!(table.take(slot, b"a").as_slice(), [ReaderId(1), ReaderId(2)]);
         assert!(table.take(slot, b"a").is_empty());
         assert_eq!((table.keys(), table.items()), (1, 1));
     }

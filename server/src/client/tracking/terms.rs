@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Reader, Writer};
+use super::{ReaderId, Writer};
 use crate::client::clients::id::ClientId;
 
 /// The options of CLIENT TRACKING ON that other tasks read when they send invalidations to the
@@ -22,7 +22,7 @@ pub struct Terms {
 /// when a remembered key changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tracks {
-    pub reader: Reader,
+    pub reader: ReaderId,
     pub mode: Mode,
     /// CLIENT CACHING was called for the next command.
     pub caching: bool,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::call::options::OptionParser;
 use crate::call::{Call, Flow};
 use crate::client::clients::id::ClientId;
-use crate::client::tracking::{Mode, Reader, Terms, Tracks};
+use crate::client::tracking::{Mode, ReaderId, Terms, Tracks};
 use crate::error::CommandError;
 use crate::tracking;
 
@@ -65,7 +65,7 @@ fn begin(call: &mut Call<'_>, options: Options) {
     let Options { redirect, is_broadcasting, .. } = options;
     let terms = Terms { redirect, is_broadcasting, is_broken: false, prefixes };
     tracking::begin(call.node, client, terms);
-    call.session.tracks = Some(Box::new(Tracks { reader: Reader::client(client.id), mode, caching, quiet }));
+    call.session.tracks = Some(Box::new(Tracks { reader: ReaderId::client(client.id), mode, caching, quiet }));
 }
 
 impl Options {

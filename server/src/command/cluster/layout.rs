@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::state::Incarnation;
-use forebay_cluster::{Node as Member, NodeNumber, SLOT_COUNT, Standing, Topology};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode as Member};
 
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use forebay_cluster::{Node, SLOT_COUNT, Standing, Topology};
+use forebay_cluster::{SLOT_COUNT, Standing, Topology, TopologyNode};
 
 use super::layout::Layout;
 use super::ranges::ranges;
@@ -14,7 +14,7 @@ pub(super) fn list(layout: &Layout) -> String {
 
 /// Describes a node: id, address, flags, master, times of the last ping and pong, epoch, link,
 /// slots.
-pub(super) fn line(layout: &Layout, node: &Node, slots: &[u16]) -> String {
+pub(super) fn line(layout: &Layout, node: &TopologyNode, slots: &[u16]) -> String {
     let (role, master) =
         layout.as_replica(node).map_or(("master", "-"), |replica| ("slave", replica.master.id.as_str()));
     let (flags, link) = (flags(&layout.topology, node, role), link(node));
@@ -28,7 +28,7 @@ pub(super) fn line(layout: &Layout, node: &Node, slots: &[u16]) -> String {
     text
 }
 
-fn flags(topology: &Topology, node: &Node, role: &str) -> String {
+fn flags(topology: &Topology, node: &TopologyNode, role: &str) -> String {
     let myself = if topology.number_here() == Some(node.number) { "myself," } else { "" };
     let health = match node.standing {
         Standing::Down => ",fail?",
@@ -38,7 +38,7 @@ fn flags(topology: &Topology, node: &Node, role: &str) -> String {
     format!("{myself}{role}{health}")
 }
 
-fn link(node: &Node) -> &'static str {
+fn link(node: &TopologyNode) -> &'static str {
     match node.standing {
         Standing::Down | Standing::Lost => "disconnected",
         Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained => "connected",

@@ -1,6 +1,6 @@
 //! The role of this node in Redis' replication, as ROLE, HELLO and INFO report it.
 
-use forebay_cluster::Node as Member;
+use forebay_cluster::TopologyNode as Member;
 
 use super::layout::{Layout, Replica};
 use crate::client::session::{EntryPort, Session};

@@ -1,6 +1,6 @@
 //! CLUSTER SHARDS: each master with its slots and its replicas.
 
-use forebay_cluster::{Node, Standing};
+use forebay_cluster::{Standing, TopologyNode};
 use forebay_resp::Reply;
 
 use super::layout::{Layout, Replica, Replicas};
@@ -28,7 +28,7 @@ pub(super) fn write(layout: &Layout, reply: &mut Reply) {
 
 /// The replicas of a shard. Clients may read any of the shard's slots there, so a node with only
 /// some of them is left out.
-fn replicas<'l>(layout: &'l Layout, master: &'l Node, slots: &[u16]) -> Vec<Replica<'l>> {
+fn replicas<'l>(layout: &'l Layout, master: &'l TopologyNode, slots: &[u16]) -> Vec<Replica<'l>> {
     match layout.replicas {
         Replicas::OfMasters => layout.replicas_of(master).collect(),
         Replicas::OfSlots if !slots.is_empty() => {
@@ -40,7 +40,7 @@ fn replicas<'l>(layout: &'l Layout, master: &'l Node, slots: &[u16]) -> Vec<Repl
     }
 }
 
-fn write_node(layout: &Layout, node: &Node, role: &str, is_in_sync: bool, reply: &mut Reply) {
+fn write_node(layout: &Layout, node: &TopologyNode, role: &str, is_in_sync: bool, reply: &mut Reply) {
     let health = match node.standing {
         Standing::Down | Standing::Lost => "fail",
         Standing::Up | Standing::Leaving | Standing::Draining | Standing::Drained if is_in_sync => "online",

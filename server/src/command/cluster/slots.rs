@@ -1,6 +1,6 @@
 //! CLUSTER SLOTS: the nodes of each range of slots, with the owner first.
 
-use forebay_cluster::{Node, SLOT_COUNT};
+use forebay_cluster::{SLOT_COUNT, TopologyNode};
 use forebay_resp::Reply;
 
 use super::layout::{Layout, Replicas, master_of};
@@ -10,7 +10,7 @@ struct Range<'t> {
     first: u16,
     last: u16,
     /// The owner, then the replicas that are named. Never empty.
-    nodes: Vec<&'t Node>,
+    nodes: Vec<&'t TopologyNode>,
 }
 
 pub(super) fn write(layout: &Layout, reply: &mut Reply) {
@@ -56,7 +56,7 @@ fn ranges(layout: &Layout) -> (Vec<Range<'_>>, Vec<Range<'_>>) {
 }
 
 impl Range<'_> {
-    fn continues_with(&self, slot: u16, nodes: &[&Node]) -> bool {
+    fn continues_with(&self, slot: u16, nodes: &[&TopologyNode]) -> bool {
         self.last + 1 == slot && self.nodes.iter().map(|node| node.number).eq(nodes.iter().map(|node| node.number))
     }
 

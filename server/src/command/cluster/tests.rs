@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use forebay_cluster::state::Placement;
 use forebay_cluster::{
-    Applied, Change, ClusterId, ClusterState, Description, Incarnation, NodeId, NodeNumber, SLOT_COUNT, Topology,
+    Applied, ClusterId, ClusterState, Description, Incarnation, NodeId, NodeNumber, SLOT_COUNT, StateChange, Topology,
 };
 use forebay_resp::{Protocol, Reply};
 
@@ -30,7 +30,7 @@ fn three_nodes() -> ClusterState {
     let mut state = ClusterState::new(ClusterId([1; 16]), 3);
     for (node, direct_port) in [(1, 6380), (2, 6380), (3, 0)] {
         let joined =
-            state.apply(Change::Join { description: description(node, direct_port), incarnation: Incarnation(1) });
+            state.apply(StateChange::Join { description: description(node, direct_port), incarnation: Incarnation(1) });
         assert!(matches!(joined, Applied::Joined { .. }));
         settle(&mut state);
     }
@@ -43,11 +43,11 @@ fn settle(state: &mut ClusterState) {
         for owner in numbers {
             let epoch = state.epoch();
             for (number, slots) in state.to_sync(owner) {
-                state.apply(Change::Synced { number, incarnation: Incarnation(1), slots, epoch });
+                state.apply(StateChange::Synced { number, incarnation: Incarnation(1), slots, epoch });
             }
             let epoch = state.epoch();
             for (to, slots) in state.handovers(owner) {
-                state.apply(Change::HandOver { from: owner, to, slots, epoch });
+                state.apply(StateChange::HandOver { from: owner, to, slots, epoch });
             }
         }
     }
@@ -69,8 +69,8 @@ fn announced(state: &ClusterState) -> Layout {
 /// Three nodes, of which one owns all slots.
 fn three_nodes_together() -> ClusterState {
     let mut state = three_nodes();
-    state.apply(Change::raise_level(Placement::SINCE));
-    state.apply(Change::place(Placement::Together));
+    state.apply(StateChange::raise_level(Placement::SINCE));
+    state.apply(StateChange::place(Placement::Together));
     settle(&mut state);
     state
 }
@@ -112,7 +112,7 @@ fn every_node_appears_as_an_owner_before_it_appears_as_a_replica() {
 #[test]
 fn every_slot_appears_once_even_without_an_owner() {
     let mut state = three_nodes();
-    state.apply(Change::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
+    state.apply(StateChange::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
     assert!(state.orphaned().count() > 5000);
     let output = text(|reply| slots::write(&announced(&state), reply));
     let mut slots = BTreeSet::new();
@@ -143,7 +143,7 @@ fn cluster_nodes_has_a_line_for_each_node() {
     assert!(lines[2].starts_with(&format!("{} 10.0.0.3:6379@8001 master - 0 0 {} connected ", id(3), state.epoch())));
     assert_eq!(lines.iter().map(|line| owned(line)).sum::<usize>(), usize::from(SLOT_COUNT));
 
-    state.apply(Change::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
+    state.apply(StateChange::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
     let text = nodes::list(&announced(&state));
     assert!(text.contains(&format!("master,fail? - 0 0 {} disconnected", state.epoch())), "{text}");
 }
@@ -159,7 +159,7 @@ fn cluster_state_is_fail_if_a_slot_has_no_owner() {
         state.epoch()
     );
     assert!(text.starts_with(&expected), "{text}");
-    state.apply(Change::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
+    state.apply(StateChange::Down { number: NodeNumber(2), incarnation: Incarnation(1) });
     let text = nodes::info(&announced(&state), &topology(&state));
     assert!(text.starts_with("cluster_state:fail\r\ncluster_slots_assigned:16384\r\n"), "{text}");
 }
@@ -202,12 +202,12 @@ fn the_open_port_names_open_ports() {
 #[test]
 fn a_replica_gets_no_reads_until_it_is_in_sync() {
     let mut state = three_nodes_together();
-    state.apply(Change::Join { description: description(4, 6380), incarnation: Incarnation(1) });
+    state.apply(StateChange::Join { description: description(4, 6380), incarnation: Incarnation(1) });
     settle(&mut state);
     let described = |state: &ClusterState| layout(state, EntryPort::Direct, Replicas::OfMasters);
     assert_eq!(roles(&described(&state)), ["master", "master", "slave", "slave"]);
 
-    state.apply(Change::Drain { number: state.slot(0).replicas[0] });
+    state.apply(StateChange::Drain { number: state.slot(0).replicas[0] });
     let layout = described(&state);
     assert_eq!(roles(&layout), ["master", "slave", "slave", "slave"]);
     let output = text(|reply| slots::write(&layout, reply));
@@ -221,8 +221,8 @@ fn a_replica_gets_no_reads_until_it_is_in_sync() {
 #[test]
 fn no_node_has_two_roles_while_slots_move_together() {
     let mut state = three_nodes();
-    state.apply(Change::raise_level(Placement::SINCE));
-    state.apply(Change::place(Placement::Together));
+    state.apply(StateChange::raise_level(Placement::SINCE));
+    state.apply(StateChange::place(Placement::Together));
     let layout = layout(&state, EntryPort::Direct, Replicas::OfMasters);
     assert_eq!(roles(&layout), ["master"; 3]);
     assert!(!text(|reply| slots::write(&layout, reply)).contains("*4\r\n:"), "a range has a replica");
@@ -231,6 +231,6 @@ fn no_node_has_two_roles_while_slots_move_together() {
 #[test]
 fn a_replica_is_named_as_the_master_when_the_master_is_down() {
     let mut state = three_nodes_together();
-    state.apply(Change::Down { number: state.slot(0).owner.expect("an owner"), incarnation: Incarnation(1) });
+    state.apply(StateChange::Down { number: state.slot(0).owner.expect("an owner"), incarnation: Incarnation(1) });
     assert_eq!(roles(&layout(&state, EntryPort::Direct, Replicas::OfMasters)), ["master", "master,fail?", "slave"]);
 }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use forebay_store::{Encoding, Key, Keyspace, Member, SetRef, ValueRef};
+use forebay_store::{Encoding, Key, Keyspace, SetMember, SetRef, ValueRef};
 
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
@@ -82,7 +82,7 @@ const fn store(name: &'static str) -> Spec {
 
 /// Combines sets, of which `None` stands for a missing one. Calls a function with each member of
 /// the result, until that function returns false.
-type Combine = fn(&[Option<SetRef<'_>>], &mut dyn FnMut(Member<'_>) -> bool);
+type Combine = fn(&[Option<SetRef<'_>>], &mut dyn FnMut(SetMember<'_>) -> bool);
 
 fn sdiff(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     reply_with(call, keyspace, subtract)
@@ -168,7 +168,7 @@ fn sets<'k>(keyspace: &'k mut Keyspace<'_>, keys: &[Key<'_>]) -> Result<Vec<Opti
     keyspace.read_all(keys).into_iter().map(set_in).collect()
 }
 
-fn intersect(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
+fn intersect(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(SetMember<'_>) -> bool) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return };
     sets.sort_by_key(SetRef::len);
     let Some((smallest, others)) = sets.split_first() else { return };
@@ -181,7 +181,7 @@ fn intersect(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(Member<'_>) -> b
     }
 }
 
-fn subtract(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
+fn subtract(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(SetMember<'_>) -> bool) {
     let Some((Some(first), others)) = sets.split_first() else { return };
     let mut scratch = itoa::Buffer::new();
     for member in first.iter() {
@@ -192,10 +192,10 @@ fn subtract(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(Member<'_>) -> bo
     }
 }
 
-fn unite(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(Member<'_>) -> bool) {
+fn unite(sets: &[Option<SetRef<'_>>], visit: &mut dyn FnMut(SetMember<'_>) -> bool) {
     if sets.iter().flatten().all(|set| set.encoding() == Encoding::IntSet) {
         // In ascending order, as in Redis.
-        let members: BTreeSet<Member<'_>> = sets.iter().flatten().flat_map(SetRef::iter).collect();
+        let members: BTreeSet<SetMember<'_>> = sets.iter().flatten().flat_map(SetRef::iter).collect();
         members.into_iter().all(visit);
         return;
     }

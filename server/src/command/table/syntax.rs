@@ -36,17 +36,17 @@ pub(crate) enum Kind {
 
 /// A piece of the syntax, before a token is joined with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Node {
+enum SyntaxNode {
     Word(&'static str),
     /// `[…]`. `repeats` is true if it ends in dots.
     Optional {
-        alternatives: Vec<Vec<Node>>,
+        alternatives: Vec<Vec<SyntaxNode>>,
         repeats: bool,
     },
     /// `<…>`.
-    Group(Vec<Vec<Node>>),
+    Group(Vec<Vec<SyntaxNode>>),
     /// One or more times.
-    Repeat(Vec<Node>),
+    Repeat(Vec<SyntaxNode>),
 }
 
 const DOTS: &str = "...";
@@ -75,29 +75,29 @@ fn words(syntax: &'static str) -> Vec<&'static str> {
 }
 
 /// Reads up to the closing bracket. Returns the alternatives, each as a sequence.
-fn read(words: &mut std::vec::IntoIter<&'static str>, closing: &str) -> Vec<Vec<Node>> {
+fn read(words: &mut std::vec::IntoIter<&'static str>, closing: &str) -> Vec<Vec<SyntaxNode>> {
     let mut alternatives = Vec::new();
     let mut sequence = Vec::new();
     while let Some(word) = words.next() {
         match word {
             end if end == closing => break,
             "[" => push_optional(&mut sequence, read(words, "]")),
-            "<" => sequence.push(Node::Group(read(words, ">"))),
+            "<" => sequence.push(SyntaxNode::Group(read(words, ">"))),
             "|" => alternatives.push(std::mem::take(&mut sequence)),
             DOTS if closing != "]" => {
                 let repeated = sequence.pop().into_iter().collect();
-                sequence.push(Node::Repeat(repeated));
+                sequence.push(SyntaxNode::Repeat(repeated));
             }
-            word => sequence.push(Node::Word(word)),
+            word => sequence.push(SyntaxNode::Word(word)),
         }
     }
     alternatives.push(sequence);
     alternatives
 }
 
-/// Adds `[…]`. If it only repeats the nodes before it, these become a [`Node::Repeat`].
-fn push_optional(sequence: &mut Vec<Node>, mut alternatives: Vec<Vec<Node>>) {
-    let dots = Node::Word(DOTS);
+/// Adds `[…]`. If it only repeats the nodes before it, these become a [`SyntaxNode::Repeat`].
+fn push_optional(sequence: &mut Vec<SyntaxNode>, mut alternatives: Vec<Vec<SyntaxNode>>) {
+    let dots = SyntaxNode::Word(DOTS);
     let repeats = alternatives.last().is_some_and(|last| last.last() == Some(&dots));
     if let Some(last) = alternatives.last_mut().filter(|_| repeats) {
         last.pop();
@@ -105,21 +105,21 @@ fn push_optional(sequence: &mut Vec<Node>, mut alternatives: Vec<Vec<Node>>) {
     match &alternatives[..] {
         [again] if repeats && sequence.ends_with(again) => {
             let repeated = sequence.split_off(sequence.len() - again.len());
-            sequence.push(Node::Repeat(repeated));
+            sequence.push(SyntaxNode::Repeat(repeated));
         }
-        _ => sequence.push(Node::Optional { alternatives, repeats }),
+        _ => sequence.push(SyntaxNode::Optional { alternatives, repeats }),
     }
 }
 
 /// Converts a sequence to arguments. A token takes the arguments that follow it, up to the next
 /// token or optional part.
-fn convert(sequence: &[Node]) -> Vec<Argument> {
+fn convert(sequence: &[SyntaxNode]) -> Vec<Argument> {
     let mut arguments = Vec::new();
     let mut rest = sequence;
     while let Some((first, after)) = rest.split_first() {
         rest = after;
         match first {
-            Node::Word(token) if is_token(token) => {
+            SyntaxNode::Word(token) if is_token(token) => {
                 let taken = rest.iter().take_while(|node| is_operand(node)).count();
                 let (operands, after) = rest.split_at(taken);
                 rest = after;
@@ -131,15 +131,15 @@ fn convert(sequence: &[Node]) -> Vec<Argument> {
     arguments
 }
 
-fn convert_one(node: &Node) -> Argument {
+fn convert_one(node: &SyntaxNode) -> Argument {
     match node {
-        Node::Word(name) => Argument::new(name, kind_of(name)),
-        Node::Group(alternatives) => one_of(alternatives),
-        Node::Optional { alternatives, repeats } => {
+        SyntaxNode::Word(name) => Argument::new(name, kind_of(name)),
+        SyntaxNode::Group(alternatives) => one_of(alternatives),
+        SyntaxNode::Optional { alternatives, repeats } => {
             let inner = one_of(alternatives);
             Argument { optional: true, multiple: inner.multiple || *repeats, ..inner }
         }
-        Node::Repeat(sequence) => {
+        SyntaxNode::Repeat(sequence) => {
             let inner = joined(convert(sequence));
             Argument { multiple: true, multiple_token: inner.token.is_some(), ..inner }
         }
@@ -150,12 +150,12 @@ fn is_token(word: &str) -> bool {
     word.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_'))
 }
 
-fn is_operand(node: &Node) -> bool {
+fn is_operand(node: &SyntaxNode) -> bool {
     match node {
-        Node::Word(word) => !is_token(word),
-        Node::Repeat(sequence) => sequence.iter().all(is_operand),
-        Node::Group(_) => true,
-        Node::Optional { .. } => false,
+        SyntaxNode::Word(word) => !is_token(word),
+        SyntaxNode::Repeat(sequence) => sequence.iter().all(is_operand),
+        SyntaxNode::Group(_) => true,
+        SyntaxNode::Optional { .. } => false,
     }
 }
 
@@ -181,7 +181,7 @@ fn joined(mut sequence: Vec<Argument>) -> Argument {
 }
 
 /// Joins alternatives into one argument.
-fn one_of(alternatives: &[Vec<Node>]) -> Argument {
+fn one_of(alternatives: &[Vec<SyntaxNode>]) -> Argument {
     let mut parts: Vec<_> = alternatives.iter().map(|sequence| joined(convert(sequence))).collect();
     match parts.len() {
         1 => parts.remove(0),

@@ -4,7 +4,7 @@
 
 use forebay_cluster::Release;
 use forebay_resp::Args;
-use forebay_store::{Access, Key, Keyspace, parse_integer};
+use forebay_store::{Key, Keyspace, ReadOptions, parse_integer};
 
 use super::packed::WATCHED;
 use crate::call::Call;
@@ -155,7 +155,7 @@ fn nested(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comman
 
 fn version(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     // The read lets the engine load a missing key first. It counts as neither a hit nor a miss.
-    keyspace.set_access(Access { count: false, ..keyspace.access() });
+    keyspace.set_access(ReadOptions { count: false, ..keyspace.access() });
     let _value = keyspace.read(&call.keys[0]);
     keyspace.watch(&call.keys[0]);
     let version = version_of(call, keyspace, &call.keys[0]);

@@ -15,7 +15,7 @@ use crate::freshness::fill::{self, LoadOutcome};
 use crate::freshness::parts;
 use crate::guards::Guard;
 use crate::node::freshness::Freshness;
-use crate::node::freshness::memory::Load;
+use crate::node::freshness::memory::LoadFacts;
 use crate::replication::Recorded;
 use crate::system::memory;
 use crate::upkeep::room::make_room;
@@ -254,7 +254,7 @@ impl Inner {
     /// ([`crate::freshness`]). Call it under the lock of the key's shard.
     fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
         let Freshness { memory, guards, .. } = &self.node.freshness;
-        let (load, now) = (Load { loaded, began }, Instant::now());
+        let (load, now) = (LoadFacts { loaded, began }, Instant::now());
         let is_invalidated = group.group.change_feed().is_some() || group.group.write != WriteStrategy::None;
         memory.is_after_invalidations(slot, load, now)
             && (!is_invalidated || memory.admits(slot, &flight.key, load, guards, now))

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use forebay_origin::{Affected, AffectedKeys, Change, Seen, Xid};
+use forebay_origin::{Affected, AffectedKeys, FeedChange, Seen, Xid};
 use tracing::warn;
 
 use super::{EventHandler, until_done};
@@ -26,7 +26,7 @@ struct Commit {
 impl EventHandler {
     /// Notes a change in the order of the feed. If it needs a reverse query, returns the earlier
     /// transactions that may not be visible yet.
-    pub(super) fn begin_change(&self, change: &Change) -> Vec<Xid> {
+    pub(super) fn begin_change(&self, change: &FeedChange) -> Vec<Xid> {
         let mut under_way = self.transactions.lock();
         let has_rows = change.affected.iter().any(|affected| matches!(affected.keys, AffectedKeys::Rows(..)));
         let earlier = if has_rows { under_way.clone() } else { Vec::new() };
@@ -46,7 +46,7 @@ impl EventHandler {
     ///
     /// Reverse queries also wait for the `earlier` transactions. A read replica shows commits in the
     /// order of the log, so a load there may have followed a link that the primary does not show yet.
-    pub(super) async fn report_until_visible(&self, change: &Change, earlier: Vec<Xid>) {
+    pub(super) async fn report_until_visible(&self, change: &FeedChange, earlier: Vec<Xid>) {
         let (Some(visibility), Some(xid)) = (&self.visibility, change.xid) else {
             return self.report(change, change.xid).await;
         };
@@ -68,7 +68,7 @@ impl EventHandler {
         self.report(change, (seen == Seen::Visible).then_some(xid)).await;
     }
 
-    async fn report(&self, change: &Change, xid: Option<Xid>) {
+    async fn report(&self, change: &FeedChange, xid: Option<Xid>) {
         let at = change.committed_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let commit = Commit {
             xid: xid.map_or_else(|| "-".to_owned(), |xid| xid.to_string()),

@@ -11,7 +11,7 @@ use super::report::{AppliedChange, EntryReport, KeyReport, KeyRole};
 use crate::hot::CopiesAge;
 use crate::node::Node;
 use crate::node::freshness::meter::sampler::SampledChange;
-use crate::node::freshness::meter::{AGES, Place, Totals, Verdict};
+use crate::node::freshness::meter::{AGES, MeterTotals, Place, Verdict};
 
 /// The first byte of a question. Forwarded requests, [`REVOKE`](crate::hot::REVOKE) and
 /// [`LISTEN`](crate::client::tracking::message::LISTEN) begin with other bytes.
@@ -35,7 +35,7 @@ const KNOWS_LOAD: u8 = 1 << 5;
 const KNOWS_CHANGE: u8 = 1 << 6;
 const HAS_COPIES: u8 = 1 << 7;
 
-pub(super) fn question<'d>(totals: &Totals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
+pub(super) fn question<'d>(totals: &MeterTotals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
     let mut message = BytesMut::with_capacity(1 + TOTALS_BYTES + 64);
     message.put_u8(LOOK);
     totals.numbers().for_each(|number| message.put_u64_le(number));
@@ -62,11 +62,11 @@ pub fn answer(node: &Node, mut question: Bytes) -> Vec<u8> {
     answer
 }
 
-fn read(mut question: Bytes) -> Option<(Totals, Vec<(Xid, Bytes)>)> {
+fn read(mut question: Bytes) -> Option<(MeterTotals, Vec<(Xid, Bytes)>)> {
     if question.len() < TOTALS_BYTES {
         return None;
     }
-    let (mut totals, mut keys) = (Totals::default(), Vec::new());
+    let (mut totals, mut keys) = (MeterTotals::default(), Vec::new());
     totals.numbers_mut().for_each(|number| *number = question.get_u64_le());
     while question.len() >= KEY_HEADER {
         let (xid, length) = (Xid(question.get_u64_le()), question.get_u32_le() as usize);
@@ -175,7 +175,7 @@ mod tests {
 
         #[test]
         fn questions_survive_encoding(keys in prop::collection::vec((any::<u64>(), "[a-z]{0,9}"), 0..5), cut in 1usize..300) {
-            let mut totals = Totals::default();
+            let mut totals = MeterTotals::default();
             totals.numbers_mut().zip(1..).for_each(|(number, value)| *number = value);
             let known = Instant::now();
             let sampled: Vec<SampledChange> =

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::{Node as Member, NodeNumber, Standing as MemberStanding, Topology};
+use forebay_cluster::{NodeNumber, Standing as MemberStanding, Topology, TopologyNode as Member};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;

@@ -9,7 +9,7 @@ use forebay_cluster::SLOT_COUNT;
 
 use super::console;
 use crate::engine::Engine;
-use crate::member::{Member, Participant};
+use crate::member::{LocalMember, Participant};
 use crate::node::Node;
 use crate::report::overview;
 
@@ -72,7 +72,7 @@ fn readiness(node: &Node) -> (StatusCode, String) {
 
 fn not_ready(node: &Node) -> String {
     let membership = match node.cluster.as_ref().map(|cluster| &cluster.participant) {
-        Some(Participant::Member(Member { membership, .. })) => membership,
+        Some(Participant::Member(LocalMember { membership, .. })) => membership,
         Some(Participant::Frontend(watcher)) => {
             let problem = watcher.problem().map(|problem| format!(": {problem}")).unwrap_or_default();
             let without = if node.is_in_touch() {

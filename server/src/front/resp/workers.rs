@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::JoinHandle;
 
-use forebay_cluster::listener::{Checked, PeerPort};
+use forebay_cluster::listener::{CheckedConnection, PeerPort};
 use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, inline, send_gathered};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -46,7 +46,7 @@ pub struct Threads(Vec<JoinHandle<()>>);
 /// An accepted connection.
 enum Arrival {
     Client { stream: std::net::TcpStream, registered: RegisteredClient },
-    Peer { connection: Checked, port: Arc<PeerPort> },
+    Peer { connection: CheckedConnection, port: Arc<PeerPort> },
 }
 
 /// Gives the connections with other nodes access to this worker's tasks and sockets.
@@ -115,7 +115,7 @@ impl Workers {
     }
 
     /// Hands another node's connection to the next worker in turn.
-    pub(crate) async fn serve_peer(&self, connection: Checked, port: Arc<PeerPort>) {
+    pub(crate) async fn serve_peer(&self, connection: CheckedConnection, port: Arc<PeerPort>) {
         self.queue(Arrival::Peer { connection, port }).await;
     }
 

@@ -64,7 +64,7 @@ pub struct KeyHistory {
 
 /// The result of a load, and when the load began.
 #[derive(Clone, Copy)]
-pub struct Load<'l> {
+pub struct LoadFacts<'l> {
     pub loaded: &'l Loaded,
     pub began: Instant,
 }
@@ -165,7 +165,7 @@ impl Memory {
 
     /// False if the load is from a read replica, and may be older than [`Self::invalidated`]. The
     /// invalidation itself has voided the key's earlier loads from the primary.
-    pub fn is_after_invalidations(&self, slot: u16, load: Load<'_>, now: Instant) -> bool {
+    pub fn is_after_invalidations(&self, slot: u16, load: LoadFacts<'_>, now: Instant) -> bool {
         let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
         if !self.has_invalidations.load(Relaxed) {
             return true;
@@ -177,7 +177,7 @@ impl Memory {
 
     /// True if the result of this load may be stored. The load's snapshot is remembered then. Call
     /// [`Self::stored`] after the value was stored.
-    pub fn admits(&self, slot: u16, key: &Bytes, load: Load<'_>, guards: &Guards, now: Instant) -> bool {
+    pub fn admits(&self, slot: u16, key: &Bytes, load: LoadFacts<'_>, guards: &Guards, now: Instant) -> bool {
         // Accept the result if the load needed no query, or if the database has no snapshots.
         let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
         let mut section = self.section(slot).lock();
@@ -199,7 +199,7 @@ impl Memory {
     }
 
     /// True if a load has seen the changes of a part, whose name has this slot.
-    pub fn admits_part(&self, slot: u16, part: &[u8], load: Load<'_>, now: Instant) -> bool {
+    pub fn admits_part(&self, slot: u16, part: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
         let (Some(target), Some(snapshot)) = (load.loaded.target, &load.loaded.snapshot) else { return true };
         let mut section = self.section(slot).lock();
         section.is_seen(slot, part, load, now) && section.floors[place(slot)].admits(target, snapshot, load.began)
@@ -380,7 +380,7 @@ impl Section {
     }
 
     /// True if the load has seen the remembered changes of the key.
-    fn is_seen(&mut self, slot: u16, key: &[u8], load: Load<'_>, now: Instant) -> bool {
+    fn is_seen(&mut self, slot: u16, key: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
         let Some(snapshot) = &load.loaded.snapshot else { return true };
         let is_seen = self.changed.get(key).is_none_or(|(xids, _)| xids.iter().all(|xid| snapshot.sees(*xid)));
         if !is_seen && load.loaded.target == Some(PRIMARY) {

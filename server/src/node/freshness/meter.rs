@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use forebay_origin::{AffectedKeys, Change};
+use forebay_origin::{AffectedKeys, FeedChange};
 use parking_lot::Mutex;
 
 use sampler::{SampledChange, Sampler};
@@ -74,7 +74,7 @@ impl Verdict {
 
 /// The number of results, by age, place and verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals([[[u64; Verdict::ALL.len()]; Place::ALL.len()]; AGES.len()]);
+pub struct MeterTotals([[[u64; Verdict::ALL.len()]; Place::ALL.len()]; AGES.len()]);
 
 /// The share of checked values that were fresh. It is displayed rounded down, so that it is 1 only
 /// if all were fresh.
@@ -91,14 +91,14 @@ pub struct Meter {
     /// The results of this node as the feed leader.
     own: [[[AtomicU64; Verdict::ALL.len()]; Place::ALL.len()]; AGES.len()],
     /// The results of all feed leaders of the cluster, as far as this node knows them.
-    totals: Mutex<Totals>,
+    totals: Mutex<MeterTotals>,
 }
 
 impl Meter {
     /// Offers the keys of a new change to the sampler, which may select some of them for later
     /// checks. A change cannot be checked if it has no transaction id, or if it invalidates all
     /// keys of a group.
-    pub(crate) fn offer(&self, change: &Change, now: Instant) {
+    pub(crate) fn offer(&self, change: &FeedChange, now: Instant) {
         let Some(xid) = change.xid else { return };
         let mut sampler = self.sampler.lock();
         for affected in &change.affected {
@@ -121,7 +121,7 @@ impl Meter {
     }
 
     /// The results of the whole cluster.
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> MeterTotals {
         *self.totals.lock()
     }
 
@@ -131,12 +131,12 @@ impl Meter {
     }
 
     /// Stores the totals that the feed leader has sent.
-    pub(crate) fn store_totals(&self, totals: Totals) {
+    pub(crate) fn store_totals(&self, totals: MeterTotals) {
         *self.totals.lock() = totals;
     }
 }
 
-impl Totals {
+impl MeterTotals {
     /// The number of results of this kind.
     pub fn of(&self, age: usize, place: Place, verdict: Verdict) -> u64 {
         self.0[age][place as usize][verdict as usize]
@@ -216,7 +216,7 @@ mod tests {
         assert_eq!(totals.of(3, Place::Replica, Verdict::Unknown), 1);
         assert_eq!(Verdict::ALL.map(|verdict| totals.sum(verdict)), [1, 1, 1]);
         assert_eq!(meter.own(0, Place::HotCopy, Verdict::Stale), 1);
-        meter.store_totals(Totals::default());
+        meter.store_totals(MeterTotals::default());
         assert_eq!((meter.totals().sum(Verdict::Fresh), meter.own(0, Place::Owner, Verdict::Fresh)), (0, 1));
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::schedule::Schedule;
 use crate::journal::cutoffs::Cutoffs;
-use crate::journal::record::{Record, Version};
+use crate::journal::record::{KeyRecord, Version};
 use crate::journal::{self, Journal, Live, dead_letters};
 use crate::system::log_limit::LogLimit;
 
@@ -95,12 +95,12 @@ pub struct Behind {
     /// True once the journal's records have versions of this node's cluster ([`adoption`]).
     pub(crate) is_adopted: AtomicBool,
     pub(crate) logs: Logs,
-    pub counts: Counts,
+    pub counts: BehindCounts,
 }
 
 /// Counters of write-behind since the start.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct BehindCounts {
     /// Writes that were acknowledged.
     pub accepted: AtomicU64,
     /// Writes that were refused, because too much was pending, the journal could not be written, or
@@ -144,7 +144,7 @@ impl Behind {
             groups_version: AtomicU64::new(0),
             is_adopted: AtomicBool::new(false),
             logs: Logs::default(),
-            counts: Counts::default(),
+            counts: BehindCounts::default(),
         };
         let Some(directory) = directory else { return Ok(behind) };
         dead_letters::check(directory);
@@ -191,10 +191,10 @@ impl Behind {
 
     /// True if the key has a pending record. Called with its shard locked.
     pub fn is_pending(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
-        matches!(self.record(keyspace, key), Some(Record::Pending { .. }))
+        matches!(self.record(keyspace, key), Some(KeyRecord::Pending { .. }))
     }
 
-    pub(crate) fn record(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Record> {
+    pub(crate) fn record(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<KeyRecord> {
         // Groups apply to Redis database 0 only.
         if key.db() != 0 || !self.is_used.load(Relaxed) {
             return None;
@@ -204,10 +204,10 @@ impl Behind {
 }
 
 /// The record of the key.
-pub(crate) fn record(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Record> {
+pub(crate) fn record(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<KeyRecord> {
     let entry = keyspace.peek(&key.in_database(KEPT))?;
     let forebay_store::ValueRef::String(text) = entry.value() else { return None };
-    Record::decode(Bytes::from(text.to_vec()))
+    KeyRecord::decode(Bytes::from(text.to_vec()))
 }
 
 /// The records that the journal had at the start, by slot.

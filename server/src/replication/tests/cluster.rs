@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
-use forebay_cluster::state::{Change, ClusterId, ClusterState, Description, Incarnation, Placement};
+use forebay_cluster::state::{ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
 use forebay_cluster::{NodeId, NodeNumber, slot_of};
 use forebay_resp::Args;
 use forebay_store::{Expiry, Garbage, Keyspace, Store, StoreConfig, UnixMillis};
@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::changes::Changes;
-use crate::replication::{Duty, Feed, Host, Recorded, Replication, Shortage};
+use crate::changes::RunChanges;
+use crate::replication::{Duty, EffectStream, Host, Recorded, Replication, Shortage};
 
 /// The time that all clocks show at first.
 pub(super) const START: UnixMillis = 1_000_000_000_000;
@@ -106,7 +106,7 @@ impl Node {
 
     /// Runs a command and sends its changes to the replicas, as the engine does.
     pub(super) fn execute(&self, db: u16, args: &[&[u8]]) -> Recorded {
-        let (args, mut changes) = (Args::from(args), Changes::default());
+        let (args, mut changes) = (Args::from(args), RunChanges::default());
         let first = self.store.key(db, slot_of(&args[1]), &args[1]);
         let mut keyspace = self.store.lock_all(self.now());
         keyspace.list_changes(None);
@@ -178,7 +178,7 @@ impl TestCluster {
             weight: 1000,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        self.state.apply(Change::Join { description, incarnation });
+        self.state.apply(StateChange::Join { description, incarnation });
         let number = self.state.member_by_id(&id).expect("the node has just joined").number;
         self.nodes.retain(|other| other.number != number);
         self.nodes.push(Node::new(number, incarnation, &self.now));
@@ -190,7 +190,7 @@ impl TestCluster {
         let dead = self.nodes.remove(at);
         let of_it: Vec<_> = self.links.keys().filter(|(a, b)| *a == number || *b == number).copied().collect();
         of_it.into_iter().for_each(|link| self.cut(link));
-        self.state.apply(Change::Down { number, incarnation: dead.incarnation });
+        self.state.apply(StateChange::Down { number, incarnation: dead.incarnation });
         for node in &self.nodes {
             node.apply_state(&self.state);
         }
@@ -201,11 +201,11 @@ impl TestCluster {
     /// that node is down.
     pub(super) fn go_down_and_join(&mut self, node: &Arc<Node>) {
         let member = self.state.member(node.number).expect("a member").clone();
-        self.state.apply(Change::Down { number: node.number, incarnation: member.incarnation });
+        self.state.apply(StateChange::Down { number: node.number, incarnation: member.incarnation });
         node.apply_state(&self.state);
         self.report();
         self.lives += 1;
-        self.state.apply(Change::Join { description: member.description, incarnation: Incarnation(self.lives) });
+        self.state.apply(StateChange::Join { description: member.description, incarnation: Incarnation(self.lives) });
     }
 
     /// Reports the positions of all replicas whose slots have no owner, so that the cluster chooses
@@ -217,7 +217,7 @@ impl TestCluster {
             let positions = node.replication.positions(orphaned);
             let Some(incarnation) = self.state.member(node.number).map(|member| member.incarnation) else { continue };
             let (number, epoch) = (node.number, self.state.epoch());
-            self.state.apply(Change::Report { number, incarnation, positions, epoch });
+            self.state.apply(StateChange::Report { number, incarnation, positions, epoch });
         }
     }
 
@@ -253,13 +253,13 @@ impl TestCluster {
         // channels open.
         let (replies, unheard) = mpsc::channel(1_000);
         let (silence, incoming) = mpsc::channel(1);
-        let feed = Feed { outgoing: replies, incoming: received };
+        let feed = EffectStream { outgoing: replies, incoming: received };
         let follows = tokio::spawn(async move { replica.replication.follow(&*replica, from, feed).await });
         // Gives the replica time to register this feed. A replica applies only the records of the
         // feed that it has registered last. So it must register this feed before the test opens
         // another one.
         yield_times(100).await;
-        let sends = send(owner, to, Feed { outgoing, incoming });
+        let sends = send(owner, to, EffectStream { outgoing, incoming });
         Lagging { sends: tokio::spawn(sends), follows, sent, arriving, _ends: (silence, unheard) }
     }
 
@@ -288,7 +288,7 @@ impl TestCluster {
     fn propose_synced(&mut self, node: &Arc<Node>) {
         for (number, slots) in node.replication.complete() {
             let Some(incarnation) = self.state.member(number).map(|member| member.incarnation) else { continue };
-            self.state.apply(Change::Synced { number, incarnation, slots, epoch: node.known_epoch() });
+            self.state.apply(StateChange::Synced { number, incarnation, slots, epoch: node.known_epoch() });
         }
     }
 
@@ -303,7 +303,7 @@ impl TestCluster {
                 () = yield_times(50_000) => false,
             };
             if drained {
-                self.state.apply(Change::HandOver { from: node.number, to, slots, epoch });
+                self.state.apply(StateChange::HandOver { from: node.number, to, slots, epoch });
                 node.apply_state(&self.state);
             }
         }
@@ -375,13 +375,13 @@ fn link(from: &Arc<Node>, to: &Arc<Node>) -> Link {
     let (replies, incoming) = mpsc::channel(1);
     let (owner, replica) = (Arc::clone(from), Arc::clone(to));
     let (from, to) = (from.number, to.number);
-    let sends = send(owner, to, Feed { outgoing, incoming });
-    let feed = Feed { outgoing: replies, incoming: received };
+    let sends = send(owner, to, EffectStream { outgoing, incoming });
+    let feed = EffectStream { outgoing: replies, incoming: received };
     let follows = async move { replica.replication.follow(&*replica, from, feed).await };
     Link { sends: tokio::spawn(sends), follows: tokio::spawn(follows) }
 }
 
-async fn send(owner: Arc<Node>, to: NodeNumber, feed: Feed) {
+async fn send(owner: Arc<Node>, to: NodeNumber, feed: EffectStream) {
     if let Some(peer) = owner.replication.peer(to) {
         owner.replication.send(&*owner, &peer, feed).await;
     }

@@ -1,7 +1,7 @@
 //! A command changes keys of several slots, and its owner dies: the replicas have all changes of
 //! the command or none.
 
-use forebay_cluster::state::{Change, Placement};
+use forebay_cluster::state::{Placement, StateChange};
 
 use super::*;
 
@@ -28,8 +28,8 @@ fn the_death_of_an_owner_leaves_all_changes_of_a_command_or_none() {
         run(async move {
             let mut random = Random(0x9e37_79b9_7f4a_7c15u64.wrapping_mul(seed));
             let mut cluster = TestCluster::new(3, 3);
-            cluster.state.apply(Change::raise_level(Placement::SINCE));
-            cluster.state.apply(Change::place(Placement::Together));
+            cluster.state.apply(StateChange::raise_level(Placement::SINCE));
+            cluster.state.apply(StateChange::place(Placement::Together));
             cluster.settle(&slots()).await;
             let owner = cluster.owner(0);
             assert!(slots().into_iter().all(|slot| owner.owns(slot)));
@@ -70,13 +70,13 @@ fn a_record_of_a_dead_owner_is_refused_in_all_of_its_slots() {
         write_pair(&owner, tags, 0, b"v");
         yield_times(1_000).await;
 
-        cluster.state.apply(Change::Down { number: owner.number, incarnation: owner.incarnation });
+        cluster.state.apply(StateChange::Down { number: owner.number, incarnation: owner.incarnation });
         let dead = cluster.state.clone();
         // In `but_one`, all slots are as in `dead`, except this one.
         let mut but_one = dead.clone();
         let positions = vec![(slot, Default::default())];
         let (number_here, incarnation, epoch) = (replica.number, replica.incarnation, dead.epoch());
-        but_one.apply(Change::Report { number: number_here, incarnation, positions, epoch });
+        but_one.apply(StateChange::Report { number: number_here, incarnation, positions, epoch });
         assert_ne!(but_one.slot(slot), dead.slot(slot));
         replica.replication.reconcile(&*replica, replica.number, Some(&but_one), &dead, &mut |_, _, _| ());
         feed.give_up().await.arrive().await;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::membership::Role;
+use forebay_cluster::membership::RaftRole;
 use forebay_cluster::peer::{CallCounts, RoundTrips, TIMED_EVERY, Traffic};
 use forebay_cluster::{ClusterState, NodeNumber, SLOT_COUNT, Slot, Standing};
 use prometheus::proto::LabelPair;
 
 use super::families::{Families, histogram, labels_of};
-use crate::member::Member;
+use crate::member::LocalMember;
 use crate::node::Node;
 
 /// Adds the metrics of a member or a frontend. A node without a cluster has none of them.
@@ -79,9 +79,9 @@ fn owned_entries(node: &Node) -> usize {
     (0..node.identity.databases).filter(|db| *db == 0 || !node.store.is_empty(*db)).map(in_database).sum()
 }
 
-fn raft(member: &Member, families: &mut Families) {
+fn raft(member: &LocalMember, families: &mut Families) {
     let (status, own_role) = (member.membership.status(), member.membership.role());
-    let roles = [Role::Leader, Role::Follower, Role::Learner, Role::None];
+    let roles = [RaftRole::Leader, RaftRole::Follower, RaftRole::Learner, RaftRole::None];
     let roles = labelled("role", roles.map(|role| (role.as_str(), usize::from(role == own_role))));
     families.gauges("forebay_raft_role", "1 for this node's role in Raft, 0 for the other roles.", roles);
     let help = "The number of the member that this node takes for the Raft leader. 0 if it knows of none.";
@@ -96,7 +96,7 @@ fn raft(member: &Member, families: &mut Families) {
     families.gauges("forebay_lease_remaining_seconds", help, status.lease.map(|rest| (Vec::new(), rest.as_secs_f64())));
 }
 
-fn replication(member: &Member, families: &mut Families) {
+fn replication(member: &LocalMember, families: &mut Families) {
     let counts = member.replication.counts();
     for (name, help, count) in [
         ("forebay_replication_changes_total", "Changes of keys in slots with replicas.", &counts.recorded),
@@ -163,7 +163,7 @@ mod tests {
     use std::time::Duration;
 
     use forebay_cluster::peer::Failures;
-    use forebay_cluster::{Applied, Change, ClusterId, Description, Incarnation, NodeId, SlotSet};
+    use forebay_cluster::{Applied, ClusterId, Description, Incarnation, NodeId, SlotSet, StateChange};
     use prometheus::TextEncoder;
 
     use super::*;
@@ -188,7 +188,7 @@ mod tests {
         let (first, second) = (join(&mut state, 1), join(&mut state, 2));
         settle(&mut state, first, second);
         let [owned, ..] = roles(&state, second);
-        state.apply(Change::Down { number: second, incarnation: Incarnation(1) });
+        state.apply(StateChange::Down { number: second, incarnation: Incarnation(1) });
         assert_eq!(unsettled(&state), [owned, 0, 0, 16384]);
         let text = text_of(|families| members(&state, families));
         assert_eq!(values(&text, "forebay_cluster_members", "standing", ["up", "down", "lost"]), [1, 1, 0]);
@@ -244,10 +244,10 @@ mod tests {
 
     fn settle(state: &mut ClusterState, first: NodeNumber, second: NodeNumber) {
         let (incarnation, slots, epoch) = (Incarnation(1), SlotSet::all(), state.epoch());
-        state.apply(Change::Synced { number: second, incarnation, slots, epoch });
+        state.apply(StateChange::Synced { number: second, incarnation, slots, epoch });
         for (to, slots) in state.handovers(first) {
             let epoch = state.epoch();
-            state.apply(Change::HandOver { from: first, to, slots, epoch });
+            state.apply(StateChange::HandOver { from: first, to, slots, epoch });
         }
     }
 
@@ -264,7 +264,7 @@ mod tests {
             weight: 1000,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        match state.apply(Change::Join { description, incarnation: Incarnation(1) }) {
+        match state.apply(StateChange::Join { description, incarnation: Incarnation(1) }) {
             Applied::Joined { number, .. } => number,
             refused => panic!("{refused:?}"),
         }

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use forebay_cluster::{Node as MemberNode, NodeNumber, SLOT_COUNT, Standing, Topology};
-use forebay_origin::{BreakerState, Feed, FeedState, FeedStatus, Group, GroupStatus, Role, TargetStatus};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode as MemberNode};
+use forebay_origin::{BreakerState, Feed, FeedState, FeedStatus, Group, GroupStatus, TargetRole, TargetStatus};
 
-use super::{Cell, Health, Section, in_words};
+use super::{Cell, OverallHealth, Section, in_words};
 use crate::groups::unfollowed;
 use crate::member::Participant;
 use crate::node::Node;
@@ -25,20 +25,21 @@ const GROUP_COLUMNS: &[&str] = &["group", "keys", "state", "loads", "failures", 
 pub(super) fn groups(node: &Node) -> Section {
     let mut section = Section::new("Groups", GROUP_COLUMNS);
     let Some(origin) = &node.origin else {
-        section.note(Health::Plain, "There is no --origin, so this node is a plain cache.");
+        section.note(OverallHealth::Plain, "There is no --origin, so this node is a plain cache.");
         return section;
     };
     let groups = origin.groups();
     if groups.is_empty() {
-        section.note(Health::Fair, "There are no groups, so no key is loaded from the database.");
+        section.note(OverallHealth::Fair, "There are no groups, so no key is loaded from the database.");
     }
     for fault in &node.groups.agreed().faults {
-        section.note(Health::Bad, fault.as_log_line());
+        section.note(OverallHealth::Bad, fault.as_log_line());
     }
     section.rows = groups.with_status().take(MAX_GROUPS).map(|(group, status)| group_row(group, status)).collect();
     if groups.len() > MAX_GROUPS {
         let hidden = groups.len() - MAX_GROUPS;
-        section.note(Health::Plain, format!("{hidden} more groups are not shown here. FOREBAY.GROUPS lists all."));
+        section
+            .note(OverallHealth::Plain, format!("{hidden} more groups are not shown here. FOREBAY.GROUPS lists all."));
     }
     section
 }
@@ -53,9 +54,9 @@ pub(super) fn failing_groups(node: &Node) -> Option<Section> {
 
 fn group_row(group: &Group, status: GroupStatus) -> Vec<Cell> {
     let (health, state) = match status.failing_for {
-        Some(time) => (Health::Bad, format!("failing for {}", in_words(time))),
-        None if status.queries == 0 => (Health::Plain, "no query yet".to_owned()),
-        None => (Health::Good, "working".to_owned()),
+        Some(time) => (OverallHealth::Bad, format!("failing for {}", in_words(time))),
+        None if status.queries == 0 => (OverallHealth::Plain, "no query yet".to_owned()),
+        None => (OverallHealth::Good, "working".to_owned()),
     };
     let (ago, reason) = status.last_error.map(|error| (error.ago, error.message)).unzip();
     vec![
@@ -73,7 +74,7 @@ pub(super) fn databases(node: &Node) -> Section {
     let columns = &["role", "address", "state", "query time", "queries", "failures", "last failure", "reason"];
     let mut section = Section::new("Database", columns);
     match &node.origin {
-        None => section.note(Health::Plain, "There is no --origin, so this node is a plain cache."),
+        None => section.note(OverallHealth::Plain, "There is no --origin, so this node is a plain cache."),
         Some(origin) => section.rows = origin.status().targets.into_iter().map(database_row).collect(),
     }
     section
@@ -81,8 +82,8 @@ pub(super) fn databases(node: &Node) -> Section {
 
 fn database_row(target: TargetStatus) -> Vec<Cell> {
     let role = match target.role {
-        Role::Primary => "primary",
-        Role::Replica => "replica",
+        TargetRole::Primary => "primary",
+        TargetRole::Replica => "replica",
     };
     let latency = target.latency.map(|latency| format!("{:.1} ms", latency.as_secs_f64() * 1e3));
     let (health, state) = database_state(&target);
@@ -98,12 +99,12 @@ fn database_row(target: TargetStatus) -> Vec<Cell> {
     ]
 }
 
-fn database_state(target: &TargetStatus) -> (Health, String) {
+fn database_state(target: &TargetStatus) -> (OverallHealth, String) {
     match (target.failing_for, target.breaker) {
-        (Some(time), _) => (Health::Bad, format!("failing for {}", in_words(time))),
-        (None, BreakerState::Closed) if target.queries == 0 => (Health::Plain, "no query yet".to_owned()),
-        (None, BreakerState::Closed) => (Health::Good, "working".to_owned()),
-        (None, _) => (Health::Fair, "recovering".to_owned()),
+        (Some(time), _) => (OverallHealth::Bad, format!("failing for {}", in_words(time))),
+        (None, BreakerState::Closed) if target.queries == 0 => (OverallHealth::Plain, "no query yet".to_owned()),
+        (None, BreakerState::Closed) => (OverallHealth::Good, "working".to_owned()),
+        (None, _) => (OverallHealth::Fair, "recovering".to_owned()),
     }
 }
 
@@ -111,26 +112,26 @@ pub(super) fn feeds(node: &Node) -> Section {
     let columns = &["feed", "state", "lag", "last change", "transactions", "keys"];
     let mut section = Section::new("Changes in the database", columns);
     let Some(origin) = &node.origin else {
-        section.note(Health::Plain, "There is no --origin, so there are no changes to follow.");
+        section.note(OverallHealth::Plain, "There is no --origin, so there are no changes to follow.");
         return section;
     };
     if !origin.groups().iter().any(|group| group.change_feed().is_some()) {
         let note = "No group has `invalidated_by`, so a changed row becomes visible when the ttl of its key ends.";
-        section.note(Health::Plain, note);
+        section.note(OverallHealth::Plain, note);
         return section;
     }
     if let Some(notice) = unfollowed::notice(origin) {
-        section.note(Health::Bad, notice);
+        section.note(OverallHealth::Bad, notice);
     }
     let feeds = node.freshness.feeds();
     if feeds.is_empty() {
-        section.note(Health::Plain, feed_leader(node));
+        section.note(OverallHealth::Plain, feed_leader(node));
     }
     for (feed, status) in feeds {
-        status.faults.iter().for_each(|fault| section.note(Health::Bad, fault.as_log_line()));
+        status.faults.iter().for_each(|fault| section.note(OverallHealth::Bad, fault.as_log_line()));
         if status.state == FeedState::Retrying && !status.last_error.is_empty() {
             section.note(
-                Health::Bad,
+                OverallHealth::Bad,
                 format!("The {} feed has failed and tries again: {}", feed.as_str(), status.last_error),
             );
         }
@@ -141,9 +142,9 @@ pub(super) fn feeds(node: &Node) -> Section {
 
 fn feed_row(feed: Feed, status: &FeedStatus) -> Vec<Cell> {
     let health = match status.state {
-        FeedState::Following => Health::Good,
-        FeedState::Starting => Health::Fair,
-        FeedState::Retrying | FeedState::Closed => Health::Bad,
+        FeedState::Following => OverallHealth::Good,
+        FeedState::Starting => OverallHealth::Fair,
+        FeedState::Retrying | FeedState::Closed => OverallHealth::Bad,
     };
     vec![
         Cell::Text(feed.as_str().to_owned()),
@@ -168,23 +169,27 @@ pub(super) fn cluster(node: &Node) -> Section {
     let mut section = Section::new("Cluster", &["node", "address", "zone", "state", "slots", "replicas of slots"]);
     let topology = node.topology.load();
     match node.cluster.as_ref().map(|cluster| &cluster.participant) {
-        None => section.note(Health::Plain, "This node runs without a cluster, because --peer-port is off."),
+        None => section.note(OverallHealth::Plain, "This node runs without a cluster, because --peer-port is off."),
         Some(Participant::Frontend(_)) if !node.is_in_touch() => {
-            section.note(Health::Bad, "No node answers this frontend, so the table may be outdated.");
+            section.note(OverallHealth::Bad, "No node answers this frontend, so the table may be outdated.");
         }
-        Some(Participant::Frontend(_)) => section.note(Health::Plain, "This process is a frontend and stores no data."),
+        Some(Participant::Frontend(_)) => {
+            section.note(OverallHealth::Plain, "This process is a frontend and stores no data.")
+        }
         Some(Participant::Member(member)) if !member.is_ready() => {
-            section
-                .note(Health::Bad, format!("This node does not serve yet: {}.", *member.membership.phase().borrow()));
+            section.note(
+                OverallHealth::Bad,
+                format!("This node does not serve yet: {}.", *member.membership.phase().borrow()),
+            );
         }
         Some(Participant::Member(_)) => {}
     }
     let slots = SlotCounts::of(&topology);
     if slots.without_owner > 0 {
-        section.note(Health::Bad, format!("{} slots have no owner at present.", slots.without_owner));
+        section.note(OverallHealth::Bad, format!("{} slots have no owner at present.", slots.without_owner));
     }
     if slots.syncing > 0 {
-        section.note(Health::Fair, format!("{} replicas of slots are being copied.", slots.syncing));
+        section.note(OverallHealth::Fair, format!("{} replicas of slots are being copied.", slots.syncing));
     }
     let here = topology.number_here();
     section.rows = topology.nodes().iter().map(|member| member_row(member, here, &slots)).collect();
@@ -209,14 +214,14 @@ fn member_row(member: &MemberNode, here: Option<NodeNumber>, slots: &SlotCounts)
     ]
 }
 
-fn standing(standing: Standing) -> (Health, &'static str) {
+fn standing(standing: Standing) -> (OverallHealth, &'static str) {
     match standing {
-        Standing::Up => (Health::Good, "up"),
-        Standing::Leaving => (Health::Fair, "leaving"),
-        Standing::Down => (Health::Bad, "down"),
-        Standing::Lost => (Health::Bad, "lost"),
-        Standing::Draining => (Health::Fair, "draining"),
-        Standing::Drained => (Health::Fair, "drained"),
+        Standing::Up => (OverallHealth::Good, "up"),
+        Standing::Leaving => (OverallHealth::Fair, "leaving"),
+        Standing::Down => (OverallHealth::Bad, "down"),
+        Standing::Lost => (OverallHealth::Bad, "lost"),
+        Standing::Draining => (OverallHealth::Fair, "draining"),
+        Standing::Drained => (OverallHealth::Fair, "drained"),
     }
 }
 

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use super::pending::{TOGETHER, append, visit_pending};
 use super::store_key;
-use crate::journal::record::{Record, Version};
+use crate::journal::record::{KeyRecord, Version};
 use crate::journal::{self, cutoffs};
 use crate::node::Node;
 use crate::node::writes::behind::{Behind, LeftOver, record};
@@ -110,8 +110,8 @@ pub async fn save_all_pending(node: &Node) -> Result<(), String> {
 fn is_written(node: &Node, key: &[u8], version: Version) -> bool {
     let key = store_key(node, key);
     match record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key) {
-        Some(Record::Pending { .. }) => false,
-        Some(Record::Done { version: done }) if done >= version => true,
+        Some(KeyRecord::Pending { .. }) => false,
+        Some(KeyRecord::Done { version: done }) if done >= version => true,
         _ => node.writes.behind.cutoffs.load().is_obsolete(key.slot(), version),
     }
 }

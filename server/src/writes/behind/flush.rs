@@ -15,7 +15,7 @@ use super::pending::may_flush;
 use super::{LINGER, REMEMBERED, store_key};
 use crate::freshness::fill;
 use crate::journal::dead_letters::{self, Letter};
-use crate::journal::record::{Changes, Record, Version};
+use crate::journal::record::{Changes, KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::{Logs, record};
 use crate::node::writes::schedule::{Due, Setbacks};
@@ -107,7 +107,7 @@ fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
         return Err(());
     }
     let pending = if role.owns() { record(&mut keyspace, &store_key) } else { None };
-    let Some(Record::Pending { version, changes, .. }) = pending else {
+    let Some(KeyRecord::Pending { version, changes, .. }) = pending else {
         node.writes.behind.schedule.lock().done(&mut keyspace, key);
         return Ok(None);
     };
@@ -310,7 +310,7 @@ async fn end(node: &Node, item: &Item, written: Option<(&Written, Instant)>) {
 /// removed.
 fn settle(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, item: &Item, written: Option<(&Written, Instant)>) {
     let kept = key.in_database(KEPT);
-    let done = Record::Done { version: item.version }.encode();
+    let done = KeyRecord::Done { version: item.version }.encode();
     let until = keyspace.now() + REMEMBERED;
     keyspace.set_string_shared(&kept, &done, Expiry::At(until));
     keyspace.void_loads(key);

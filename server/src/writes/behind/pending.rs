@@ -6,7 +6,7 @@ use bytes::Bytes;
 use forebay_store::{KEPT, Keyspace, SlotCursor};
 
 use super::store_key;
-use crate::journal::record::{Record, Version};
+use crate::journal::record::{KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::{Behind, record};
 
@@ -28,7 +28,7 @@ pub(crate) async fn append(behind: &Behind, key: Bytes, version: Version, record
 }
 
 /// Calls `found` for each pending record of the slot, under the lock of its shard.
-pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, Record)) {
+pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, KeyRecord)) {
     let mut cursor = Some(SlotCursor::kept());
     while let Some(from) = cursor {
         let mut names: Vec<Bytes> = Vec::new();
@@ -43,7 +43,7 @@ pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut K
         });
         for name in names {
             let known = record(&mut keyspace, &store_key(node, &name));
-            if let Some(pending @ Record::Pending { .. }) = known {
+            if let Some(pending @ KeyRecord::Pending { .. }) = known {
                 found(&mut keyspace, name, pending);
             }
         }

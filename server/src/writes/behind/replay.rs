@@ -11,7 +11,7 @@ use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
 use super::{LINGER, flush, owner_since};
-use crate::journal::record::{Changes, Record};
+use crate::journal::record::{Changes, KeyRecord};
 use crate::node::Node;
 use crate::node::writes::behind::record;
 use crate::writes::scratch;
@@ -76,13 +76,15 @@ fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -
 }
 
 /// `Ok` is the reply to a record that adds nothing new. `Err` is the record to store.
-fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> Result<i64, Record> {
-    let Some(offered @ Record::Pending { .. }) = Record::decode(Bytes::copy_from_slice(bytes)) else { return Ok(DONE) };
+fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> Result<i64, KeyRecord> {
+    let Some(offered @ KeyRecord::Pending { .. }) = KeyRecord::decode(Bytes::copy_from_slice(bytes)) else {
+        return Ok(DONE);
+    };
     if node.writes.behind.cutoffs.load().is_obsolete(key.slot(), offered.version()) {
         return Ok(DONE);
     }
     match record(keyspace, key) {
-        Some(Record::Done { version }) if version >= offered.version() => Ok(DONE),
+        Some(KeyRecord::Done { version }) if version >= offered.version() => Ok(DONE),
         Some(known) if known.version() == offered.version() => Ok(TAKEN),
         Some(known) if known.version() > offered.version() => {
             merge_earlier_fields(offered, known).map_or(Ok(TAKEN), Err)
@@ -92,7 +94,7 @@ fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, byte
 }
 
 /// Stores a pending record.
-fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &Record) {
+fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRecord) {
     let behind = &node.writes.behind;
     behind.is_used.store(true, Relaxed);
     let encoded = next.encode();
@@ -107,8 +109,8 @@ fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &Record) {
 
 /// Adds fields of an earlier record to a later one, if the later one does not set them. `None` if
 /// there are no such fields, or if one of the two records is more than a change of some fields.
-fn merge_earlier_fields(earlier: Record, later: Record) -> Option<Record> {
-    let (Record::Pending { changes: first, .. }, Record::Pending { version, changes: second, entry }) =
+fn merge_earlier_fields(earlier: KeyRecord, later: KeyRecord) -> Option<KeyRecord> {
+    let (KeyRecord::Pending { changes: first, .. }, KeyRecord::Pending { version, changes: second, entry }) =
         (earlier, later)
     else {
         return None;
@@ -125,7 +127,7 @@ fn merge_earlier_fields(earlier: Record, later: Record) -> Option<Record> {
     }
     let entry = entry.and_then(|entry| scratch::with_fields(&entry, &more));
     let saves = Some(NewValue::Fields(more.into_iter().chain(second.iter().cloned()).collect()));
-    Some(Record::Pending { version, changes: Changes { removes: false, saves }, entry })
+    Some(KeyRecord::Pending { version, changes: Changes { removes: false, saves }, entry })
 }
 
 #[cfg(test)]
@@ -136,8 +138,8 @@ mod tests {
     use crate::journal::record::Version;
     use crate::writes::fields::ChangedField;
 
-    fn pending(sequence: u64, fields: &[ChangedField], value: &Value) -> Record {
-        Record::Pending {
+    fn pending(sequence: u64, fields: &[ChangedField], value: &Value) -> KeyRecord {
+        KeyRecord::Pending {
             version: Version { epoch: 1, sequence },
             changes: Changes { removes: false, saves: Some(NewValue::Fields(fields.to_vec())) },
             entry: Some(scratch::encode(value, None)),
@@ -155,8 +157,10 @@ mod tests {
         let both =
             merge_earlier_fields(earlier, pending(2, second, later)).expect("the earlier record has other fields");
         let all = [&first[..1], second].concat();
-        let (Record::Pending { changes, entry, .. }, Record::Pending { changes: wanted, entry: wanted_entry, .. }) =
-            (both, pending(2, &all, merged))
+        let (
+            KeyRecord::Pending { changes, entry, .. },
+            KeyRecord::Pending { changes: wanted, entry: wanted_entry, .. },
+        ) = (both, pending(2, &all, merged))
         else {
             panic!("both are pending")
         };

@@ -8,20 +8,20 @@ use smallvec::SmallVec;
 
 use super::{LINGER, owner_since, put_absent};
 use crate::error::CommandError;
-use crate::journal::record::{Changes, Record, Version};
+use crate::journal::record::{Changes, KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::record;
 use crate::node::writes::turns::Turn;
 use crate::replication::Recorded;
 use crate::writes::scratch;
-use crate::writes::store::{After, Change, Settled};
+use crate::writes::store::{After, OriginWrite, Settled};
 
 /// Puts a change into the journal, and then into the cache. The function holds the key's turn until
 /// it returns, so that writes of one key run one after the other.
 ///
 /// # Errors
 /// When the write is refused. The cache is as before.
-pub async fn write(node: &Node, change: Change, _turn: Turn) -> Result<Settled, CommandError> {
+pub async fn write(node: &Node, change: OriginWrite, _turn: Turn) -> Result<Settled, CommandError> {
     match try_write(node, &change).await {
         Ok(settled) => {
             node.writes.behind.counts.accepted.fetch_add(1, Relaxed);
@@ -36,7 +36,7 @@ pub async fn write(node: &Node, change: Change, _turn: Turn) -> Result<Settled, 
     }
 }
 
-async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError> {
+async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, CommandError> {
     let behind = &node.writes.behind;
     let key = key_of(node, change);
     if let Some(origin) = &node.origin
@@ -66,7 +66,7 @@ async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError
         // An earlier write of the key may still be pending. In the journal, the refused write has
         // replaced its record. The journal needs the record until the database has the earlier
         // write, so append it again.
-        if let Some(known @ Record::Pending { .. }) = known {
+        if let Some(known @ KeyRecord::Pending { .. }) = known {
             let _kept_by_other_nodes = journal.append(change.key.clone(), known.version(), known.encode()).await;
         }
         return Err(CommandError::text("CLUSTERDOWN the key's slot has moved to another node; nothing was changed"));
@@ -74,11 +74,11 @@ async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     keyspace.void_loads(&key);
     match (&next, is_untouched) {
-        (Record::Pending { entry: Some(entry), .. }, true) => {
+        (KeyRecord::Pending { entry: Some(entry), .. }, true) => {
             let put = keyspace.install(&key, entry);
             debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
         }
-        (Record::Pending { entry: None, .. }, true) => put_absent(&mut keyspace, &key),
+        (KeyRecord::Pending { entry: None, .. }, true) => put_absent(&mut keyspace, &key),
         // Meanwhile, the key was invalidated, or removed by FLUSHDB or FLUSHALL. The next read
         // restores it from the record.
         _ => keyspace.discard(&key),
@@ -100,7 +100,7 @@ async fn try_write(node: &Node, change: &Change) -> Result<Settled, CommandError
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
 /// written.
-fn next_record(node: &Node, known: Option<&Record>, change: &Change) -> Record {
+fn next_record(node: &Node, known: Option<&KeyRecord>, change: &OriginWrite) -> KeyRecord {
     let epoch = owner_since(node, forebay_cluster::slot_of(&change.key));
     let least = Version { epoch, sequence: node.clock.unix_millis() as u64 * 1000 };
     let version = match known {
@@ -110,17 +110,17 @@ fn next_record(node: &Node, known: Option<&Record>, change: &Change) -> Record {
         _ => least,
     };
     let before = match known {
-        Some(Record::Pending { changes, .. }) => changes.clone(),
-        Some(Record::Done { .. }) | None => Changes::default(),
+        Some(KeyRecord::Pending { changes, .. }) => changes.clone(),
+        Some(KeyRecord::Done { .. }) | None => Changes::default(),
     };
     let entry = match &change.after {
         After::Whole(value) => value.as_ref().map(|value| scratch::encode(value, change.deadline)),
         After::Changed { former } => scratch::with_fields(former, change.change.fields()),
     };
-    Record::Pending { version, changes: before.and(change.change.clone()), entry }
+    KeyRecord::Pending { version, changes: before.and(change.change.clone()), entry }
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(node: &Node, change: &'c Change) -> Key<'c> {
+fn key_of<'c>(node: &Node, change: &'c OriginWrite) -> Key<'c> {
     node.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

@@ -3,11 +3,11 @@
 use super::{CollectionView, CompactForm, Edit, NewCollection};
 use crate::entry::{Entry, Meta, ValueView};
 use crate::key::HashSeed;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 /// A collection that is first changed outside an entry, and then within one.
 pub(crate) struct TestCollection {
-    settings: Settings,
+    settings: StoreSettings,
     place: Place,
 }
 
@@ -17,7 +17,7 @@ enum Place {
 }
 
 impl TestCollection {
-    pub(crate) fn new(form: CompactForm, settings: Settings) -> Self {
+    pub(crate) fn new(form: CompactForm, settings: StoreSettings) -> Self {
         TestCollection { settings, place: Place::New(NewCollection::empty(form, b"left over".to_vec())) }
     }
 
@@ -42,7 +42,7 @@ impl TestCollection {
     /// A copy of a collection that is stored in an entry.
     pub(crate) fn duplicate(&self) -> Self {
         let Place::Entry(entry) = &self.place else { panic!("the collection is in no entry yet") };
-        TestCollection { settings: Settings::default(), place: Place::Entry(entry.duplicate(&Meta::default())) }
+        TestCollection { settings: StoreSettings::default(), place: Place::Entry(entry.duplicate(&Meta::default())) }
     }
 
     pub(crate) fn view(&self) -> CollectionView<'_> {

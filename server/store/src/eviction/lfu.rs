@@ -68,11 +68,11 @@ fn minute(now: UnixMillis) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::Settings;
+    use crate::settings::StoreSettings;
 
     #[test]
     fn the_counter_is_logarithmic_and_decays() {
-        let settings = Settings::default();
+        let settings = StoreSettings::default();
         let mut random = crate::random::Random::new(7);
         let mut context = |now| AccessContext { now, settings: &settings, seed: random.next() };
         let mut access = Lfu::admitted(&context(0));
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_highest_log_factor_keeps_the_counter_from_rising() {
-        let settings = Settings::default();
+        let settings = StoreSettings::default();
         settings.set_lfu_log_factor(u32::MAX);
         let mut access = packed(0, u32::from(u8::MAX) - 1);
         for seed in 0..10_000 {

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::collection::testing::TestCollection;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 #[derive(Clone, Debug)]
 enum Change {
@@ -49,7 +49,7 @@ fn view(stored: &TestCollection) -> HashRef<'_> {
 
 /// A hash with these limits for its compact form.
 fn empty(entries: usize, value: usize) -> TestCollection {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     settings.set_hash_max_compact_entries(entries);
     settings.set_hash_max_compact_value(value);
     TestCollection::new(CompactForm::Hash, settings)

@@ -284,12 +284,12 @@ fn a_stale_value_is_served_only_where_allowed() {
     let fence = keyspace.begin_load(&key);
     keyspace.fill(&key, Some(FillValue::String(b"v")), fill_until(NOW + 10, 50), &fence);
     drop(keyspace);
-    let allowing = Access { allow_stale: true, ..Access::default() };
+    let allowing = ReadOptions { allow_stale: true, ..ReadOptions::default() };
     for (after, allow, served) in
         [(9, false, true), (10, false, false), (10, true, true), (59, true, true), (60, true, false)]
     {
         let mut keyspace = store.lock(SLOT, NOW + after);
-        keyspace.set_access(if allow { allowing } else { Access::default() });
+        keyspace.set_access(if allow { allowing } else { ReadOptions::default() });
         assert_eq!(keyspace.peek(&key).is_some(), served, "after {after} ms, allowed: {allow}");
         assert_eq!(keyspace.read(&key).is_some(), served, "after {after} ms, allowed: {allow}");
         assert_eq!(keyspace.missed(), !served);
@@ -382,7 +382,7 @@ fn a_read_counts_as_a_use_unless_no_touch_is_set() {
     store.lock(SLOT, NOW).set_string(&key, b"v", Expiry::None);
     let later = NOW + 100_000;
     let mut keyspace = store.lock(SLOT, later);
-    keyspace.set_access(Access { no_touch: true, count: false, allow_stale: false });
+    keyspace.set_access(ReadOptions { no_touch: true, count: false, allow_stale: false });
     assert!(keyspace.read(&key).is_some());
     assert_eq!(keyspace.peek(&key).unwrap().idle_seconds(), Some(100));
     assert_eq!(keyspace.peek(&key).unwrap().frequency(), None);

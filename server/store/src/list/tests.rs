@@ -36,7 +36,7 @@ fn view(stored: &TestCollection) -> ListRef<'_> {
 }
 
 fn empty(max_compact_size: i32) -> TestCollection {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     settings.set_list_max_compact_size(max_compact_size);
     TestCollection::new(CompactForm::List, settings)
 }

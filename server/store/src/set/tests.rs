@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::collection::testing::TestCollection;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 fn members(texts: bool) -> impl Strategy<Value = Vec<(Vec<u8>, bool)>> {
     let number = prop_oneof![
@@ -22,7 +22,7 @@ fn view(stored: &TestCollection) -> SetRef<'_> {
 }
 
 fn empty(integers: usize, entries: usize, value: usize) -> TestCollection {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     settings.set_set_max_integers(integers);
     settings.set_set_max_compact_entries(entries);
     settings.set_set_max_compact_value(value);

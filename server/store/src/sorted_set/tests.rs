@@ -5,7 +5,7 @@ use proptest::sample::Index;
 
 use super::*;
 use crate::collection::testing::TestCollection;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 #[derive(Clone, Debug)]
 enum Change {
@@ -34,7 +34,7 @@ fn view(stored: &TestCollection) -> SortedSetRef<'_> {
 }
 
 fn empty(entries: usize, value: usize) -> TestCollection {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     settings.set_sorted_set_max_compact_entries(entries);
     settings.set_sorted_set_max_compact_value(value);
     TestCollection::new(CompactForm::SortedSet, settings)

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BreakerState, FeedState, OriginStatus, Role};
+use forebay_origin::{BreakerState, FeedState, OriginStatus, TargetRole};
 
 use super::Report;
 use crate::hot::Hot;
@@ -167,7 +167,7 @@ fn origin(report: &mut Report<'_>, status: &OriginStatus) {
     report.field("origin_waiting_loads", status.waiting_loads);
     report.field("origin_refused_loads", status.refused_loads);
     for (at, target) in status.targets.iter().enumerate() {
-        let role = if target.role == Role::Primary { "primary" } else { "replica" };
+        let role = if target.role == TargetRole::Primary { "primary" } else { "replica" };
         report.record(
             &format!("target{at}"),
             &[

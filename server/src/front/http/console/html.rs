@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use sha2::{Digest, Sha256};
 
 use crate::node::Node;
-use crate::report::overview::{self, Cell, Health, Note, Section};
+use crate::report::overview::{self, Cell, Note, OverallHealth, Section};
 
 static STYLE: &str = include_str!("page.css");
 static SCRIPT: &str = include_str!("page.js");
@@ -97,12 +97,12 @@ impl fmt::Display for Html<&Cell> {
     }
 }
 
-fn class(health: Health) -> &'static str {
+fn class(health: OverallHealth) -> &'static str {
     match health {
-        Health::Plain => "",
-        Health::Good => "good",
-        Health::Fair => "fair",
-        Health::Bad => "bad",
+        OverallHealth::Plain => "",
+        OverallHealth::Good => "good",
+        OverallHealth::Fair => "fair",
+        OverallHealth::Bad => "bad",
     }
 }
 
@@ -144,11 +144,11 @@ mod tests {
         let bad = || "<script>alert(\"x\" + 'y')</script>&\0".to_owned();
         let section = Section {
             title: "Groups",
-            notes: vec![Note { health: Health::Bad, text: bad() }],
+            notes: vec![Note { health: OverallHealth::Bad, text: bad() }],
             columns: &["a", "b", "c"],
             rows: vec![vec![
                 Cell::Text(bad()),
-                Cell::State(Health::Good, bad()),
+                Cell::State(OverallHealth::Good, bad()),
                 Cell::Link { text: bad(), address: Some(format!("//{}/", bad())) },
             ]],
         };

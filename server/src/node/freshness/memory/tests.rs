@@ -45,7 +45,7 @@ fn only_the_load_of_an_entry_shows_which_changes_it_includes() {
         snapshot: Some(snapshot(text)),
         is_other_spelling: false,
     };
-    let admits = |loaded: &Loaded| memory.admits(SLOT, &key, Load { loaded, began }, &guards, Instant::now());
+    let admits = |loaded: &Loaded| memory.admits(SLOT, &key, LoadFacts { loaded, began }, &guards, Instant::now());
     let changed = |xid| memory.changed(SLOT, KEY, Xid(xid), Instant::now());
     let (first, second, third) = (load("10:10:"), load("20:20:"), load("30:30:"));
     assert!(admits(&first) && !changed(5), "the value of this load was not stored");
@@ -84,7 +84,8 @@ fn a_change_that_the_database_has_undone_costs_one_more_load() {
         snapshot: Some(snapshot("50:50:")),
         is_other_spelling: false,
     };
-    let admits = |began, now| memory.admits(SLOT, &key, Load { loaded: &loaded, began: at(began) }, &guards, at(now));
+    let admits =
+        |began, now| memory.admits(SLOT, &key, LoadFacts { loaded: &loaded, began: at(began) }, &guards, at(now));
     memory.changed(SLOT, KEY, Xid(900), at(10));
     assert!(!admits(5, 20) && !admits(6, 21), "these loads began before the report, so they prove nothing");
     assert!(!admits(30, 40) && admits(41, 50));

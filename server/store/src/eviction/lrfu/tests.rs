@@ -1,19 +1,19 @@
 use super::*;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 const START: UnixMillis = 1_000_000_000;
 /// Milliseconds of a half-life of 2^10 ticks.
 const HALF_LIFE: i64 = 1 << (10 + TICK_BITS);
 
-fn settings() -> Settings {
-    let settings = Settings::default();
+fn settings() -> StoreSettings {
+    let settings = StoreSettings::default();
     // A half-life lasts 64 turnovers: see `LrfuStats::TURNOVERS`.
     settings.lrfu_stats().note_turnover((HALF_LIFE / 64) as u64);
     assert_eq!(settings.lrfu_stats().half_life_bits(), 10);
     settings
 }
 
-fn at(now: UnixMillis, settings: &Settings) -> AccessContext<'_> {
+fn at(now: UnixMillis, settings: &StoreSettings) -> AccessContext<'_> {
     AccessContext { now, settings, seed: 0 }
 }
 
@@ -131,7 +131,7 @@ fn outranks(newcomer: u32, member: u32, context: &AccessContext<'_>) -> bool {
 
 #[test]
 fn a_small_entry_outranks_a_large_one_unless_that_has_many_more_uses() {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     let score = |uses, bytes| {
         let access = Metadata::new(ticks(START), uses, false).0;
         Lrfu::for_size(Lrfu::score(access, None, &at(START, &settings)), bytes)

@@ -1,13 +1,13 @@
 use super::*;
 use crate::random::Random;
-use crate::settings::Settings;
+use crate::settings::StoreSettings;
 
 const KEYS: usize = 256;
 
 /// Runs a trial for a shard of [`KEYS`] entries. A trial compares two rules of eviction: least
 /// frequently used, and least recently used. Returns the rule that applies afterwards.
 fn rule_after(requests: usize, key_at: impl Fn(usize) -> u64) -> Rule {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     settings.lrfu_stats().note_turnover(1_000);
     let mut trial = Trial::new(KEYS);
     for at in 0..requests {
@@ -38,7 +38,7 @@ fn the_rule_changes_with_the_requests() {
 
 #[test]
 fn models_stay_within_their_capacity() {
-    let settings = Settings::default();
+    let settings = StoreSettings::default();
     let context = AccessContext { now: 1_000_000_000, settings: &settings, seed: 0 };
     let mut trial = Trial::new(100 * TARGET_KEYS);
     trial.resize(100 * TARGET_KEYS, &context);

@@ -1,0 +1,4 @@
+//! Checks the structure of the source code.
+
+mod layers;
+mod names;
