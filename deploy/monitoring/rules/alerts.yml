@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: "Prometheus reaches no process of Forebay."
-          runbook: docs/operations.md#forebaynometrics
+          runbook: docs/alerts.md#forebaynometrics
       - alert: ForebayScrapeFails
         expr: |-
           up{job="forebay"} == 0
@@ -19,7 +19,7 @@ groups:
           severity: warning
         annotations:
           summary: "Prometheus does not reach {{ $labels.instance }}."
-          runbook: docs/operations.md#forebayscrapefails
+          runbook: docs/alerts.md#forebayscrapefails
       - alert: ForebayMemberDown
         expr: |-
           max by (job) (forebay_cluster_members{standing=~"down|lost"}) > 0
@@ -28,7 +28,7 @@ groups:
           severity: warning
         annotations:
           summary: "A member of the cluster is down."
-          runbook: docs/operations.md#forebaymemberdown
+          runbook: docs/alerts.md#forebaymemberdown
       - alert: ForebayNoRaftLeader
         expr: |-
           sum by (job) (forebay_raft_role{role="leader"} * ignoring (role) forebay_cluster_in_touch) == 0
@@ -37,7 +37,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster has no Raft leader with a majority."
-          runbook: docs/operations.md#forebaynoraftleader
+          runbook: docs/alerts.md#forebaynoraftleader
       - alert: ForebayCutOff
         expr: |-
           forebay_cluster_in_touch == 0
@@ -46,7 +46,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has no contact with its cluster."
-          runbook: docs/operations.md#forebaycutoff
+          runbook: docs/alerts.md#forebaycutoff
       - alert: ForebayFrequentElections
         expr: |-
           max by (job) (changes(forebay_raft_term[15m])) > 5
@@ -55,7 +55,7 @@ groups:
           severity: warning
         annotations:
           summary: "The cluster elects leaders again and again."
-          runbook: docs/operations.md#forebayfrequentelections
+          runbook: docs/alerts.md#forebayfrequentelections
       - alert: ForebaySlotsWithoutOwner
         expr: |-
           min by (job) (forebay_unsettled_slots{reason="no_owner"}) > 0
@@ -64,7 +64,7 @@ groups:
           severity: critical
         annotations:
           summary: "Some slots have no owner, so requests for their keys fail."
-          runbook: docs/operations.md#forebayslotswithoutowner
+          runbook: docs/alerts.md#forebayslotswithoutowner
       - alert: ForebaySlotsLackReplicas
         expr: |-
           max by (job) (forebay_unsettled_slots{reason="lacks_replicas"}) > 0
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: "Some slots have fewer replicas than they should have."
-          runbook: docs/operations.md#forebayslotslackreplicas
+          runbook: docs/alerts.md#forebayslotslackreplicas
       - alert: ForebayReplicaFillStalled
         expr: |-
           forebay_replica_fill_stalled_seconds > 60
@@ -82,7 +82,7 @@ groups:
           severity: warning
         annotations:
           summary: "Replicas of the slots of {{ $labels.instance }} should be filled, but make no progress."
-          runbook: docs/operations.md#forebayreplicafillstalled
+          runbook: docs/alerts.md#forebayreplicafillstalled
       - alert: ForebayPeerCallsFail
         expr: |-
           sum by (job, peer) (rate(forebay_peer_calls_failed_total[2m])) / sum by (job, peer) (rate(forebay_peer_calls_total[2m])) > 0.01
@@ -91,7 +91,7 @@ groups:
           severity: warning
         annotations:
           summary: "More than 1 % of the calls to {{ $labels.peer }} fail."
-          runbook: docs/operations.md#forebaypeercallsfail
+          runbook: docs/alerts.md#forebaypeercallsfail
       - alert: ForebayRequestsFail
         expr: |-
           sum by (job) (rate(forebay_errors_total{code=~"CLUSTERDOWN|ORIGINDOWN|TRYAGAIN|UNSURE|OOM|NOREPLICAS"}[2m])) / sum by (job) (rate(forebay_requests_total[2m])) > 0.01
@@ -100,7 +100,7 @@ groups:
           severity: critical
         annotations:
           summary: "More than 1 % of the requests fail for a reason that is not the client's."
-          runbook: docs/operations.md#forebayrequestsfail
+          runbook: docs/alerts.md#forebayrequestsfail
       - alert: ForebayConnectionsRefused
         expr: |-
           rate(forebay_connections_refused_total[5m]) > 0
@@ -109,7 +109,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses connections because of maxclients."
-          runbook: docs/operations.md#forebayconnectionsrefused
+          runbook: docs/alerts.md#forebayconnectionsrefused
       - alert: ForebayLoginsFail
         expr: |-
           sum by (job, listener) (rate(forebay_failed_logins_total[5m])) > 0.1
@@ -118,7 +118,7 @@ groups:
           severity: warning
         annotations:
           summary: "More than 6 logins a minute fail at the listener {{ $labels.listener }}."
-          runbook: docs/operations.md#forebayloginsfail
+          runbook: docs/alerts.md#forebayloginsfail
       - alert: ForebayFileDamaged
         expr: |-
           forebay_damaged_files > 0
@@ -127,7 +127,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has found a damaged file in its data directory."
-          runbook: docs/operations.md#forebayfiledamaged
+          runbook: docs/alerts.md#forebayfiledamaged
       - alert: ForebayMemoryAboveLimit
         expr: |-
           forebay_memory_bytes{kind="resident"} / ignoring (kind) (forebay_memory_bytes{kind="limit"} > 0) > 1.2
@@ -136,7 +136,7 @@ groups:
           severity: warning
         annotations:
           summary: "The resident memory of {{ $labels.instance }} is more than 20 % above maxmemory."
-          runbook: docs/operations.md#forebaymemoryabovelimit
+          runbook: docs/alerts.md#forebaymemoryabovelimit
       - alert: ForebayPersistentKeysEvicted
         expr: |-
           rate(forebay_persistent_evictions_total[5m]) > 0
@@ -145,7 +145,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} evicts keys that have no ttl and cannot be loaded again."
-          runbook: docs/operations.md#forebaypersistentkeysevicted
+          runbook: docs/alerts.md#forebaypersistentkeysevicted
       - alert: ForebayDatabaseDown
         expr: |-
           min by (job, role, target) (forebay_origin_breaker_state{state="closed"}) == 0
@@ -154,7 +154,7 @@ groups:
           severity: critical
         annotations:
           summary: "Database {{ $labels.target }} ({{ $labels.role }}) does not answer a node."
-          runbook: docs/operations.md#forebaydatabasedown
+          runbook: docs/alerts.md#forebaydatabasedown
       - alert: ForebayDatabaseSlow
         expr: |-
           max by (job, role, target) (forebay_origin_latency_seconds) > 0.2
@@ -163,7 +163,7 @@ groups:
           severity: warning
         annotations:
           summary: "Queries to database {{ $labels.target }} ({{ $labels.role }}) take more than 200 ms."
-          runbook: docs/operations.md#forebaydatabaseslow
+          runbook: docs/alerts.md#forebaydatabaseslow
       - alert: ForebayLoadsFail
         expr: |-
           sum by (job, group) (rate(forebay_group_errors_total[5m])) / sum by (job, group) (rate(forebay_group_loads_total[5m])) > 0.05
@@ -172,7 +172,7 @@ groups:
           severity: warning
         annotations:
           summary: "More than 5 % of the loads of group {{ $labels.group }} fail."
-          runbook: docs/operations.md#forebayloadsfail
+          runbook: docs/alerts.md#forebayloadsfail
       - alert: ForebayGroupFaults
         expr: |-
           forebay_groups_faults > 0
@@ -181,7 +181,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot use a group."
-          runbook: docs/operations.md#forebaygroupfaults
+          runbook: docs/alerts.md#forebaygroupfaults
       - alert: ForebayFeedStopped
         expr: |-
           max by (job, feed) (forebay_feed_following) == 0
@@ -190,7 +190,7 @@ groups:
           severity: critical
         annotations:
           summary: "The change feed {{ $labels.feed }} reports no changes."
-          runbook: docs/operations.md#forebayfeedstopped
+          runbook: docs/alerts.md#forebayfeedstopped
       - alert: ForebayFeedLags
         expr: |-
           max by (job, feed) (forebay_feed_lag_seconds) > 5
@@ -199,7 +199,7 @@ groups:
           severity: warning
         annotations:
           summary: "Changes of the feed {{ $labels.feed }} are applied more than 5 s late."
-          runbook: docs/operations.md#forebayfeedlags
+          runbook: docs/alerts.md#forebayfeedlags
       - alert: ForebayFeedRetainsLog
         expr: |-
           max by (job, feed) (forebay_feed_retained_bytes) > 3 * 2 ^ 30
@@ -208,7 +208,7 @@ groups:
           severity: warning
         annotations:
           summary: "The database keeps more than 3 GiB of write-ahead log for the feed."
-          runbook: docs/operations.md#forebayfeedretainslog
+          runbook: docs/alerts.md#forebayfeedretainslog
       - alert: ForebayStaleValues
         expr: |-
           sum by (job) (increase(forebay_freshness_samples_total{verdict="stale", age!="100ms"}[10m])) > 0
@@ -217,7 +217,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node had an old value a second or more after the database had replaced it."
-          runbook: docs/operations.md#forebaystalevalues
+          runbook: docs/alerts.md#forebaystalevalues
       - alert: ForebayWritesLag
         expr: |-
           forebay_behind_oldest_seconds > 60
@@ -226,7 +226,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has writes that have waited for the database for more than a minute."
-          runbook: docs/operations.md#forebaywriteslag
+          runbook: docs/alerts.md#forebaywriteslag
       - alert: ForebayDeadLetters
         expr: |-
           increase(forebay_behind_dead_letters_total[15m]) > 0
@@ -235,7 +235,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has acknowledged writes that will never reach the database."
-          runbook: docs/operations.md#forebaydeadletters
+          runbook: docs/alerts.md#forebaydeadletters
       - alert: ForebayTargetsUnhealthy
         expr: |-
           sum by (dimension_LoadBalancer) (aws_applicationelb_un_healthy_host_count_maximum) > 0
@@ -244,7 +244,7 @@ groups:
           severity: warning
         annotations:
           summary: "Targets of {{ $labels.dimension_LoadBalancer }} fail their health check."
-          runbook: docs/operations.md#forebaytargetsunhealthy
+          runbook: docs/alerts.md#forebaytargetsunhealthy
       - alert: ForebayResponsesSlow
         expr: |-
           max by (dimension_LoadBalancer) (aws_applicationelb_target_response_time_p95) > 0.2
@@ -253,7 +253,7 @@ groups:
           severity: warning
         annotations:
           summary: "The p95 of the response times at {{ $labels.dimension_LoadBalancer }} is above 200 ms."
-          runbook: docs/operations.md#forebayresponsesslow
+          runbook: docs/alerts.md#forebayresponsesslow
       - alert: ForebayTasksMissing
         expr: |-
           max by (dimension_ClusterName, dimension_ServiceName) (aws_ecs_containerinsights_desired_task_count_average - aws_ecs_containerinsights_running_task_count_average) > 0
@@ -262,4 +262,4 @@ groups:
           severity: warning
         annotations:
           summary: "The ECS service {{ $labels.dimension_ServiceName }} runs fewer tasks than it should."
-          runbook: docs/operations.md#forebaytasksmissing
+          runbook: docs/alerts.md#forebaytasksmissing

@@ -1,6 +1,6 @@
 """The description of the alerts, each with the scenario of its test.
 
-After a change, run `deploy/monitoring/generate`. Each alert needs a section in docs/operations.md.
+After a change, run `deploy/monitoring/generate`. Each alert needs a section in docs/alerts.md.
 """
 
 from dataclasses import dataclass

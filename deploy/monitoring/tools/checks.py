@@ -104,10 +104,10 @@ def alert_fires_and_clears(alert: Alert) -> Faults:
 
 
 def alerts_are_documented() -> Faults:
-    text = (ROOT / "docs/operations.md").read_text()
-    sections = dict(re.findall(r"^### (Forebay\w+)\n(.*?)(?=^##|\Z)", text, re.MULTILINE | re.DOTALL))
+    text = (ROOT / "docs/alerts.md").read_text()
+    sections = dict(re.findall(r"^## (Forebay\w+)\n(.*?)(?=^##|\Z)", text, re.MULTILINE | re.DOTALL))
     names = {alert.name for alert in ALERTS}
-    yield from (f"docs/operations.md needs a section for {name}" for name in sorted(names - set(sections)))
+    yield from (f"docs/alerts.md needs a section for {name}" for name in sorted(names - set(sections)))
     yield from (f"there is no alert {name}" for name in sorted(set(sections) - names))
     yield from (f"the section {name} needs a command" for name, section in sections.items() if "```sh" not in section)
 

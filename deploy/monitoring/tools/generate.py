@@ -26,7 +26,7 @@ def generated_files() -> dict[Path, str]:
 
 
 def runbook(alert: Alert) -> str:
-    return f"docs/operations.md#{alert.name.lower()}"
+    return f"docs/alerts.md#{alert.name.lower()}"
 
 
 def rule(alert: Alert) -> str:
