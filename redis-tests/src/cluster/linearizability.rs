@@ -185,5 +185,4 @@ impl fmt::Display for Violation {
 }
 
 #[cfg(test)]
-#[path = "linearizability_tests.rs"]
 mod tests;

@@ -216,5 +216,4 @@ impl fmt::Display for Transaction {
 }
 
 #[cfg(test)]
-#[path = "transaction_order_tests.rs"]
 mod tests;

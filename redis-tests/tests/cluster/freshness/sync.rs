@@ -12,7 +12,7 @@ use forebay_redis_tests::near_cache::NearCache;
 use forebay_redis_tests::reply::Reply;
 use forebay_test_postgres::program;
 
-use crate::sync::{SCHEMA, SYNC, groups};
+use crate::postgres::feeds::sync::{SCHEMA, SYNC, groups};
 
 #[test]
 fn a_commit_has_taken_effect_everywhere_after_sync() {

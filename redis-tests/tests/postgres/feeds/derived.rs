@@ -11,8 +11,8 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::check::check;
-use crate::sync::SYNC;
+use crate::postgres::check::check;
+use crate::postgres::feeds::sync::SYNC;
 
 pub(crate) const FILMS: &str = "
 CREATE TABLE film (film_id int PRIMARY KEY, title text, views int);

@@ -5,8 +5,8 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::check::check;
-use crate::sync::SYNC;
+use crate::postgres::check::check;
+use crate::postgres::feeds::sync::SYNC;
 
 pub(crate) const PRODUCTS: &str = "
 CREATE TABLE products (id int PRIMARY KEY, name text, sales int);

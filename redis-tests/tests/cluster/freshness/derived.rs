@@ -14,9 +14,9 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 
-use crate::derived::{FILMS, films, page};
-use crate::sync::SYNC;
-use crate::warm;
+use crate::postgres::feeds::derived::{FILMS, films, page};
+use crate::postgres::feeds::sync::SYNC;
+use crate::postgres::loads::warm;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

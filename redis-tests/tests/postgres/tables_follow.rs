@@ -9,7 +9,7 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
 
-use crate::sync::SYNC;
+use crate::postgres::feeds::sync::SYNC;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -6,7 +6,7 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::old_forebay_binary;
 
-use crate::cluster_secret::{SECRET, logged_in, restart, restart_under_load};
+use crate::cluster::setup::secret::{SECRET, logged_in, restart, restart_under_load};
 
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]

@@ -5,7 +5,7 @@ use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::feed_kafka::{GROUPS, SCHEMA, Shop, TOPIC, check};
+use crate::kafka::messages::{GROUPS, SCHEMA, Shop, TOPIC, check};
 
 const PARTITIONED: &str = "
 CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL) PARTITION BY RANGE (id);

@@ -11,7 +11,7 @@ use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::eventually;
 
-const PAGE: &str = include_str!("../../docs/security.md");
+const PAGE: &str = include_str!("../../../../docs/security.md");
 const PASSWORD: [&str; 2] = ["--requirepass", "the-password"];
 const GROUPS: &str = "[[group]]\nname = 'one'\nkey = 'one:{id}'\nload = 'SELECT $1'\nas = 'string'\n";
 

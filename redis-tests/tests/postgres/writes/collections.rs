@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 /// Time limit for each wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const MANUAL: &str = include_str!("../../docs/writes.md");
+const MANUAL: &str = include_str!("../../../../docs/writes.md");
 
 /// The heading of the manual's section with the examples.
 const SECTION: &str = "## Lists, sets and sorted sets\n";

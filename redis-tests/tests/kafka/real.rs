@@ -12,7 +12,7 @@ use forebay_redis_tests::programs::{installed, run_script, script_path};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::feed_kafka::{GROUPS, SCHEMA, Shop, TIMEOUT, TOPIC, await_fault, check};
+use crate::kafka::messages::{GROUPS, SCHEMA, Shop, TIMEOUT, TOPIC, await_fault, check};
 
 /// The user `ann` has a password and tokens. Only the client without a login has all rights.
 const SASL: &str = r#"

@@ -3,7 +3,7 @@
 use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::process::eventually;
 
-use crate::feed_kafka::{Shop, TIMEOUT, TOPIC, await_fault};
+use crate::kafka::messages::{Shop, TIMEOUT, TOPIC, await_fault};
 
 #[test]
 fn a_missing_topic_stops_no_other_topic_and_is_read_from_its_beginning() {

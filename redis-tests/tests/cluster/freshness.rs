@@ -1,0 +1,9 @@
+//! No node or client cache serves a stale value. `make show-freshness` runs these tests in full
+//! size, except `derived`, which `make show-derived` runs.
+
+mod checker;
+mod commits;
+mod derived;
+mod sync;
+mod tracking;
+mod writes;

@@ -1,0 +1,5 @@
+//! Client libraries of other languages, which `make test-applications` and `make test-clients`
+//! install.
+
+mod applications;
+mod matrix;

@@ -1,0 +1,9 @@
+//! Every node and frontend serves every key.
+
+mod all_keys;
+mod blocking;
+mod clients;
+mod frontend;
+mod hot_keys;
+mod large_values;
+mod transactions;

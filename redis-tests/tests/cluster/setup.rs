@@ -1,0 +1,9 @@
+//! Nodes find and authenticate each other, and share their groups and feeds.
+
+mod bad_input;
+mod discovery;
+mod groups;
+mod ipv6;
+mod kafka;
+pub(crate) mod secret;
+mod tls;

@@ -1,0 +1,7 @@
+//! The `kafka` feed. `make test` runs this suite with a stand-in for the brokers, and
+//! `make test-databases` runs `real` with real brokers.
+
+pub(crate) mod messages;
+mod outages;
+mod real;
+mod rows;

@@ -1,0 +1,11 @@
+//! A node behaves as redis-server does, for raw connections and for client libraries.
+
+mod blocking;
+mod clients;
+mod commands;
+mod conformance;
+mod differential;
+mod info_format;
+mod large_requests;
+mod one_database;
+mod tracking;

@@ -1,0 +1,9 @@
+//! Change feeds invalidate the keys of changed rows.
+
+pub(crate) mod derived;
+mod down;
+mod footprint;
+mod freshness;
+mod history;
+mod migrations;
+pub(crate) mod sync;

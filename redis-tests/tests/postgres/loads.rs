@@ -1,0 +1,6 @@
+//! Values are loaded from the database, on a miss or in advance.
+
+mod collections;
+mod large;
+mod readthrough;
+pub(crate) mod warm;

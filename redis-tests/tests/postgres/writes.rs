@@ -1,0 +1,7 @@
+//! Clients' writes reach the database.
+
+mod behind;
+mod collections;
+mod held_up;
+mod refused;
+mod through;
