@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use forebay_redis_tests::cluster::load::{self, Load, LoadOptions};
 use forebay_redis_tests::cluster::network::NetworkKind;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 
@@ -156,7 +156,7 @@ fn measure(fault: Fault, cluster: &mut Cluster, clients: &LoadOptions) -> Result
     Ok(Measured { fault, requests: load.end(), began, repaired, healing, minority })
 }
 
-fn is_leader(node: &Node) -> bool {
+fn is_leader(node: &NodeProcess) -> bool {
     node.info("cluster", "raft_role").as_deref() == Some("leader")
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::connection::Connection;
@@ -119,7 +119,7 @@ fn add_node(cluster: &mut Cluster, origin: &OriginDatabase, clients: &LoadOption
 /// The largest difference between the keys that a node owns and the mean, as a share of the mean.
 fn deviation(cluster: &Cluster) -> f64 {
     // At the cluster port, DBSIZE counts only the node's own keys.
-    let owned = |node: &Node| match Connection::open(node.direct()).map(|mut client| client.command("DBSIZE")) {
+    let owned = |node: &NodeProcess| match Connection::open(node.direct()).map(|mut client| client.command("DBSIZE")) {
         Ok(Reply::Integer(keys)) => keys as f64,
         other => panic!("DBSIZE at {node}: {other:?}"),
     };

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng};
 use super::faults::Fault;
 use super::guard::Mutation;
 use crate::cluster::link_proxy::LinkConditions;
-use crate::cluster::node::Node;
+use crate::cluster::node::NodeProcess;
 use crate::cluster::nodes::Cluster;
 
 /// The index in [`Cluster::nodes`] of the node that joins and leaves. The nodes before it exist
@@ -162,7 +162,7 @@ impl<'t> NodeFaults<'t> {
     }
 
     fn has_extra_node(&self) -> bool {
-        self.cluster.nodes.get(EXTRA_NODE).is_some_and(Node::is_started)
+        self.cluster.nodes.get(EXTRA_NODE).is_some_and(NodeProcess::is_started)
     }
 
     /// Starts a node. Its slots may still move when this returns.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::failover_client::{CallResult, FailoverClient};
 use super::history::Outcome;
-use super::node::Node;
+use super::node::NodeProcess;
 use crate::process::eventually;
 use crate::reply::Reply;
 
@@ -65,7 +65,7 @@ impl Counters {
     }
 
     /// Kills a node. From then on, its clients may lose their connections.
-    pub fn kill(&self, node: &mut Node) {
+    pub fn kill(&self, node: &mut NodeProcess) {
         self.shared.kills.fetch_add(1, SeqCst);
         node.kill();
         self.shared.kills.fetch_add(1, SeqCst);

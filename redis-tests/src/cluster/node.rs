@@ -35,7 +35,7 @@ const FAKETIME: &str = "/usr/$LIB/faketime/libfaketime.so.1";
 const SHOWN_BYTES: u64 = 6 * 1024;
 
 /// A node with its directory, and its process while it runs.
-pub struct Node {
+pub struct NodeProcess {
     number: usize,
     address: Ipv4Addr,
     advertised: Ipv4Addr,
@@ -47,7 +47,7 @@ pub struct Node {
     last_exit: Option<ExitStatus>,
 }
 
-impl Node {
+impl NodeProcess {
     /// Creates a node that is not started yet; `command` starts it.
     pub(super) fn new(
         number: usize,
@@ -336,7 +336,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
@@ -345,7 +345,7 @@ impl Drop for Node {
     }
 }
 
-impl fmt::Display for Node {
+impl fmt::Display for NodeProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} at {}", self.number + 1, self.address)
     }

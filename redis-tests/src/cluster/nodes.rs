@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::link_proxy::{LinkConditions, LinkProxy};
 use super::network::{Network, NetworkKind};
-use super::node::{Node, PORTS, TIMEOUT, data};
+use super::node::{NodeProcess, PORTS, TIMEOUT, data};
 use crate::process::eventually;
 use crate::server::forebay_binary;
 
@@ -73,9 +73,9 @@ impl ClusterOptions {
 
 /// A cluster. If the test panics, the last lines of each node's output are printed on drop.
 pub struct Cluster {
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<NodeProcess>,
     /// Stateless frontends, which tests start one by one.
-    pub frontends: Vec<Node>,
+    pub frontends: Vec<NodeProcess>,
     pub network: Network,
     /// A proxy for each node, if `has_link_proxies` is set.
     link_proxies: Vec<LinkProxy>,
@@ -90,7 +90,7 @@ impl Cluster {
     /// When the cluster does not settle.
     pub fn start(options: ClusterOptions) -> Self {
         let mut cluster = Self::prepare(options);
-        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
         cluster.await_settled();
         cluster
     }
@@ -130,7 +130,7 @@ impl Cluster {
         if self.options.has_link_proxies {
             self.link_proxies.push(LinkProxy::between(advertised, address, &PROXIED, number as u64));
         }
-        self.nodes.push(Node::new(number, address, advertised, command, directory));
+        self.nodes.push(NodeProcess::new(number, address, advertised, command, directory));
         number
     }
 
@@ -150,7 +150,7 @@ impl Cluster {
         for seed in seeds {
             command.args(["--join", &format!("{}:{}", self.advertised(*seed), PORTS.peer)]);
         }
-        self.frontends.push(Node::new(place, address, address, command, directory));
+        self.frontends.push(NodeProcess::new(place, address, address, command, directory));
         number
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
 
     /// The address of each node for any Redis client (`--port`).
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().map(Node::address).collect()
+        self.nodes.iter().map(NodeProcess::address).collect()
     }
 
     /// The numbers of all nodes except one.
@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     /// The nodes whose processes run.
-    pub fn running(&self) -> impl Iterator<Item = &Node> {
+    pub fn running(&self) -> impl Iterator<Item = &NodeProcess> {
         self.nodes.iter().filter(|node| node.is_started())
     }
 
@@ -223,7 +223,7 @@ impl Cluster {
     /// When a node does not become ready, or when they do not agree within the time limit. The
     /// message has the reason.
     pub fn await_settled(&self) {
-        self.running().for_each(Node::await_ready);
+        self.running().for_each(NodeProcess::await_ready);
         let members = self.running().count();
         self.await_settled_with(members);
     }
@@ -265,7 +265,7 @@ impl Cluster {
     /// # Panics
     /// When a node does not.
     pub fn assert_serves(&self) {
-        self.running().for_each(Node::assert_serves);
+        self.running().for_each(NodeProcess::assert_serves);
     }
 
     /// The value of `--copies`, or its default.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::node::Node;
+use super::node::NodeProcess;
 use super::nodes::Cluster;
 use super::view::View;
 use crate::connection::Connection;
@@ -52,11 +52,11 @@ impl Cluster {
     }
 
     fn any_view(&self) -> View {
-        self.running().find_map(Node::view).expect("a node replies to CLUSTER SLOTS")
+        self.running().find_map(NodeProcess::view).expect("a node replies to CLUSTER SLOTS")
     }
 }
 
-impl Node {
+impl NodeProcess {
     /// Reads a key from the node's own data, as owner or as replica.
     fn own_value(&self, key: &str) -> Reply {
         let mut direct = Connection::open(self.direct()).unwrap_or_else(|error| panic!("{self}: {error}"));

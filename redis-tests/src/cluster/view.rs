@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::node::Node;
+use super::node::NodeProcess;
 use super::nodes::Cluster;
 use crate::connection::Connection;
 use crate::reply::Reply;
@@ -96,7 +96,7 @@ impl Range {
     }
 }
 
-impl Node {
+impl NodeProcess {
     /// The node's view of the cluster with all replicas, or `None` without a valid reply. Earlier
     /// releases lack FOREBAY.SLOTS, and have the same list in CLUSTER SLOTS. With `placement
     /// together`, only their cluster port replies.

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
 
 use forebay_redis_tests::cluster::network::socket;
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::{ServerProcess, eventually};
 use forebay_redis_tests::programs::{installed, run_script_with};
@@ -22,7 +22,7 @@ fn a_cluster_forms_and_a_new_node_joins_by_cloud_map() {
     let (mut cluster, map) = prepare();
     map.create_service();
     (0..3).for_each(|node| map.register(&cluster, node, &[&format!("AWS_INSTANCE_PORT={}", PORTS.peer)]));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
 
     let fourth = cluster.prepare_node();
@@ -41,7 +41,7 @@ fn a_cluster_forms_and_a_new_node_joins_by_cloud_map() {
 #[ignore = "needs a binary with the feature cloudmap: run it by make show-cloudmap"]
 fn nodes_wait_for_a_missing_cloud_map_service() {
     let (mut cluster, map) = prepare();
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     let mut said = None;
     let says = eventually(TIMEOUT, || {
         said = cluster.nodes[0].unreadiness();
@@ -84,7 +84,7 @@ impl CloudMap {
     }
 
     /// Makes a node use this server, which accepts any credentials.
-    fn point(&self, node: &mut Node) {
+    fn point(&self, node: &mut NodeProcess) {
         node.set_env("AWS_ENDPOINT_URL", &format!("http://{}", self.address));
         node.set_env("AWS_REGION", "eu-west-1");
         node.set_env("AWS_ACCESS_KEY_ID", "testing");

@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::process::eventually;
@@ -24,7 +24,7 @@ fn open_connections_do_not_keep_the_memory_of_large_values() {
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].add_args(&["--threads", "1"]);
     cluster.frontends[frontend].restart();
-    let processes: Vec<&Node> = cluster.nodes.iter().chain(&cluster.frontends).collect();
+    let processes: Vec<&NodeProcess> = cluster.nodes.iter().chain(&cluster.frontends).collect();
     let mut clients: Vec<Connection> = processes.iter().map(|process| process.connect()).collect();
     let before = used_memory(&mut clients);
 
@@ -66,7 +66,7 @@ fn write_and_read(client: &mut Connection, key: &str, value: &[u8]) {
 }
 
 /// Sends a SET of the value and `behind` in one pipeline, and reads the reply to the SET.
-fn send_behind_a_large_request(process: &Node, key: &str, value: &[u8], behind: &[u8]) -> Connection {
+fn send_behind_a_large_request(process: &NodeProcess, key: &str, value: &[u8], behind: &[u8]) -> Connection {
     let mut client = process.connect();
     let set = encode(&[b"SET", key.as_bytes(), value]);
     client.send(&[&set[..], behind].concat()).expect("the node reads");
@@ -75,7 +75,7 @@ fn send_behind_a_large_request(process: &Node, key: &str, value: &[u8], behind: 
 }
 
 /// Sends a PUT and a GET on one HTTP connection, and returns the open connection.
-fn write_and_read_by_http(process: &Node, key: &str, value: &[u8]) -> BufReader<TcpStream> {
+fn write_and_read_by_http(process: &NodeProcess, key: &str, value: &[u8]) -> BufReader<TcpStream> {
     let stream = TcpStream::connect(SocketAddr::from((process.host(), PORTS.http))).expect("the node accepts");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
     let mut stream = BufReader::new(stream);

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::failover_client::{CallResult, FailoverClient};
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
@@ -44,7 +44,7 @@ fn start(nodes: &[(&str, u32)]) -> Cluster {
     cluster
 }
 
-fn owned_keys(node: &Node) -> f64 {
+fn owned_keys(node: &NodeProcess) -> f64 {
     match Connection::open(node.direct()).expect("the cluster port").command("DBSIZE") {
         Reply::Integer(keys) => keys as f64,
         other => panic!("{other}"),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::database::Database;
@@ -41,7 +41,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
     };
     let origin = OriginDatabase::start(&options);
     let mut cluster = prepare(ClusterOptions::default().in_front_of(&origin.database.url(), GROUPS));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     origin.warm(&mut cluster.nodes[0].connect());
     write_kept(&cluster.nodes[0]);
@@ -79,7 +79,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].set_program(&old_forebay_binary());
-    cluster.nodes.iter_mut().chain(&mut cluster.frontends).for_each(Node::start);
+    cluster.nodes.iter_mut().chain(&mut cluster.frontends).for_each(NodeProcess::start);
     cluster.await_settled();
     let finish = |cluster: &mut Cluster, node| cluster.forebay(node, &["cluster", "finish-upgrade"]);
     for node in [0, 1] {
@@ -147,7 +147,7 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     database.sql("INSERT INTO counters SELECT n, 0 FROM generate_series(1, 200) n");
     let values = "SELECT feed || id, count FROM counters, unnest(ARRAY['wal:', 'notify:']) feed";
     let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), &groups.concat()));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     for program in [forebay_binary(), old_forebay_binary()] {
         for node in 0..cluster.nodes.len() {
@@ -178,7 +178,7 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
     );
     let url = database.url().replace("postgres@", "app@");
     let mut cluster = prepare(ClusterOptions::with(&format!("--origin {url} --tables all")));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     let values = "SELECT 'counters:' || id, row_to_json(counters) FROM counters";
     for program in [forebay_binary(), old_forebay_binary()] {
@@ -208,7 +208,7 @@ remove = "DELETE FROM counters WHERE id = $1"
 "#;
     let mut database = Database::start("CREATE TABLE counters (id int PRIMARY KEY, hits bigint NOT NULL)");
     let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), GROUPS));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     let applied = cluster.nodes[0].data().with_file_name("applied.toml");
     std::fs::write(&applied, GROUPS.replace("counter:", "total:")).expect("a groups file is written");
@@ -222,7 +222,7 @@ remove = "DELETE FROM counters WHERE id = $1"
     for id in 1..=50 {
         assert_eq!(client.command(&format!("SET total:{id} {id}")), Reply::ok());
     }
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     database.start_again();
     for node in &mut cluster.nodes {
         node.set_program(&forebay_binary());
@@ -245,7 +245,7 @@ fn old_release() -> (u32, u32) {
 
 /// Adds one element to each collection by a transaction, and checks that no earlier one is lost.
 /// The elements are long, so that replicas get whole values at first, and commands later.
-fn change_collections(node: &Node, round: i64) {
+fn change_collections(node: &NodeProcess, round: i64) {
     let mut client = node.connect();
     let element = format!("{round:0300}");
     for number in 0..COLLECTIONS {
@@ -273,21 +273,21 @@ fn prepare(options: ClusterOptions) -> Cluster {
 }
 
 /// Stops the node in an orderly way, and starts it with another program.
-fn replace(node: &mut Node, program: &Path) {
+fn replace(node: &mut NodeProcess, program: &Path) {
     node.terminate();
     assert!(node.await_end().success(), "{node} does not shut down cleanly");
     node.set_program(program);
     node.restart();
 }
 
-fn write_kept(node: &Node) {
+fn write_kept(node: &NodeProcess) {
     let mut client = node.connect();
     for number in 0..KEPT {
         assert_eq!(client.command(&format!("HSET kept:{number} number {number}")), Reply::Integer(1));
     }
 }
 
-fn assert_kept(node: &Node) {
+fn assert_kept(node: &NodeProcess) {
     let mut client = node.connect();
     let is_lost =
         |number: &u32| client.command(&format!("HGET kept:{number} number")) != Reply::bulk(&number.to_string());
@@ -295,7 +295,7 @@ fn assert_kept(node: &Node) {
     assert_eq!(lost, 0, "{lost} of {KEPT} keys are lost");
 }
 
-fn id_of(node: &Node) -> String {
+fn id_of(node: &NodeProcess) -> String {
     let reply = node.connect().command("CLUSTER MYID");
     String::from_utf8_lossy(reply.text().unwrap_or_else(|| panic!("CLUSTER MYID: {reply}"))).into_owned()
 }

@@ -1,6 +1,6 @@
 //! A cluster of a version without the cluster's secret is upgraded node by node.
 
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -13,7 +13,7 @@ use crate::cluster::setup::secret::{SECRET, logged_in, restart, restart_under_lo
 fn an_upgrade_brings_the_secret_to_a_cluster_under_load() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     restart_under_load(&mut cluster, &[[SECRET, "", ""], [SECRET, "", "true"]]);
     let refused = cluster.command(0, &["status"]).expect_err("the command has no secret");
@@ -25,7 +25,7 @@ fn an_upgrade_brings_the_secret_to_a_cluster_under_load() {
 fn an_upgrade_keeps_flushes_working_in_a_cluster_with_a_password() {
     let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass x"));
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     let frontend = cluster.prepare_frontend(&[0, 1]);
     cluster.frontends[frontend].set_env("FOREBAY_REQUIREPASS", "x");
     cluster.frontends[frontend].restart();
@@ -42,7 +42,7 @@ fn an_upgrade_keeps_flushes_working_in_a_cluster_with_a_password() {
 }
 
 fn await_settled_with_password(cluster: &Cluster) {
-    cluster.nodes.iter().for_each(Node::await_ready);
+    cluster.nodes.iter().for_each(NodeProcess::await_ready);
     let is_settled = |node| logged_in(node, "x").info("cluster", "cluster_settled").as_deref() == Some("1");
     assert!(eventually(TIMEOUT, || cluster.nodes.iter().all(is_settled)), "the cluster does not settle");
 }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::Cluster;
 use forebay_redis_tests::reply::Reply;
 
@@ -30,8 +30,8 @@ pub(super) struct Minority {
 pub(super) struct Watch<'c> {
     cluster: &'c Cluster,
     key: String,
-    owner: &'c Node,
-    other: &'c Node,
+    owner: &'c NodeProcess,
+    other: &'c NodeProcess,
 }
 
 impl Minority {
@@ -66,7 +66,7 @@ impl Watch<'_> {
     }
 
     /// Writes the key again and again. Returns when each accepted write was sent and answered.
-    fn write(&self, node: &Node, until: Instant) -> Vec<(Instant, Instant)> {
+    fn write(&self, node: &NodeProcess, until: Instant) -> Vec<(Instant, Instant)> {
         let mut accepted = Vec::new();
         let mut client = node.connect();
         let _interrupted = progress::within(until - Instant::now(), || {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::Cluster;
 
 use crate::failure::Failure;
@@ -36,7 +36,7 @@ pub(super) struct Cost {
 }
 
 /// Writes the keys that [`Cost::measure`] reads, and returns their numbers.
-pub(super) fn write_keys(node: &Node, count: usize) -> Result<Vec<usize>, Failure> {
+pub(super) fn write_keys(node: &NodeProcess, count: usize) -> Result<Vec<usize>, Failure> {
     let keys: Vec<usize> = (0..count).collect();
     Driver::connect(node.address(), Wire::Resp, 1, PIPELINE, &Tape::setting(&keys, VALUE_BYTES))?.run_through()?;
     Ok(keys)
@@ -80,5 +80,5 @@ fn busy_share<T>(cluster: &Cluster, work: impl FnOnce() -> Result<T, Failure>) -
 
 /// The processor time of all nodes that run, since their starts.
 pub(super) fn processor_time(cluster: &Cluster) -> Duration {
-    cluster.nodes.iter().filter_map(Node::process_id).map(|id| CpuTime::of(id).total).sum()
+    cluster.nodes.iter().filter_map(NodeProcess::process_id).map(|id| CpuTime::of(id).total).sum()
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
 use forebay_redis_tests::cluster::counters::{Counter, Counters};
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT, wait_until};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
@@ -80,13 +80,13 @@ fn requests_wait_while_most_nodes_restart() {
     };
     let write = |key: usize| run(&format!("SET waiting:{key} {key}"));
     (0..KEYS).for_each(|key| assert_eq!(write(key).1, Reply::ok()));
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    cluster.nodes[1..].iter_mut().for_each(NodeProcess::kill);
     let killed = Instant::now();
     thread::scope(|scope| {
         let waiting: Vec<_> = (0..KEYS).map(|key| scope.spawn(move || write(key))).collect();
         let flush = scope.spawn(|| run("FLUSHALL"));
         wait_until(killed + Duration::from_secs(2));
-        cluster.nodes[1..].iter_mut().for_each(Node::start);
+        cluster.nodes[1..].iter_mut().for_each(NodeProcess::start);
         let mut last = killed;
         for request in waiting {
             let (at, reply) = request.join().expect("a reply");
@@ -213,7 +213,7 @@ fn after_a_pause_a_node_loses_no_write_and_serves_no_stale_value() {
         let mut registers =
             Registers::new(RegisterOptions { timeout: sizes::fault() * 3, ..options(&format!("sleep{round}")) });
         let others: Vec<_> =
-            cluster.nodes.iter().filter(|node| node.number() != sleeper.number()).map(Node::address).collect();
+            cluster.nodes.iter().filter(|node| node.number() != sleeper.number()).map(NodeProcess::address).collect();
         registers.add(WRITERS, &others);
         registers.add(2, &[sleeper.address()]);
         registers.await_writes(ENOUGH, TIMEOUT);
@@ -238,7 +238,7 @@ fn after_a_pause_a_node_loses_no_write_and_serves_no_stale_value() {
 fn leader(cluster: &Cluster) -> usize {
     let mut leader = None;
     let is_known = eventually(TIMEOUT, || {
-        let is_leader = |node: &Node| node.info("cluster", "raft_role").is_some_and(|role| role == "leader");
+        let is_leader = |node: &NodeProcess| node.info("cluster", "raft_role").is_some_and(|role| role == "leader");
         leader = cluster.nodes.iter().position(is_leader);
         leader.is_some()
     });
@@ -253,7 +253,7 @@ fn tag_owned_by(cluster: &Cluster, owner: usize) -> String {
     names[*owned.first().expect("it owns some of a thousand")].clone()
 }
 
-fn write_all(node: &Node, options: &LoadOptions) {
+fn write_all(node: &NodeProcess, options: &LoadOptions) {
     let mut connection = node.connect();
     for number in 0..options.keys {
         let key = format!("{}:{number}", options.reads);

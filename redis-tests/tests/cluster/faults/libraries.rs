@@ -6,7 +6,7 @@ use std::thread;
 
 use forebay_redis_tests::cluster::balancer::Balancer;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::programs::{StopFile, run_script};
 use forebay_redis_tests::reply::Reply;
@@ -87,7 +87,7 @@ fn replace_and_restart_nodes(cluster: &mut Cluster, fourth: usize) {
     assert_eq!(report.failed(), 0, "{:?}", report.kinds());
 }
 
-fn end(node: &mut Node) {
+fn end(node: &mut NodeProcess) {
     node.terminate();
     assert!(node.await_end().success(), "{node} does not shut down cleanly");
 }

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -43,8 +43,8 @@ fn a_late_survivor_brings_its_pending_writes_into_a_new_cluster() {
     let mut cluster = with_pending_writes(&mut database);
     let keys: Vec<_> = (0..NOTES).map(|id| format!("note:{id}")).collect();
     let in_journal = cluster.owned_of(2, &keys);
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes[..2].iter_mut().for_each(Node::wipe);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    cluster.nodes[..2].iter_mut().for_each(NodeProcess::wipe);
     for file in ["raft.redb", "raft.redb.summary"] {
         fs::remove_file(cluster.nodes[2].data().join(file)).expect("the file is there");
     }
@@ -84,7 +84,7 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
     let refused = cluster.command(2, &["recover", "--yes"]).expect_err("the cluster works");
     assert!(refused.contains("nothing to recover"), "{refused}");
 
-    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    cluster.nodes[..2].iter_mut().for_each(NodeProcess::kill);
     cluster.nodes[0].wipe();
     assert!(eventually(TIMEOUT, || !cluster.nodes[2].is_ready()));
     let asked = cluster.command(2, &["recover"]).expect_err("there is no answer");

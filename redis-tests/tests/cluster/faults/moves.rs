@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::linearizability;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, Report};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, Interval, OriginDatabase, Table};
 use forebay_redis_tests::cluster::redirected_client::RedirectedClient;
@@ -74,7 +74,7 @@ fn a_join_and_a_drain_fail_no_request() {
 }
 
 /// Asserts that a join has moved slots to the new node, and only few slots between the other nodes.
-fn moved_to(node: &Node, before: &[String], after: &[String]) {
+fn moved_to(node: &NodeProcess, before: &[String], after: &[String]) {
     let host = node.host().to_string();
     let moved = before.iter().zip(after).filter(|(old, new)| old != new).count();
     let to_it = after.iter().filter(|owner| **owner == host).count();
@@ -148,7 +148,7 @@ fn a_rolling_restart_fails_no_request() {
 fn cluster_clients_need_few_redirects_while_nodes_end_and_return() {
     const COUNTERS: usize = 100;
     let mut cluster = Cluster::start(ClusterOptions::default());
-    let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(Node::direct).collect();
+    let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::direct).collect();
     let (is_over, calls) = (AtomicBool::new(false), AtomicU64::new(0));
     let run = |client: usize| {
         let mut connection = RedirectedClient::new(nodes.clone(), TIMEOUT);
@@ -206,8 +206,8 @@ fn a_cluster_recovers_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let before = owners(&cluster.nodes[0]);
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     assert_eq!(cluster.nodes.iter().map(id_of).collect::<Vec<_>>(), ids, "nodes have changed their ids");
     let changed = before.iter().zip(&owners(&cluster.nodes[0])).filter(|(old, new)| old != new).count();
@@ -226,11 +226,12 @@ fn applied_groups_survive_the_death_of_all_nodes() {
     fs::write(&file, GROUPS).expect("the file is written");
     let path = file.display().to_string();
     cluster.forebay(0, &["groups", "apply", &path]).unwrap_or_else(|words| panic!("apply: {words}"));
-    let reads = |node: &Node| node.connect().command("GET product:7") == Reply::Bulk(b"value of product:7".to_vec());
+    let reads =
+        |node: &NodeProcess| node.connect().command("GET product:7") == Reply::Bulk(b"value of product:7".to_vec());
     let all_read = |cluster: &Cluster| eventually(TIMEOUT, || cluster.nodes.iter().all(reads));
     assert!(all_read(&cluster), "a node does not use the group");
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     assert!(all_read(&cluster), "a node has lost the group");
     let listed = cluster.forebay(1, &["groups", "list"]).unwrap_or_else(|words| panic!("list: {words}"));
@@ -320,7 +321,7 @@ fn price_options() -> LoadOptions {
 }
 
 /// Writes many small keys, a thousand in each pipeline.
-fn fill(node: &Node) {
+fn fill(node: &NodeProcess) {
     let mut connection = node.connect();
     let numbers: Vec<usize> = (0..sizes::filling()).collect();
     for some in numbers.chunks(1000) {
@@ -341,7 +342,7 @@ fn finish(what: &str, load: Load) {
 }
 
 /// The owner of each slot.
-fn owners(node: &Node) -> Vec<String> {
+fn owners(node: &NodeProcess) -> Vec<String> {
     let view: View = node.view().expect("a view");
     let owned = |range: &forebay_redis_tests::cluster::view::Range| {
         let owner = range.hosts.first().cloned().unwrap_or_default();
@@ -351,7 +352,7 @@ fn owners(node: &Node) -> Vec<String> {
     by_slot.into_values().collect()
 }
 
-fn id_of(node: &Node) -> String {
+fn id_of(node: &NodeProcess) -> String {
     let reply = node.connect().command("CLUSTER MYID");
     String::from_utf8_lossy(reply.text().unwrap_or_else(|| panic!("CLUSTER MYID: {reply}"))).into_owned()
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::process::{eventually, processor_time};
@@ -35,7 +35,7 @@ fn a_replica_has_a_key_right_after_its_set() {
         name: "Forebay",
         master: cluster.nodes[owner].direct(),
         replicas: cluster.others(owner).into_iter().map(|node| cluster.nodes[node].direct()).collect(),
-        processes: cluster.nodes.iter().filter_map(Node::process_id).collect(),
+        processes: cluster.nodes.iter().filter_map(NodeProcess::process_id).collect(),
     };
     forebay.measure();
     drop(cluster);

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -64,13 +64,13 @@ fn a_pair_accepts_writes_with_min_acks_3_and_names_its_risks() {
 fn slots_settle_after_all_nodes_restart_with_each_others_addresses() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     for _ in 0..sizes::rounds() {
-        cluster.nodes.iter_mut().for_each(Node::kill);
+        cluster.nodes.iter_mut().for_each(NodeProcess::kill);
         let [first, second, third] = [0, 1, 2].map(|node| cluster.nodes[node].data());
         let aside = first.with_extension("aside");
         for (from, to) in [(&first, &aside), (&second, &first), (&third, &second), (&aside, &third)] {
             fs::rename(from, to).expect("a data directory can be moved");
         }
-        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
         cluster.await_settled();
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::checker::faults::signal;
 use forebay_redis_tests::cluster::failover_client::FailoverClient;
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT, wait_until};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
@@ -210,7 +210,7 @@ fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
             next
         };
         let first = commit();
-        await_all(&mut cluster.nodes.iter().map(Node::connect).collect::<Vec<_>>(), &first.to_string());
+        await_all(&mut cluster.nodes.iter().map(NodeProcess::connect).collect::<Vec<_>>(), &first.to_string());
         cluster.nodes[victim].pause();
         let living = cluster.others(victim);
         thread::scope(|scope| {
@@ -325,7 +325,7 @@ fn set_guard(cluster: &Cluster, guard: &str, is_there: &str) {
 
 /// The number of samples that the meter has counted for a place and kind, such as `stale_100ms` at
 /// `owner`.
-fn count(node: &Node, place: &str, kind: &str) -> u64 {
+fn count(node: &NodeProcess, place: &str, kind: &str) -> u64 {
     let counts = node.info("forebay", &format!("freshness_{place}")).expect("counts");
     let count = counts.split(',').find_map(|count| count.strip_prefix(kind)?.strip_prefix('='));
     count.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("no {kind} in {counts}"))
@@ -335,7 +335,7 @@ fn printed(cluster: &Cluster) -> String {
     let fields = ["owner", "replica", "hot_copy"].map(|place| format!("freshness_{place}"));
     let fields =
         fields.map(|field| format!("{field}: {}\n", cluster.nodes[0].info("forebay", &field).unwrap_or_default()));
-    let alarms = |node: &Node| {
+    let alarms = |node: &NodeProcess| {
         let delay = node.info("forebay", "change_delay_max_us").unwrap_or_default();
         let output = node.output();
         let lines = output.lines().filter(|line| line.contains("the database has replaced"));

@@ -10,7 +10,7 @@ use forebay_redis_tests::cluster::consistency::options;
 use forebay_redis_tests::cluster::durability;
 use forebay_redis_tests::cluster::history::History;
 use forebay_redis_tests::cluster::linearizability;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::Connection;
@@ -220,9 +220,9 @@ fn write_behind_resumes_after_all_nodes_were_killed() {
         assert_eq!(client.command(&format!("SET register:{id} {id}")), Reply::ok());
     }
     println!("100 writes during the database outage took {:.1?}", began.elapsed());
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     database.start_again();
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     database.await_sql("SELECT count(*) FROM counters WHERE hits = id AND note = 'n' || id", "50");
     database.await_sql("SELECT count(*) FROM registers WHERE value = id", "50");
@@ -243,12 +243,12 @@ fn write_behind_resumes_from_the_journal_of_a_node_whose_raft_log_is_damaged() {
     await_written(&cluster);
     database.stop();
     set_all(&cluster.nodes[1], 100, 2);
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     std::fs::write(cluster.nodes[0].data().join("raft.redb"), "not a log").expect("the log is ours");
     database.start_again();
     // The other nodes take the slots over first, and then wait only for this node's journal.
-    cluster.nodes[1..].iter_mut().for_each(Node::start);
-    cluster.nodes[1..].iter().for_each(Node::await_ready);
+    cluster.nodes[1..].iter_mut().for_each(NodeProcess::start);
+    cluster.nodes[1..].iter().for_each(NodeProcess::await_ready);
     cluster.nodes[0].start();
     cluster.await_settled();
     database.await_sql("SELECT count(*) FROM registers WHERE value = 2", "100");
@@ -292,7 +292,7 @@ fn write_behind_keeps_the_last_value_in_any_order_of_restarts() {
     for (node, hours) in cluster.nodes.iter_mut().zip(["+0", "+1", "-1"]) {
         node.shift_clock(&format!("{hours}h"));
     }
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     for value in 1..=steps {
         let writer = random.random_range(0..cluster.nodes.len());
@@ -307,8 +307,8 @@ fn write_behind_keeps_the_last_value_in_any_order_of_restarts() {
         println!("{value}: written by node {writer}, then {action}");
         match action.starts_with("kill") {
             true => {
-                nodes.iter_mut().for_each(Node::kill);
-                nodes.iter_mut().for_each(Node::start);
+                nodes.iter_mut().for_each(NodeProcess::kill);
+                nodes.iter_mut().for_each(NodeProcess::start);
             }
             false => restart_all(nodes),
         }
@@ -433,7 +433,7 @@ fn start(strategy: &str) -> (Database, Cluster) {
 }
 
 /// Sets the keys `register:1` and following to a value.
-fn set_all(node: &Node, keys: u32, value: u32) {
+fn set_all(node: &NodeProcess, keys: u32, value: u32) {
     let mut client = node.connect();
     for id in 1..=keys {
         assert_eq!(client.command(&format!("SET register:{id} {value}")), Reply::ok(), "register:{id} at {node}");
@@ -441,17 +441,17 @@ fn set_all(node: &Node, keys: u32, value: u32) {
 }
 
 /// Shuts all these nodes down in an orderly way, one after the other, and starts them again.
-fn restart_all(nodes: &mut [Node]) {
+fn restart_all(nodes: &mut [NodeProcess]) {
     for node in &mut *nodes {
         node.terminate();
         assert!(node.await_end().success(), "{node} does not shut down cleanly");
     }
-    nodes.iter_mut().for_each(Node::start);
+    nodes.iter_mut().for_each(NodeProcess::start);
 }
 
 /// Waits until the database has all pending writes.
 fn await_written(cluster: &Cluster) {
-    let has_none = |node: &Node| node.info("forebay", "behind_pending_keys").as_deref() == Some("0");
+    let has_none = |node: &NodeProcess| node.info("forebay", "behind_pending_keys").as_deref() == Some("0");
     let is_written = eventually(TIMEOUT, || cluster.running().all(has_none));
     assert!(is_written, "some writes stay pending");
 }

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use forebay_redis_tests::cluster::balancer::Balancer;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -116,7 +116,7 @@ fn run_while_connections_close(server: &Server, application: Application) {
 /// The owner of all slots is killed and restarted, and then another node.
 fn run_while_nodes_are_killed(options: ClusterOptions, application: Application) {
     let mut cluster = Cluster::prepare(options);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     await_settled(&cluster);
     let owner = owner_of_all_slots(&cluster);
     let [second, spared] = cluster.others(owner)[..] else { panic!("three nodes") };
@@ -137,12 +137,12 @@ fn run_while_nodes_are_killed(options: ClusterOptions, application: Application)
 fn owner_of_all_slots(cluster: &Cluster) -> usize {
     let view = cluster.nodes[0].view().expect("a view");
     let owners: Vec<String> = view.shares().into_keys().collect();
-    let is_owner = |node: &Node| owners == [node.host().to_string()];
+    let is_owner = |node: &NodeProcess| owners == [node.host().to_string()];
     cluster.nodes.iter().position(is_owner).unwrap_or_else(|| panic!("the slots have several owners: {owners:?}"))
 }
 
 fn await_settled(cluster: &Cluster) {
-    cluster.nodes.iter().for_each(Node::await_ready);
+    cluster.nodes.iter().for_each(NodeProcess::await_ready);
     cluster.await_settled_within(cluster.nodes.len(), SETTLING);
 }
 

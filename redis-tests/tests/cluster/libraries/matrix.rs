@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::cluster::certificates::Authority;
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
@@ -143,7 +143,7 @@ impl Matrix {
             return;
         }
         let mut cluster = start(ClusterOptions::with("--min-acks 2"));
-        let ends = [("sigterm", death::terminate as fn(&mut Node)), ("kill", Node::kill)];
+        let ends = [("sigterm", death::terminate as fn(&mut NodeProcess)), ("kill", NodeProcess::kill)];
         for (scenario, end) in ends.into_iter().filter(|(scenario, _)| any_is_selected(&[scenario])) {
             if !cluster.nodes[0].is_started() {
                 cluster.nodes[0].restart();
@@ -191,8 +191,8 @@ fn any_is_selected(scenarios: &[&str]) -> bool {
 
 fn start(options: ClusterOptions) -> Cluster {
     let mut cluster = Cluster::prepare(options);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.nodes.iter().for_each(Node::await_ready);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
+    cluster.nodes.iter().for_each(NodeProcess::await_ready);
     cluster.await_settled_within(cluster.nodes.len(), SETTLING);
     cluster
 }
@@ -213,7 +213,7 @@ fn local_node(directory: &Path) -> (Command, [u16; 6]) {
 
 /// The port of each node that is meant for this kind of client.
 fn seeds(cluster: &Cluster, kind: Kind) -> Vec<SocketAddr> {
-    cluster.nodes.iter().map(if kind == Kind::Plain { Node::address } else { Node::direct }).collect()
+    cluster.nodes.iter().map(if kind == Kind::Plain { NodeProcess::address } else { NodeProcess::direct }).collect()
 }
 
 fn urls(beginning: &str, addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<String> {

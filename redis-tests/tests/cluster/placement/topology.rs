@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use forebay_redis_tests::cluster::load::{LoadOptions, value_of};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::cluster::view::View;
@@ -23,7 +23,7 @@ fn together_is_one_master_with_its_replicas() {
     let cluster =
         Cluster::start(ClusterOptions::with("--placement together").in_front_of(&origin.database.url(), GROUPS));
     let master = &cluster.nodes[cluster.owner_of("k")];
-    let replicas: Vec<&Node> = cluster.nodes.iter().filter(|node| node.number() != master.number()).collect();
+    let replicas: Vec<&NodeProcess> = cluster.nodes.iter().filter(|node| node.number() != master.number()).collect();
     for node in &cluster.nodes {
         assert_lists_replicas(&mut connect(node.direct()), master, &replicas);
         // The open port takes writes at every node.
@@ -41,7 +41,7 @@ fn together_is_one_master_with_its_replicas() {
 }
 
 /// CLUSTER SLOTS, NODES, SHARDS and REPLICAS agree.
-fn assert_lists_replicas(client: &mut Connection, master: &Node, replicas: &[&Node]) {
+fn assert_lists_replicas(client: &mut Connection, master: &NodeProcess, replicas: &[&NodeProcess]) {
     let view = View::ask(client).expect("a view");
     let [all] = &view.ranges[..] else { panic!("several ranges: {view:?}") };
     assert_eq!((all.first, all.last, all.hosts.len(), &all.hosts[0]), (0, 16383, 3, &master.host().to_string()));
@@ -65,7 +65,7 @@ fn assert_lists_replicas(client: &mut Connection, master: &Node, replicas: &[&No
     assert_eq!(client.command("CLUSTER MYSHARDID").words(), master_id);
 }
 
-fn assert_is_master(master: &Node, replicas: &[&Node]) {
+fn assert_is_master(master: &NodeProcess, replicas: &[&NodeProcess]) {
     let mut client = connect(master.direct());
     let (role, info) = (client.command("ROLE").to_string(), client.command("INFO replication").words());
     assert!(
@@ -79,7 +79,7 @@ fn assert_is_master(master: &Node, replicas: &[&Node]) {
     assert!(client.command("HELLO 2").to_string().contains(r#""role", "master""#));
 }
 
-fn assert_is_replica(replica: &Node, master: &Node) {
+fn assert_is_replica(replica: &NodeProcess, master: &NodeProcess) {
     let (mut client, host) = (connect(replica.direct()), master.host());
     let (role, info) = (client.command("ROLE").to_string(), client.command("INFO replication").words());
     assert!(role.starts_with(&format!(r#"["slave", "{host}", :6380, "connected", "#)), "{role}");
@@ -90,7 +90,7 @@ fn assert_is_replica(replica: &Node, master: &Node) {
 }
 
 /// After READONLY, a replica redirects no read, as in Redis. `missing` must be loaded first.
-fn assert_serves_all_reads(replica: &Node, missing: &str) {
+fn assert_serves_all_reads(replica: &NodeProcess, missing: &str) {
     let mut client = connect(replica.direct());
     // For a second after a slot has moved, its former owner forwards.
     let moved =
@@ -114,7 +114,7 @@ fn each_port_names_addresses_that_its_clients_can_use() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     cluster.nodes[1].add_args(&["--announce-replicas"]);
     cluster.nodes[2].add_args(&["--announce-alone"]);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].add_args(&["--requirepass", PASSWORD]);
@@ -128,7 +128,7 @@ fn each_port_names_addresses_that_its_clients_can_use() {
     assert_is_alone(&mut nodes[2].connect(), &nodes[2].address().to_string());
     assert_is_alone(&mut log_in(frontend.address(), Some(PASSWORD)), &frontend.address().to_string());
 
-    for port in [Node::address, Node::direct] {
+    for port in [NodeProcess::address, NodeProcess::direct] {
         let mut client = connect(port(&nodes[0]));
         assert!(View::ask(&mut client).expect("a view").ranges.iter().all(|range| range.hosts.len() == 1));
         assert!(!client.command("CLUSTER SHARDS").to_string().contains(r#""replica""#));
@@ -278,7 +278,7 @@ fn address(host: &Reply, port: &Reply) -> String {
     format!("{}:{port}", host.words())
 }
 
-fn id(node: &Node) -> String {
+fn id(node: &NodeProcess) -> String {
     connect(node.direct()).command("CLUSTER MYID").words()
 }
 

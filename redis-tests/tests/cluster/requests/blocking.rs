@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use forebay_redis_tests::checker::faults::Fault;
 use forebay_redis_tests::checker::node_faults::NodeFaults;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::waiting_clients::{Producers, WaitingClients};
 use forebay_redis_tests::connection::encode;
@@ -70,7 +70,7 @@ fn each_element_reaches_one_of_1000_waiting_clients_while_nodes_fail_join_and_le
     clients.end();
 }
 
-fn used_memory(node: &Node) -> u64 {
+fn used_memory(node: &NodeProcess) -> u64 {
     node.connect().figure("memory", "used_memory")
 }
 

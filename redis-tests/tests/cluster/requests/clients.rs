@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
 use forebay_redis_tests::cluster::load::{LoadOptions, value_of};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::cluster::view::SLOTS;
@@ -39,7 +39,7 @@ fn every_node_serves_every_key() {
             assert_eq!(reply, Reply::bulk(&n.to_string()), "key {writer}:{n} at {reader}");
         }
     }
-    let views: Vec<_> = cluster.nodes.iter().map(Node::view).collect();
+    let views: Vec<_> = cluster.nodes.iter().map(NodeProcess::view).collect();
     assert!(views.windows(2).all(|pair| pair[0] == pair[1]), "the nodes disagree on the slots: {views:#?}");
     let shares = views[0].as_ref().expect("a view").shares();
     println!("slots of each node: {shares:?}");

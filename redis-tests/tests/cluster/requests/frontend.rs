@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::cluster::network::socket;
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::connection::Connection;
@@ -222,7 +222,7 @@ fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
     let joined = cluster.add();
     cluster.await_settled();
     let host = cluster.nodes[joined].host().to_string();
-    let knows = |node: &Node| node.view().is_some_and(|view| view.shares().contains_key(&host));
+    let knows = |node: &NodeProcess| node.view().is_some_and(|view| view.shares().contains_key(&host));
     assert!(eventually(TIMEOUT, || knows(&cluster.frontends[frontend])), "the frontend does not list {host}");
     load.await_right(sizes::answers(), TIMEOUT);
     // The frontend's only seed is drained and stopped for good.
@@ -243,7 +243,7 @@ fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let mut client = cluster.frontends[frontend].connect();
     assert_eq!(client.command("SET kept x"), Reply::ok());
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
     assert!(eventually(TIMEOUT, || !cluster.frontends[frontend].is_ready()), "the frontend is ready without a cluster");
     for request in ["GET kept", "SET kept y", "DBSIZE", "MGET a b c d e f", "FLUSHALL"] {
         let began = Instant::now();
@@ -253,7 +253,7 @@ fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
     }
     assert_eq!(client.command("PING"), Reply::Simple(b"PONG".to_vec()));
     assert_eq!(http::status(socket(cluster.frontends[frontend].host(), PORTS.http), "/health"), Some(200));
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     cluster.frontends[frontend].await_ready();
     let recovers = eventually(TIMEOUT, || client.command("SET again x") == Reply::ok());
@@ -268,11 +268,11 @@ fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
 fn a_frontend_exits_when_its_cluster_was_replaced() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     assert_eq!(cluster.frontends[frontend].connect().command("SET lost x"), Reply::ok());
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    cluster.nodes.iter_mut().for_each(Node::wipe);
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::wipe);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
-    let says_so = |node: &Node| node.unreadiness().is_some_and(|why| why.contains("belongs to another cluster"));
+    let says_so = |node: &NodeProcess| node.unreadiness().is_some_and(|why| why.contains("belongs to another cluster"));
     assert!(eventually(TIMEOUT, || says_so(&cluster.frontends[frontend])), "/ready does not give the reason");
     assert!(!cluster.frontends[frontend].await_end().success(), "the frontend exits with success");
     let output = cluster.frontends[frontend].output();
@@ -374,16 +374,16 @@ fn a_frontend_needs_a_certificate_and_has_its_own_password() {
     let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass nodes"));
     let [right, refused, none] = [(); 3].map(|()| cluster.prepare_frontend(&[0]));
     let [ours, theirs] = [(); 2].map(|()| Authority::generate());
-    let addresses = [&cluster.frontends[right], &cluster.frontends[refused]].map(Node::host);
+    let addresses = [&cluster.frontends[right], &cluster.frontends[refused]].map(NodeProcess::host);
     let hosts: Vec<String> =
-        cluster.nodes.iter().map(Node::host).chain(addresses).map(|host| host.to_string()).collect();
+        cluster.nodes.iter().map(NodeProcess::host).chain(addresses).map(|host| host.to_string()).collect();
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     for node in cluster.nodes.iter_mut().chain([&mut cluster.frontends[right]]) {
         node.add_args(&ours.arguments(&hosts));
     }
     cluster.frontends[refused].add_args(&theirs.arguments_trusting(&hosts, &ours));
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.nodes.iter().for_each(Node::await_ready);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
+    cluster.nodes.iter().for_each(NodeProcess::await_ready);
     cluster.frontends[right].add_args(&["--requirepass", "client"]);
     cluster.frontends[right].restart();
     let mut client = cluster.frontends[right].connect();
@@ -446,7 +446,7 @@ fn load_options() -> LoadOptions {
     }
 }
 
-fn fill(node: &Node, options: &LoadOptions) {
+fn fill(node: &NodeProcess, options: &LoadOptions) {
     let mut connection = node.connect();
     for number in 0..options.keys {
         let key = format!("{}:{number}", options.reads);

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT, wait_until};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::{Connection, encode};
@@ -19,7 +19,7 @@ const CLIENTS: usize = 12;
 const ENOUGH: u64 = 100;
 
 /// A fault that is applied to a node.
-type Fault = fn(&mut Node);
+type Fault = fn(&mut NodeProcess);
 
 /// Nodes return cached replies of hot keys while clients write these keys, and while the owner
 /// shuts down, is killed, and is paused. The history must stay linearizable.

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 
 use forebay_redis_tests::cluster::network::socket;
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -57,7 +57,7 @@ fn a_node_that_waits_for_others_shuts_down_on_sigterm() {
 fn a_node_of_another_cluster_is_refused() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let mut elsewhere = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
-    elsewhere.nodes.iter_mut().for_each(Node::kill);
+    elsewhere.nodes.iter_mut().for_each(NodeProcess::kill);
     let stranger = cluster.prepare_node();
     copy(&elsewhere.nodes[0].data(), &cluster.nodes[stranger].data());
     cluster.nodes[stranger].start();
@@ -118,7 +118,7 @@ fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
 fn a_full_disk_affects_only_its_own_node() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     let disk = SmallDisk::mount(&cluster.nodes[2].data());
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     cluster.assert_serves();
     disk.fill();
@@ -166,7 +166,7 @@ fn silent_peer_connections_are_closed() {
 
 // ---- helpers ------------------------------------------------------------------------------------
 
-fn assert_logs(node: &Node, words: &[&str]) {
+fn assert_logs(node: &NodeProcess, words: &[&str]) {
     let output = node.output();
     let missing: Vec<_> = words.iter().filter(|word| !contains(&output, word)).collect();
     assert!(missing.is_empty(), "{node} does not log {missing:?}:\n{output}");

@@ -1,7 +1,7 @@
 //! Nodes that discover each other by DNS, with a real DNS server that the tests change and stop.
 
 use forebay_redis_tests::cluster::dns::NameServer;
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 
@@ -16,7 +16,7 @@ fn a_cluster_forms_and_a_new_node_joins_by_dns_addresses() {
     let (mut cluster, mut dns) = prepare(3, NAME);
     (0..3).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
     dns.start();
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     cluster.assert_serves();
 
@@ -40,7 +40,7 @@ fn nodes_discover_each_other_by_srv_records_with_ports() {
     let unused_port = 9;
     dns.add_service(service, "node-0.test", unused_port);
     dns.start();
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     cluster.nodes[1].await_words(&[&format!("{}:{unused_port} does not answer", cluster.nodes[0].host())]);
     cluster.assert_serves();
@@ -52,7 +52,7 @@ fn during_a_dns_outage_only_new_nodes_wait() {
     let (mut cluster, mut dns) = prepare(3, NAME);
     (0..3).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
     dns.start();
-    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
 
     dns.stop();
@@ -65,7 +65,7 @@ fn during_a_dns_outage_only_new_nodes_wait() {
     let fourth = prepare_node(&mut cluster, &dns, NAME);
     cluster.nodes[fourth].start();
     await_unreadiness(&cluster.nodes[fourth], &["dns:forebay.test cannot be resolved"]);
-    cluster.nodes[..fourth].iter().for_each(Node::assert_serves);
+    cluster.nodes[..fourth].iter().for_each(NodeProcess::assert_serves);
 
     dns.start();
     cluster.await_settled();
@@ -128,11 +128,11 @@ fn prepare_node(cluster: &mut Cluster, dns: &NameServer, name: &str) -> usize {
     number
 }
 
-fn discover(node: &mut Node, dns: &NameServer, name: &str) {
+fn discover(node: &mut NodeProcess, dns: &NameServer, name: &str) {
     node.add_args(&["--discover", &format!("dns:{name}"), "--dns-server", &dns.socket().to_string()]);
 }
 
-fn await_unreadiness(node: &Node, words: &[&str]) {
+fn await_unreadiness(node: &NodeProcess, words: &[&str]) {
     let mut said = None;
     let says = eventually(TIMEOUT, || {
         said = node.unreadiness();

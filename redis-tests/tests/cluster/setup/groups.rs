@@ -5,7 +5,7 @@
 use std::fs;
 use std::thread;
 
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -165,9 +165,9 @@ fn invalid_groups_are_refused_with_the_reason() {
     cluster.forebay(1, &["groups", "apply", "--unchecked", &file]).expect("the SQL is not checked");
     await_version(&cluster, 2);
     database.start_again();
-    let fails = |node: &Node| matches!(node.connect().command("GET thing:8"), Reply::Error(text) if text.starts_with(b"ORIGINERR"));
+    let fails = |node: &NodeProcess| matches!(node.connect().command("GET thing:8"), Reply::Error(text) if text.starts_with(b"ORIGINERR"));
     assert!(eventually(TIMEOUT, || fails(&cluster.nodes[0])), "an invalid query returns no error");
-    assert!(cluster.nodes.iter().all(Node::is_ready), "a group with an invalid query makes a node unready");
+    assert!(cluster.nodes.iter().all(NodeProcess::is_ready), "a group with an invalid query makes a node unready");
 
     cluster.nodes[2].kill();
     cluster.nodes[1].kill();
@@ -226,7 +226,7 @@ fn write(cluster: &Cluster, text: &str) -> String {
 /// Waits until all nodes use this version of the groups.
 fn await_version(cluster: &Cluster, version: u64) {
     let line = format!("groups_version:{version}\r\n");
-    let uses = |node: &Node| {
+    let uses = |node: &NodeProcess| {
         let reply = node.connect().command("INFO forebay");
         reply.text().is_some_and(|text| String::from_utf8_lossy(text).contains(&line))
     };

@@ -1,7 +1,7 @@
 //! The `kafka` feed in a cluster. One node, the feed leader, reads the topic. When it dies, the
 //! next feed leader continues at the position that is stored in the cluster.
 
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::kafka::Kafka;
@@ -125,11 +125,11 @@ fn await_feed_leader(cluster: &Cluster) -> usize {
     feed_leader.expect("it was found")
 }
 
-fn is_feed_leader(node: &Node) -> bool {
+fn is_feed_leader(node: &NodeProcess) -> bool {
     node.connect().info("forebay", "feed_kafka").as_deref() == Some("following")
 }
 
-fn epoch(node: &Node) -> u64 {
+fn epoch(node: &NodeProcess) -> u64 {
     let printed = node.connect().command("CLUSTER INFO").words();
     let epoch = printed.lines().find_map(|line| line.strip_prefix("cluster_current_epoch:")?.trim().parse().ok());
     epoch.unwrap_or_else(|| panic!("no epoch in {printed}"))

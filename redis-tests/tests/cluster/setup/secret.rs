@@ -1,7 +1,7 @@
 //! Clusters with a secret, and clusters with only the clients' password.
 
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::process::eventually;
@@ -97,7 +97,7 @@ pub(crate) fn restart_under_load(cluster: &mut Cluster, steps: &[[&str; 3]]) {
 }
 
 /// Restarts a node with the present program.
-pub(crate) fn restart(node: &mut Node, secrets: [&str; 3]) {
+pub(crate) fn restart(node: &mut NodeProcess, secrets: [&str; 3]) {
     node.terminate();
     assert!(node.await_end().success());
     node.set_program(&forebay_binary());
@@ -105,13 +105,13 @@ pub(crate) fn restart(node: &mut Node, secrets: [&str; 3]) {
     node.restart();
 }
 
-fn set_secrets(node: &mut Node, [secret, other, required]: [&str; 3]) {
+fn set_secrets(node: &mut NodeProcess, [secret, other, required]: [&str; 3]) {
     node.set_env("FOREBAY_CLUSTER_SECRET", secret);
     node.set_env("FOREBAY_OTHER_CLUSTER_SECRET", other);
     node.set_env("FOREBAY_REQUIRE_CLUSTER_SECRET", required);
 }
 
-pub(crate) fn logged_in(node: &Node, password: &str) -> Connection {
+pub(crate) fn logged_in(node: &NodeProcess, password: &str) -> Connection {
     let mut client = node.connect();
     assert_eq!(client.command(&format!("AUTH {password}")), Reply::ok());
     client

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::network::socket;
-use forebay_redis_tests::cluster::node::{Node, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -104,7 +104,7 @@ fn one_shared_certificate_name_is_valid_for_every_host() {
     let keys: Vec<String> = (0..50).map(|n| format!("k:{n}")).collect();
     write(&cluster.nodes[0], &keys);
     read(&cluster.nodes[1], &keys);
-    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
 }
 
 /// The Raft port refuses connections without a certificate, too. `cluster status` always fails at
@@ -178,7 +178,7 @@ fn assert_serves_without(cluster: &mut Cluster, stranger: usize) {
     cluster.await_settled();
 }
 
-fn write(node: &Node, keys: &[String]) {
+fn write(node: &NodeProcess, keys: &[String]) {
     let mut connection = node.connect();
     for key in keys {
         assert_eq!(
@@ -189,7 +189,7 @@ fn write(node: &Node, keys: &[String]) {
     }
 }
 
-fn read(node: &Node, keys: &[String]) {
+fn read(node: &NodeProcess, keys: &[String]) {
     let mut connection = node.connect();
     for key in keys {
         let value = Reply::Bulk(format!("of-{key}").into_bytes());

@@ -5,7 +5,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -53,7 +53,7 @@ fn products(invalidated_by: &str, feed: &str) -> String {
     )
 }
 
-fn await_feeds(node: &Node) {
+fn await_feeds(node: &NodeProcess) {
     let mut client = node.connect();
     let follows =
         || ["feed_wal", "feed_notify"].iter().all(|feed| client.info("forebay", feed).as_deref() == Some("following"));
@@ -61,7 +61,7 @@ fn await_feeds(node: &Node) {
 }
 
 /// Changes a row of each table, and waits until the node serves the new values.
-fn assert_changes_arrive(node: &Node, database: &Database, text: &str) {
+fn assert_changes_arrive(node: &NodeProcess, database: &Database, text: &str) {
     let mut client = node.connect();
     client.command("MGET product:1 note:1");
     database.sql(&format!("UPDATE products SET name = '{text}' WHERE id = 1; UPDATE notes SET text = '{text}'"));

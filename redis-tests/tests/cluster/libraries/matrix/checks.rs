@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::node::Node;
+use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::Cluster;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -110,7 +110,7 @@ pub(super) fn reads_replicas(client: &Client<'_>, cluster: &Cluster, expected: R
         await_value(client, key, key)?;
     }
     let owner = cluster.owner_of(&keys[0]);
-    let hits = |node: &Node| number(node.info("stats", "keyspace_hits").as_deref());
+    let hits = |node: &NodeProcess| number(node.info("stats", "keyspace_hits").as_deref());
     let of_replicas = || cluster.others(owner).into_iter().map(|node| hits(&cluster.nodes[node])).sum::<u64>();
     let (owned, before) = (cluster.owned_of(owner, &keys), of_replicas());
     for key in owned.into_iter().map(|place| &keys[place]) {
@@ -153,7 +153,7 @@ fn await_value(client: &Client<'_>, key: &str, value: &str) -> Checked {
 
 /// How often all nodes together have run a command.
 fn calls(cluster: &Cluster, command: &str) -> u64 {
-    let of_node = |node: &Node| {
+    let of_node = |node: &NodeProcess| {
         let line = node.info("commandstats", &format!("cmdstat_{command}"));
         number(line.as_deref().and_then(|line| line.split(['=', ',']).nth(1)))
     };

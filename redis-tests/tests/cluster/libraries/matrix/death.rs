@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::balancer::Balancer;
-use forebay_redis_tests::cluster::node::{Node, TIMEOUT};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::Cluster;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;
@@ -50,7 +50,7 @@ struct Seen {
 pub(super) fn run_load_while_first_node_ends<'a>(
     drivers: &'a [Driver],
     cluster: &mut Cluster,
-    end: fn(&mut Node),
+    end: fn(&mut NodeProcess),
 ) -> Vec<(&'a Driver, Kind, Checked)> {
     let clients = drivers.iter().flat_map(|driver| [(driver, Kind::Plain), (driver, Kind::Cluster)]);
     let opened: Vec<_> = clients.map(|(driver, kind)| (driver, kind, Load::open(driver, kind, cluster))).collect();
@@ -73,7 +73,7 @@ pub(super) fn run_load_while_first_node_ends<'a>(
 }
 
 /// Ends a node by SIGTERM.
-pub(super) fn terminate(node: &mut Node) {
+pub(super) fn terminate(node: &mut NodeProcess) {
     node.terminate();
     assert!(node.await_end().success(), "{node} does not shut down cleanly");
 }
