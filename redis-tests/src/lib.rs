@@ -5,6 +5,7 @@
 //! - [`server`] starts and stops Forebay and redis-server; [`process`] is the process of a server;
 //! - [`cluster`] starts nodes as processes, injects faults, and checks what clients saw;
 //! - [`database`] is a private Postgres that counts the statements of Forebay;
+//! - [`products`] is a table and a group that many tests share;
 //! - [`kafka`] runs Kafka brokers; [`small_disk`] is a file system that a test can fill up;
 //! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
 //! - [`memory_cap`] makes the system kill a process that takes too much memory;
@@ -47,6 +48,7 @@ pub mod memory_cap;
 pub mod near_cache;
 pub mod probe;
 pub mod process;
+pub mod products;
 pub mod programs;
 pub mod reply;
 pub mod server;

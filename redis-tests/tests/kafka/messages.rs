@@ -8,6 +8,7 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, forebay_binary};
 
@@ -15,22 +16,16 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const TOPIC: &str = "changes";
 
-pub(crate) const SCHEMA: &str = "
-CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL);
-INSERT INTO products SELECT n, 'product ' || n FROM generate_series(1, 100) n;
+const OTHER_TABLES: &str = "
 CREATE TABLE prices (id int PRIMARY KEY, product_id int, price int);
 INSERT INTO prices SELECT n, n, n * 10 FROM generate_series(1, 100) n;
 ";
 
-pub(crate) const GROUPS: &str = r#"
-[[group]]
-name = "product"
-key = "product:{id}"
-load = "SELECT name FROM products WHERE id = $1"
-as = "string"
-invalidated_by = ["products(id)"]
-feed = "kafka"
+pub(crate) fn schema() -> String {
+    products::table(100) + OTHER_TABLES
+}
 
+const OTHER_GROUPS: &str = r#"
 [[group]]
 name = "price"
 key = "price:{product}"
@@ -39,6 +34,10 @@ as = "string"
 invalidated_by = ["prices(product_id)"]
 feed = "kafka"
 "#;
+
+pub(crate) fn groups() -> String {
+    products::invalidated_group("feed = 'kafka'") + OTHER_GROUPS
+}
 
 /// A broker, a database and a node that follows the topic.
 pub(crate) struct Shop {
@@ -171,7 +170,7 @@ fn messages_removed_by_the_broker_before_they_were_read_leave_no_stale_key() {
 
 #[test]
 fn wrong_kafka_settings_are_reported_by_check_and_at_run_time() {
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&schema());
     let mut kafka = Kafka::start(1);
     kafka.produce("there", "{}");
     let address = kafka.addresses().to_owned();
@@ -195,7 +194,7 @@ fn wrong_kafka_settings_are_reported_by_check_and_at_run_time() {
     let (is_right, said) = check(&database, &["--feed-brokers", &address, "--feed-topic", "there"]);
     assert!(is_right, "{said}");
 
-    let server = Forebay::with_database(&database, GROUPS, &["--feed-brokers", &address, "--feed-topic", "later"]);
+    let server = Forebay::with_database(&database, &groups(), &["--feed-brokers", &address, "--feed-topic", "later"]);
     await_fault(&mut server.connect(), "there is no topic `later`");
     kafka.produce("later", "{}");
     server.await_feed("kafka");
@@ -213,9 +212,9 @@ impl Shop {
 
     /// Starts a database, and a node with these arguments. Waits until the node follows the feed.
     pub(crate) fn following(kafka: Kafka, args: &[&str]) -> Shop {
-        let database = Database::start(SCHEMA);
+        let database = Database::start(&schema());
         // Values must not expire during an outage, so that only the feed can remove them.
-        let server = Forebay::with_database(&database, GROUPS, &[args, &["--feed-down-ttl", "1h"]].concat());
+        let server = Forebay::with_database(&database, &groups(), &[args, &["--feed-down-ttl", "1h"]].concat());
         server.await_feed("kafka");
         Shop { kafka, database, server }
     }
@@ -265,7 +264,7 @@ pub(crate) fn await_fault(client: &mut Connection, text: &str) {
 pub(crate) fn check(database: &Database, args: &[&str]) -> (bool, String) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("groups.toml");
-    std::fs::write(&file, GROUPS).expect("a file");
+    std::fs::write(&file, groups()).expect("a file");
     let mut command = Command::new(forebay_binary());
     command.args(["check", "--origin", &database.url(), "--groups"]).arg(&file).args(args);
     let output = command.output().expect("forebay runs");

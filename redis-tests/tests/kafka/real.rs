@@ -12,7 +12,7 @@ use forebay_redis_tests::programs::{installed, run_script, script_path};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::kafka::messages::{GROUPS, SCHEMA, Shop, TIMEOUT, TOPIC, await_fault, check};
+use crate::kafka::messages::{Shop, TIMEOUT, TOPIC, await_fault, check, groups, schema};
 
 /// The user `ann` has a password and tokens. Only the client without a login has all rights.
 const SASL: &str = r#"
@@ -135,7 +135,7 @@ fn offsets_that_are_written_again_after_an_unclean_election_are_a_gap() {
 #[ignore = "needs Java: run it by make test-databases"]
 fn a_missing_login_or_right_is_reported_with_its_remedy() {
     let (brokers, address) = with_sasl();
-    let (database, mut kafka) = (Database::start(SCHEMA), brokers.client());
+    let (database, mut kafka) = (Database::start(&schema()), brokers.client());
     create(&mut kafka, TOPIC, "[[1]]", "");
     let login = |password, mechanism| vec!["--feed-user", "ann", "--feed-password", password, "--feed-sasl", mechanism];
     let is_refused = |address: &str, more: &[&str], problem: &str, hint: &str| {
@@ -156,7 +156,7 @@ fn a_missing_login_or_right_is_reported_with_its_remedy() {
     allow(&mut kafka, "DESCRIBE");
 
     let args = [&["--feed-brokers", &address, "--feed-topic", TOPIC], &right[..]].concat();
-    let server = Forebay::with_database(&database, GROUPS, &args);
+    let server = Forebay::with_database(&database, &groups(), &args);
     let mut client = server.connect();
     await_fault(&mut client, "partition 0 of `changes`: this user may not read");
     is_refused(&address, &right, "partition 0 of `changes`: this user may not read", "--operation Read");

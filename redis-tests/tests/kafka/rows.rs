@@ -5,7 +5,7 @@ use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
-use crate::kafka::messages::{GROUPS, SCHEMA, Shop, TOPIC, check};
+use crate::kafka::messages::{Shop, TOPIC, check, groups, schema};
 
 const PARTITIONED: &str = "
 CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL) PARTITION BY RANGE (id);
@@ -26,7 +26,7 @@ fn old_rows_from_before_replica_identity_full_leave_no_stale_key() {
     let mut old_xids = [(); 3].map(|()| shop.database.sql("SELECT pg_current_xact_id()")).into_iter();
     shop.database.sql("ALTER TABLE prices REPLICA IDENTITY FULL");
     // New groups make the feed look up the tables at once.
-    shop.server.apply_groups(&GROUPS.replace("SELECT name", "SELECT  name"));
+    shop.server.apply_groups(&groups().replace("SELECT name", "SELECT  name"));
     client.await_figure("feed_kafka_gaps", 2);
     client.await_reply("GET price:1", &Reply::NilBulk);
 
@@ -67,7 +67,7 @@ fn a_tombstone_invalidates_every_key_unless_it_follows_a_delete() {
 
 #[test]
 fn check_names_foreign_formats_and_columns_that_old_rows_lack() {
-    let (database, mut kafka) = (Database::start(SCHEMA), Kafka::start(1));
+    let (database, mut kafka) = (Database::start(&schema()), Kafka::start(1));
     let formats = [
         ("avro", "\0\0\0\0a", "schema registry", "value.converter="),
         ("flat", r#"{"id": 7, "name": "x"}"#, "without an envelope", "ExtractNewRecordState"),
@@ -104,7 +104,7 @@ fn changes_of_a_partition_count_for_its_table_and_check_recommends_the_root() {
     let (is_right, said) = check(&database, &args);
     assert!(is_right && !said.contains("partitioned") && !said.contains("REPLICA IDENTITY"), "{said}");
 
-    let server = Forebay::with_database(&database, GROUPS, &args);
+    let server = Forebay::with_database(&database, &groups(), &args);
     server.await_feed("kafka");
     let mut client = server.connect();
     for name in ["new", "newer"] {
@@ -125,7 +125,7 @@ fn a_locked_partition_does_not_stall_the_lookup_of_tables() {
         (Database::start_with(PARTITIONED, &[("max_prepared_transactions", "1")]), Kafka::start(1));
     kafka.produce(TOPIC, r#"{"table": "products", "op": "truncate"}"#);
     let server =
-        Forebay::with_database(&database, GROUPS, &["--feed-brokers", kafka.addresses(), "--feed-topic", TOPIC]);
+        Forebay::with_database(&database, &groups(), &["--feed-brokers", kafka.addresses(), "--feed-topic", TOPIC]);
     server.await_feed("kafka");
     let mut client = server.connect();
     database.sql("BEGIN; LOCK TABLE products_low; PREPARE TRANSACTION 'migration'");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::{eventually, free_ports};
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, forebay_binary};
 
@@ -29,10 +30,7 @@ pub(crate) struct Checked {
 
 /// A group that reads products and is invalidated by these tables.
 fn groups(invalidated_by: &str, feed: &str) -> String {
-    format!(
-        "[[group]]\nname = 'product'\nkey = 'product:{{id}}'\nload = 'SELECT name FROM products WHERE id = $1'\nas = 'string'\n\
-         invalidated_by = [{invalidated_by}]\nfeed = '{feed}'\n"
-    )
+    products::group(&format!("invalidated_by = [{invalidated_by}]\nfeed = '{feed}'"))
 }
 
 pub(crate) fn check(url: &str, groups: &str) -> Checked {
@@ -193,12 +191,7 @@ fn take_all_slots(database: &Database) {
 #[test]
 fn check_reports_an_invalid_load_many_query() {
     let database = Database::start(TABLES);
-    let file = |many: &str| {
-        format!(
-            "[[group]]\nname = 'product'\nkey = 'product:{{id}}'\nload = 'SELECT name FROM products WHERE id = $1'\n\
-             load_many = '{many}'\nas = 'string'\n"
-        )
-    };
+    let file = |many: &str| products::group(&format!("load_many = '{many}'"));
     for (many, problem, hint) in [
         (
             "SELECT name FROM products WHERE id = ANY($1)",

@@ -21,6 +21,7 @@ use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
+use forebay_redis_tests::products;
 use forebay_redis_tests::server::forebay_binary;
 
 use self::checks::{Readers, both_kinds, caches, loads, parses_info, reads_replicas, serves, transacts};
@@ -111,7 +112,7 @@ impl Matrix {
             return;
         }
         let database = Database::start(checks::SCHEMA);
-        let cluster = start(ClusterOptions::default().in_front_of(&database.url(), checks::GROUPS));
+        let cluster = start(ClusterOptions::default().in_front_of(&database.url(), &products::invalidated_group("")));
         let at = |kind| urls("redis://", seeds(&cluster, kind));
         for (scenario, kind, urls) in [
             ("plain", Kind::Plain, at(Kind::Plain)),

@@ -6,28 +6,14 @@ use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 
 const TOPIC: &str = "changes";
 
-const SCHEMA: &str = "
-CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL);
-INSERT INTO products SELECT n, 'product ' || n FROM generate_series(1, 100) n;
-";
-
-const GROUPS: &str = r#"
-[[group]]
-name = "product"
-key = "product:{id}"
-load = "SELECT name FROM products WHERE id = $1"
-as = "string"
-invalidated_by = ["products(id)"]
-feed = "kafka"
-"#;
-
 #[test]
 fn the_next_feed_leader_continues_at_the_stored_position() {
-    let (database, mut kafka) = (Database::start(SCHEMA), Kafka::start(3));
+    let (database, mut kafka) = (Database::start(&products::table(100)), Kafka::start(3));
     // No group uses this table. So if a feed leader starts at this message instead of the stored
     // position, it counts the message as unmapped.
     kafka.produce(TOPIC, r#"{"table": "orders", "op": "insert", "after": {"id": 1}}"#);
@@ -74,7 +60,7 @@ fn the_next_feed_leader_continues_at_the_stored_position() {
 #[test]
 #[ignore = "takes minutes: run it by make show-cluster"]
 fn a_restarted_node_continues_the_feed_at_its_stored_position() {
-    let (database, mut kafka) = (Database::start(SCHEMA), Kafka::start(1));
+    let (database, mut kafka) = (Database::start(&products::table(100)), Kafka::start(1));
     // If the node starts at this message instead of the stored position, it counts the message as
     // unreadable.
     kafka.produce(TOPIC, "{}");
@@ -101,7 +87,8 @@ fn a_restarted_node_continues_the_feed_at_its_stored_position() {
 }
 
 fn start(database: &Database, kafka: &Kafka, nodes: usize) -> Cluster {
-    let mut options = ClusterOptions { nodes, ..ClusterOptions::default() }.in_front_of(&database.url(), GROUPS);
+    let groups = products::invalidated_group("feed = 'kafka'");
+    let mut options = ClusterOptions { nodes, ..ClusterOptions::default() }.in_front_of(&database.url(), &groups);
     options.args.extend(["--feed-brokers", kafka.addresses(), "--feed-topic", TOPIC].map(str::to_owned));
     Cluster::start(options)
 }

@@ -8,6 +8,7 @@ use forebay_redis_tests::connection::{Connection, Protocol};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::near_cache::NearCache;
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::products;
 use forebay_redis_tests::programs::run_script;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, Target};
@@ -18,19 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 const CHANNEL: &str = "__redis__:invalidate";
 
-const SCHEMA: &str = "
-CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL);
-INSERT INTO products SELECT n, 'product ' || n FROM generate_series(1, 500) n;
-";
-
-const GROUPS: &str = r#"
-[[group]]
-name = "product"
-key = "product:{id}"
-load = "SELECT name FROM products WHERE id = $1"
-as = "string"
-invalidated_by = ["products(id)"]
-
+const OTHER_GROUPS: &str = r#"
 [[group]]
 name = "uncached"
 key = "uncached:{id}"
@@ -39,6 +28,10 @@ as = "string"
 absent_ttl = "0s"
 invalidated_by = ["products(id)"]
 "#;
+
+fn groups() -> String {
+    products::invalidated_group("") + OTHER_GROUPS
+}
 
 // ---- redirection --------------------------------------------------------------------------------
 
@@ -218,7 +211,7 @@ fn no_client_cache_stays_stale() {
 
 #[test]
 fn a_database_commit_invalidates_client_caches() {
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&products::table(500));
     let server = in_front_of(&database);
     let mut cache = NearCache::on(server.connect(), "");
     for id in 1..=100 {
@@ -245,7 +238,7 @@ fn a_database_commit_invalidates_client_caches() {
 /// it invalidates the client's copy at once.
 #[test]
 fn a_value_that_the_server_does_not_store_is_invalidated_at_once() {
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&products::table(500));
     let server = in_front_of(&database);
     let mut cache = NearCache::on(server.connect(), "");
     assert_eq!(cache.get("uncached:1000"), Reply::Null);
@@ -258,7 +251,7 @@ fn a_value_that_the_server_does_not_store_is_invalidated_at_once() {
 #[test]
 fn the_client_cache_of_redis_py_follows_the_database() {
     const CHANGES: usize = 300;
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&products::table(500));
     let server = in_front_of(&database);
     let address = server.address();
     database.sql("UPDATE products SET name = 'begin' WHERE id = 7");
@@ -289,7 +282,7 @@ fn the_client_cache_of_redis_py_follows_the_database() {
 // ---- helpers ------------------------------------------------------------------------------------
 
 fn in_front_of(database: &Database) -> Forebay {
-    let server = Forebay::with_database(database, GROUPS, &[]);
+    let server = Forebay::with_database(database, &groups(), &[]);
     server.await_feed("wal");
     // The start of the feed invalidates all groups. That is over when a later change is confirmed.
     database.sql("UPDATE products SET name = 'last' WHERE id = 500");

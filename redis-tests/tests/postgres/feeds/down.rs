@@ -7,6 +7,7 @@ use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 
@@ -20,9 +21,6 @@ GRANT SELECT ON products TO app;
 CREATE PUBLICATION forebay FOR TABLE products;
 ";
 
-const GROUPS: &str = "[[group]]\nname = 'product'\nkey = 'product:{id}'\nas = 'string'\n\
-                      load = 'SELECT name FROM products WHERE id = $1'\ninvalidated_by = ['products(id)']";
-
 const VALUES: &str = "SELECT 'product:' || n, name FROM generate_series(1, 21) n LEFT JOIN products ON id = n";
 
 const SHORT: [&str; 2] = ["--feed-down-ttl", "1s"];
@@ -30,7 +28,7 @@ const SHORT: [&str; 2] = ["--feed-down-ttl", "1s"];
 #[test]
 fn a_node_whose_feed_cannot_start_limits_lifetimes_and_says_why() {
     let mut database = Database::start_with(SCHEMA, &[("wal_level", "replica")]);
-    let mut server = Forebay::with_database(&database, GROUPS, &SHORT);
+    let mut server = Forebay::with_database(&database, &products::invalidated_group(""), &SHORT);
     let mut client = server.connect();
     for name in ["one", "two"] {
         database.sql(&format!("UPDATE products SET name = '{name}'"));
@@ -57,7 +55,7 @@ fn a_node_whose_feed_cannot_start_limits_lifetimes_and_says_why() {
 #[test]
 fn feed_required_refuses_to_start_without_the_feed() {
     let start = |database: &Database| {
-        let mut options = ForebayOptions::in_front_of(&database.url(), GROUPS);
+        let mut options = ForebayOptions::in_front_of(&database.url(), &products::invalidated_group(""));
         options.args.push("--feed-required".to_owned());
         Forebay::start(options).map_err(|error| error.to_string())
     };
@@ -70,7 +68,7 @@ fn feed_required_refuses_to_start_without_the_feed() {
 #[test]
 fn entries_keep_their_lifetime_while_the_database_is_down() {
     let mut database = Database::start(SCHEMA);
-    let server = Forebay::with_database(&database, GROUPS, &SHORT);
+    let server = Forebay::with_database(&database, &products::invalidated_group(""), &SHORT);
     server.await_feed("wal");
     database.await_confirmation();
     let mut client = server.connect();
@@ -88,7 +86,8 @@ fn entries_keep_their_lifetime_while_the_database_is_down() {
 #[test]
 fn lifetimes_are_limited_while_the_database_refuses_logins() {
     let database = Database::start(SCHEMA);
-    let mut options = ForebayOptions::in_front_of(&database.url().replace("postgres@", "app@"), GROUPS);
+    let mut options =
+        ForebayOptions::in_front_of(&database.url().replace("postgres@", "app@"), &products::invalidated_group(""));
     options.args.extend(SHORT.map(str::to_owned));
     let server = Forebay::start(options).expect("the node starts");
     server.await_feed("wal");
@@ -105,7 +104,9 @@ fn lifetimes_are_limited_while_the_database_refuses_logins() {
 fn each_node_limits_lifetimes_while_the_feed_is_stopped() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 2, ..ClusterOptions::with("--copies 1 --feed-down-ttl 1s") };
-    let cluster = Cluster::start(options.in_front_of(&database.url().replace("postgres@", "app@"), GROUPS));
+    let cluster = Cluster::start(
+        options.in_front_of(&database.url().replace("postgres@", "app@"), &products::invalidated_group("")),
+    );
     cluster.await_feed("wal");
     let mut clients: Vec<_> = cluster.running().map(|node| node.connect()).collect();
     database.await_same_values(&mut clients[0], VALUES);

@@ -9,6 +9,7 @@ use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
 
@@ -28,14 +29,7 @@ SELECT (SELECT count(*) FROM pg_replication_slots), (SELECT count(*) FROM pg_pub
     (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'forebay%')";
 
 /// Two groups, because two kinds of feeds create objects: `wal`, the default, and `notify`.
-const GROUPS: &str = r#"
-[[group]]
-name = "product"
-key = "product:{id}"
-load = "SELECT name FROM products WHERE id = $1"
-as = "string"
-invalidated_by = ["products(id)"]
-
+const OTHER_GROUPS: &str = r#"
 [[group]]
 name = "note"
 key = "note:{id}"
@@ -45,12 +39,13 @@ invalidated_by = ["notes(id)"]
 feed = "notify"
 "#;
 
+fn groups() -> String {
+    products::invalidated_group("") + OTHER_GROUPS
+}
+
 /// A groups file with the group `product`, which has the given `invalidated_by` and `feed`.
-fn products(invalidated_by: &str, feed: &str) -> String {
-    format!(
-        "[[group]]\nname = 'product'\nkey = 'product:{{id}}'\nload = 'SELECT name FROM products WHERE id = $1'\n\
-         as = 'string'\ninvalidated_by = ['{invalidated_by}']\nfeed = '{feed}'\n"
-    )
+fn product_group(invalidated_by: &str, feed: &str) -> String {
+    products::group(&format!("invalidated_by = ['{invalidated_by}']\nfeed = '{feed}'"))
 }
 
 fn await_feeds(node: &NodeProcess) {
@@ -72,7 +67,7 @@ fn assert_changes_arrive(node: &NodeProcess, database: &Database, text: &str) {
 #[test]
 fn a_clean_shutdown_of_the_only_node_removes_its_objects() {
     let database = Database::start(SCHEMA);
-    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), GROUPS);
+    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), &groups());
     let mut cluster = Cluster::prepare(options);
     let node = &mut cluster.nodes[0];
     for round in ["one", "two"] {
@@ -90,7 +85,7 @@ fn a_clean_shutdown_of_the_only_node_removes_its_objects() {
 #[test]
 fn the_next_start_takes_over_the_objects_of_a_killed_node() {
     let database = Database::start(SCHEMA);
-    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), GROUPS);
+    let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), &groups());
     let mut cluster = Cluster::prepare(options);
     let node = &mut cluster.nodes[0];
     node.restart();
@@ -119,7 +114,7 @@ fn feed_remove_takes_away_the_objects_of_a_killed_node() {
             Command::new(forebay_binary()).args(["feed", action, "--origin", url]).output().expect("forebay runs");
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
     };
-    let server = Forebay::with_database(&database, GROUPS, &[]);
+    let server = Forebay::with_database(&database, &groups(), &[]);
     ["wal", "notify"].into_iter().for_each(|feed| server.await_feed(feed));
     database.sql("SELECT pg_create_logical_replication_slot('other_0000beef', 'pgoutput')");
     let (is_done, said) = feed("remove", &database.url());
@@ -158,7 +153,7 @@ fn a_slot_that_cannot_be_dropped_is_reported() {
 #[test]
 fn objects_stay_while_another_node_uses_them() {
     let database = Database::start(SCHEMA);
-    let groups = products("products(id)", "notify");
+    let groups = product_group("products(id)", "notify");
     let [mut first, mut second] =
         [Forebay::with_database(&database, &groups, &[]), Forebay::with_database(&database, &groups, &[])];
     first.await_feed("notify");
@@ -178,7 +173,7 @@ fn objects_stay_while_another_node_uses_them() {
 #[test]
 fn a_write_succeeds_after_a_followed_column_was_renamed() {
     let database = Database::start(SCHEMA);
-    let server = Forebay::with_database(&database, &products("products(code)", "notify"), &[]);
+    let server = Forebay::with_database(&database, &product_group("products(code)", "notify"), &[]);
     server.await_feed("notify");
     let mut client = server.connect();
     assert_eq!(client.command("GET product:1"), Reply::bulk("product 1"));
@@ -193,7 +188,7 @@ fn a_change_of_an_unlisted_column_invalidates_nothing() {
     for feed in ["wal", "notify"] {
         let database = Database::start(SCHEMA);
         database.sql("ALTER TABLE products REPLICA IDENTITY FULL");
-        let server = Forebay::with_database(&database, &products("products(id; name)", feed), &[]);
+        let server = Forebay::with_database(&database, &product_group("products(id; name)", feed), &[]);
         server.await_feed(feed);
         let mut client = server.connect();
         let is_cached = || {

@@ -10,6 +10,7 @@ use forebay_redis_tests::cluster::node::wait_until;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 use forebay_redis_tests::sizes;
@@ -18,9 +19,7 @@ use forebay_redis_tests::stop_on_drop::StopOnDrop;
 /// Time limit for a condition.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const SCHEMA: &str = "
-CREATE TABLE products (id int PRIMARY KEY, name text NOT NULL);
-INSERT INTO products SELECT n, 'product ' || n FROM generate_series(1, 500) n;
+const OTHER_TABLES: &str = "
 CREATE TABLE prices (id int PRIMARY KEY, product_id int, price int);
 ALTER TABLE prices REPLICA IDENTITY FULL;
 INSERT INTO prices SELECT n, n, n * 10 FROM generate_series(1, 100) n;
@@ -28,14 +27,11 @@ CREATE TABLE scores (player text PRIMARY KEY, points int);
 INSERT INTO scores VALUES ('ann', 3), ('bob', 2);
 ";
 
-const GROUPS: &str = r#"
-[[group]]
-name = "product"
-key = "product:{id}"
-load = "SELECT name FROM products WHERE id = $1"
-as = "string"
-invalidated_by = ["products(id)"]
+fn schema() -> String {
+    products::table(500) + OTHER_TABLES
+}
 
+const OTHER_GROUPS: &str = r#"
 [[group]]
 name = "offer"
 key = "offer:{id}"
@@ -58,10 +54,14 @@ as = "string"
 invalidated_by = ["products(id)"]
 "#;
 
+fn groups() -> String {
+    products::invalidated_group("") + OTHER_GROUPS
+}
+
 #[test]
 fn a_change_invalidates_only_the_keys_of_its_rows() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     for id in 1..=20 {
         assert_eq!(client.command(&format!("GET product:{id}")), Reply::bulk(&format!("product {id}")));
@@ -110,8 +110,8 @@ fn a_change_invalidates_only_the_keys_of_its_rows() {
 
 #[test]
 fn a_change_of_a_table_listed_without_columns_invalidates_the_whole_group() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     assert_eq!(client.command("GET board:0"), Reply::bulk("ann"));
     assert_eq!(client.command("GET board:1"), Reply::bulk("bob"));
@@ -129,7 +129,7 @@ fn a_change_of_a_table_listed_without_columns_invalidates_the_whole_group() {
 /// value. The result would be stored, and would stay if no further change of the row followed.
 #[test]
 fn a_write_does_not_build_on_an_outdated_value() {
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&schema());
     let slow = r#"
 [[group]]
 name = "price"
@@ -138,7 +138,7 @@ load = "SELECT price FROM prices WHERE id = $1 AND (SELECT pg_sleep(0.3)) IS NOT
 as = "string"
 invalidated_by = ["prices(id)"]
 "#;
-    let server = start(&database, &format!("{GROUPS}{slow}"), &[]);
+    let server = start(&database, &(groups() + slow), &[]);
     let mut client = server.connect();
     let changes = "DO $$ BEGIN FOR i IN 1..12 LOOP \
                    UPDATE prices SET price = price + 100 WHERE id = 1; COMMIT; PERFORM pg_sleep(0.08); \
@@ -158,8 +158,8 @@ invalidated_by = ["prices(id)"]
 
 #[test]
 fn the_notify_feed_invalidates_changed_rows() {
-    let database = Database::start(SCHEMA);
-    let groups = GROUPS
+    let database = Database::start(&schema());
+    let groups = groups()
         .replace("as = \"string\"", "as = \"string\"\nfeed = \"notify\"")
         .replace("as = \"hash\"", "as = \"hash\"\nfeed = \"notify\"");
     let server = start(&database, &groups, &[]);
@@ -181,8 +181,8 @@ fn the_notify_feed_invalidates_changed_rows() {
 /// The load reads the row before the change, and returns after the feed has reported the change.
 #[test]
 fn a_load_under_way_does_not_hide_a_change() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut waiting = server.connect();
     let waiter = thread::spawn(move || waiting.command("GET slow:7"));
     database.await_asleep("pg_sleep");
@@ -209,7 +209,7 @@ load_many = "SELECT id, name FROM products WHERE id = ANY($1) AND (SELECT pg_sle
 as = "string"
 invalidated_by = ["products(id)"]
 "#;
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&schema());
     // With the default timeout, the search for slow keys would begin, and could read the new rows.
     let server = start(&database, groups, &["--origin-load-timeout", "30s"]);
     let mut waiting = server.connect();
@@ -226,8 +226,8 @@ invalidated_by = ["products(id)"]
 /// ignore invalidations.
 #[test]
 fn the_freshness_meter_distinguishes_fresh_and_stale_values() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &["--freshness-samples", "100"]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &["--freshness-samples", "100"]);
     let mut client = server.connect();
     let mut rounds = 0;
     let mut change_and_read = |client: &mut Connection| {
@@ -273,8 +273,8 @@ fn the_freshness_meter_distinguishes_fresh_and_stale_values() {
 /// change.
 #[test]
 fn the_freshness_meter_finds_a_value_that_a_late_load_stored() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &["--freshness-samples", "100"]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &["--freshness-samples", "100"]);
     let mut client = server.connect();
     client.command("DEBUG GUARD changes 0");
     let mut waiting = server.connect();
@@ -297,8 +297,8 @@ fn the_freshness_meter_finds_a_value_that_a_late_load_stored() {
 /// invalidate the group again as soon as the commit is visible.
 #[test]
 fn a_commit_that_is_reported_before_it_is_visible_invalidates_twice() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     assert_eq!(client.command("GET board:0"), Reply::bulk("ann"));
     let dropped = client.figure("forebay", "groups_dropped_entries");
@@ -349,9 +349,8 @@ key = "held:{id}"
 load = "SELECT name FROM products WHERE id = $1 AND (SELECT pg_advisory_lock_shared(1)) IS NOT NULL"
 as = "string"
 "#;
-    let database = Database::start(SCHEMA);
-    let server =
-        start(&database, &format!("{GROUPS}{held}"), &["--origin-pool-size", "1", "--origin-load-timeout", "60s"]);
+    let database = Database::start(&schema());
+    let server = start(&database, &(groups() + held), &["--origin-pool-size", "1", "--origin-load-timeout", "60s"]);
     let mut client = server.connect();
     let mut holder = Psql::open(&database.url());
     holder.run("SELECT pg_advisory_lock(1)").expect("the database answers");
@@ -391,8 +390,8 @@ load = "SELECT player, points FROM scores WHERE player = $1"
 as = "hash"
 invalidated_by = ["scores"]
 "#;
-    let database = Database::start(SCHEMA);
-    let server = start(&database, &format!("{GROUPS}{team}"), &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &(groups() + team), &[]);
     let mut client = server.connect();
     client.command("SET other mine");
     client.command("SET product:1 mine");
@@ -415,8 +414,8 @@ invalidated_by = ["scores"]
 
 #[test]
 fn client_pause_does_not_delay_invalidations() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     assert_eq!(client.command("GET product:7"), Reply::bulk("product 7"));
     assert_eq!(client.command("CLIENT PAUSE 600000 WRITE"), Reply::ok());
@@ -429,11 +428,11 @@ fn client_pause_does_not_delay_invalidations() {
 /// may be missing for the new names, as after a gap in the feed.
 #[test]
 fn a_new_key_pattern_of_a_group_counts_as_a_gap() {
-    let database = Database::start(SCHEMA);
-    let mut server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let mut server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     let gaps = client.figure("forebay", "feed_wal_gaps");
-    server.apply_groups(&GROUPS.replace("product:{id}", "item:{id}"));
+    server.apply_groups(&groups().replace("product:{id}", "item:{id}"));
     assert!(eventually(TIMEOUT, || client.figure("forebay", "feed_wal_gaps") > gaps), "no gap was counted");
     assert_eq!(client.command("GET item:7"), Reply::bulk("product 7"));
     database.sql("UPDATE products SET name = 'new 7' WHERE id = 7");
@@ -442,9 +441,9 @@ fn a_new_key_pattern_of_a_group_counts_as_a_gap() {
 
 #[test]
 fn a_lagging_replica_does_not_hide_changes() {
-    let database = Database::start(SCHEMA);
+    let database = Database::start(&schema());
     let standby = database.standby();
-    let server = start(&database, GROUPS, &["--origin-replica", &standby.url()]);
+    let server = start(&database, &groups(), &["--origin-replica", &standby.url()]);
     let mut client = server.connect();
     assert_eq!(client.command("GET product:7"), Reply::bulk("product 7"));
     standby.sql("SELECT pg_wal_replay_pause()");
@@ -466,8 +465,8 @@ fn a_lagging_replica_does_not_hide_changes() {
 /// loaded again.
 #[test]
 fn a_dropped_replication_slot_invalidates_all_loaded_keys() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     for id in 1..=20 {
         assert_eq!(client.command(&format!("GET product:{id}")), Reply::bulk(&format!("product {id}")));
@@ -487,8 +486,8 @@ fn a_dropped_replication_slot_invalidates_all_loaded_keys() {
 /// it has connected again.
 #[test]
 fn no_change_is_missed_when_the_database_restarts() {
-    let mut database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let mut database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     assert_eq!(client.command("GET product:1"), Reply::bulk("product 1"));
     assert_eq!(client.command("GET product:2"), Reply::bulk("product 2"));
@@ -506,8 +505,8 @@ fn no_change_is_missed_when_the_database_restarts() {
 
 #[test]
 fn clients_cannot_send_internal_commands() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     for line in ["FOREBAY.CHANGED - - product:1", "FOREBAY.REACHED 1", "FOREBAY.PENDING product:1 x"] {
         let reply = client.command(line).to_string();
@@ -521,8 +520,8 @@ fn clients_cannot_send_internal_commands() {
 /// changes, and for 250 changes a second while clients read.
 #[test]
 fn invalidation_delays_are_printed() {
-    let database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &[]);
+    let database = Database::start(&schema());
+    let server = start(&database, &groups(), &[]);
     let mut client = server.connect();
     for id in 1..=100 {
         client.command(&format!("GET product:{id}"));
@@ -537,7 +536,7 @@ fn invalidation_delays_are_printed() {
         client.await_reply(&format!("GET product:{id}"), &Reply::bulk(&format!("round {round}")));
     }
     println!("one at a time: {}", delays(&mut client));
-    let loaded = start(&database, GROUPS, &["--feed-name", "loaded"]);
+    let loaded = start(&database, &groups(), &["--feed-name", "loaded"]);
     let mut client = loaded.connect();
     let ends = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -570,8 +569,8 @@ fn invalidation_delays_are_printed() {
 /// When the database is back, the node opens only a few connections to it.
 #[test]
 fn cached_keys_are_served_during_a_database_outage() {
-    let mut database = Database::start(SCHEMA);
-    let server = start(&database, GROUPS, &["--origin-pool-size", "4"]);
+    let mut database = Database::start(&schema());
+    let server = start(&database, &groups(), &["--origin-pool-size", "4"]);
     let mut client = server.connect();
     for id in 1..=100 {
         client.command(&format!("GET product:{id}"));

@@ -2,6 +2,7 @@
 //! `refresh = "on_change"`.
 
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
@@ -16,10 +17,7 @@ INSERT INTO products SELECT i, 'first', i FROM generate_series(1, 1000) i;
 pub(crate) const PRELOAD: &str = "preload = 'SELECT id FROM products ORDER BY sales DESC LIMIT 300'";
 
 pub(crate) fn group(more: &str) -> String {
-    format!(
-        "[[group]]\nname = 'product'\nkey = 'product:{{id}}'\nload = 'SELECT name FROM products WHERE id = $1'\n\
-         as = 'string'\ninvalidated_by = 'auto'\n{more}\n"
-    )
+    products::group(&format!("invalidated_by = 'auto'\n{more}"))
 }
 
 #[test]

@@ -13,15 +13,6 @@ use super::driver::{Checked, Client, Fault, Kind};
 
 pub(super) const SCHEMA: &str = "CREATE TABLE products (id bigint PRIMARY KEY, name text)";
 
-pub(super) const GROUPS: &str = r#"
-    [[group]]
-    name = "product"
-    key = "product:{id}"
-    load = "SELECT name FROM products WHERE id = $1"
-    as = "string"
-    invalidated_by = ["products(id)"]
-"#;
-
 /// Enough keys to reach each of three nodes several times.
 const KEYS: usize = 60;
 
