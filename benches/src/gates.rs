@@ -39,25 +39,21 @@ fn forebay(groups: Groups) -> Kind {
     Kind::Forebay { binary: forebay_binary(), threads: 1, groups }
 }
 
-/// The cost of each workload, or `None` if valgrind is missing.
-fn costs<const N: usize>(groups: Groups, workloads: [Workload; N]) -> Option<[Cost; N]> {
-    if std::process::Command::new("valgrind").arg("--version").output().is_err() {
-        eprintln!("NOT TESTED: valgrind is missing; redis-tests/scripts/setup installs it");
-        return None;
-    }
+/// The cost of each workload.
+fn costs<const N: usize>(groups: Groups, workloads: [Workload; N]) -> [Cost; N] {
+    let has_valgrind = std::process::Command::new("valgrind").arg("--version").output().is_ok();
+    assert!(has_valgrind, "valgrind is missing: run make setup");
     let mut counter = Counter::start(&forebay(groups)).unwrap_or_else(|failure| panic!("{failure}"));
-    Some(workloads.map(|workload| {
+    workloads.map(|workload| {
         let cost = counter.cost(&setup(workload)).unwrap_or_else(|failure| panic!("{failure}"));
         println!("{workload}, {groups:?}: {cost:?}");
         cost
-    }))
+    })
 }
 
 #[test]
 fn requests_stay_within_their_budget_and_a_hit_allocates_nothing() {
-    let Some([get, set]) = costs(Groups::None, [Workload::Get, Workload::Set]) else {
-        return;
-    };
+    let [get, set] = costs(Groups::None, [Workload::Get, Workload::Set]);
     assert!(get.allocations < ALLOCATIONS, "a hit makes {} allocations", get.allocations);
     for (cost, budget) in [(get, GET_INSTRUCTIONS), (set, SET_INSTRUCTIONS)] {
         assert!(cost.instructions <= budget, "{} instructions are more than {budget}", cost.instructions);
@@ -67,10 +63,7 @@ fn requests_stay_within_their_budget_and_a_hit_allocates_nothing() {
 #[test]
 fn groups_add_almost_nothing_to_a_hit() {
     const WORKLOADS: [Workload; 3] = [Workload::Get, Workload::Incr, Workload::Hset];
-    let counted = [Groups::None, Groups::Matching].map(|groups| costs(groups, WORKLOADS));
-    let [Some(plain), Some(grouped)] = counted else {
-        return;
-    };
+    let [plain, grouped] = [Groups::None, Groups::Matching].map(|groups| costs(groups, WORKLOADS));
     for ((workload, plain), grouped) in WORKLOADS.into_iter().zip(plain).zip(grouped) {
         let ratio = grouped.instructions / plain.instructions;
         println!("{workload}: {ratio:.3} times the cost without groups");

@@ -73,9 +73,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
-    if old_release() >= LATEST_FORMATS {
-        return println!("the earlier release has the same formats, so there is no upgrade to finish");
-    }
+    assert!(old_release() < LATEST_FORMATS, "the test needs a release before 0.5: make test-upgrade skips it");
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].set_program(&old_forebay_binary());
@@ -166,9 +164,7 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
-    if old_release() < FIRST_WITH_PLACEMENTS {
-        return println!("skipped: the test is for release 0.4");
-    }
+    assert!(old_release() >= FIRST_WITH_PLACEMENTS, "the test needs release 0.4 or later: make test-upgrade skips it");
     let database = Database::start(
         "CREATE ROLE app LOGIN REPLICATION; GRANT ALL ON DATABASE postgres TO app; GRANT ALL ON SCHEMA public TO app; \
          SET ROLE app; CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE counters (id int PRIMARY KEY, count int); \

@@ -135,9 +135,7 @@ fn a_node_with_only_a_server_certificate_starts_and_names_its_risks() {
 
 #[test]
 fn the_default_answers_at_both_loopback_addresses() {
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        return println!("this machine has no IPv6");
-    }
+    TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).expect("the test needs the IPv6 loopback address ::1");
     let (node, [resp, http_port]) = start_plainly(|_| {});
     for address in [loopback(resp), SocketAddr::from((Ipv6Addr::LOCALHOST, resp))] {
         assert_eq!(Connection::open(address).expect("a connection").command("SET k v"), Reply::ok());

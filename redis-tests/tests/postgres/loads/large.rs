@@ -69,7 +69,7 @@ impl Setup {
         let mut node = Forebay::with_database(&database, GROUPS, &args);
         let _cap = MemoryCap::impose(node.process().id(), CAP);
         if _cap.is_none() {
-            println!("skipped: the memory cap, which needs the right to create a control group");
+            println!("this user cannot create a control group, so only the measured memory is checked");
         }
         Setup { _cap, node, database }
     }
