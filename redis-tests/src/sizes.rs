@@ -35,16 +35,6 @@ pub fn filling() -> usize {
     number("FOREBAY_FILLING", 20_000)
 }
 
-/// Prints whether a figure that the documentation promises was reached. With `FOREBAY_CLAIMS=1`,
-/// the test fails if it was not. Without it, small tests pass on a busy machine, too.
-///
-/// # Panics
-/// When `holds` is false, and `FOREBAY_CLAIMS` is set and not 0.
-pub fn claim(holds: bool, words: &str) {
-    println!("    {}: {words}", if holds { "holds" } else { "DOES NOT HOLD" });
-    assert!(holds || number("FOREBAY_CLAIMS", 0) == 0, "this does not hold: {words}");
-}
-
 /// How long a node is paused or a link is cut. This is longer than all leases: those that let a
 /// node serve its own keys, and those that let it serve cached replies for hot keys.
 pub fn fault() -> Duration {

@@ -15,7 +15,7 @@ pub struct Mutation {
 }
 
 /// All protections against stale values that can be switched off. `Guard` in
-/// `server/src/database/freshness/guards.rs` describes each of them.
+/// `docs/internals/consistency.md` describes each of them.
 pub const MUTATIONS: &[Mutation] = &[
     Mutation { guard: "drop", faults: &[Fault::NoFault] },
     Mutation { guard: "changes", faults: &[Fault::Eviction, Fault::LaggingReplica] },

@@ -1,8 +1,7 @@
 //! Nodes are killed and paused while clients read and write. No write that two nodes have
 //! acknowledged is lost, no client reads stale values, and errors end soon.
 //!
-//! The tests print the figures that they measure. With `FOREBAY_CLAIMS=1`, a test fails if a figure
-//! is worse than the documented one (`sizes::claim`).
+//! The tests assert counts, and only print durations, because those depend on the machine.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -60,9 +59,8 @@ fn after_a_kill_errors_end_soon() {
             println!("    errors ended after {ended:.2?}, slowest reply {slowest:.2?}");
             println!("    before: {before}\n    during: {during}\n    after:  {after}");
             assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-            sizes::claim(ended <= Duration::from_secs(2), "errors end within 2 s");
-            sizes::claim(report.failed_share_of_a_minute() <= 0.001, "at most 0.1 % of a minute's requests fail");
-            sizes::claim(before.hit_ratio() - during.hit_ratio() < 0.01, "the hit ratio dips by less than 1 point");
+            assert!(report.failed_share_of_a_minute() <= 0.001, "more than 0.1 % of a minute's requests failed");
+            assert!(before.hit_ratio() - during.hit_ratio() < 0.01, "the hit ratio dipped by 1 point or more");
         }
     }
 }

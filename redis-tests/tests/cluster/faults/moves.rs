@@ -1,8 +1,7 @@
 //! Nodes join, leave and restart while clients read and write. No request fails, and few keys are
 //! loaded again. Further tests kill nodes, and check what the cluster keeps.
 //!
-//! The tests print durations, hit ratios and rates of queries. They check these figures only with
-//! `FOREBAY_CLAIMS=1` (see `sizes::claim`).
+//! The tests assert counts, and only print durations, because those depend on the machine.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -52,7 +51,6 @@ fn a_join_and_a_drain_fail_no_request() {
     let joined = cluster.add();
     cluster.await_settled();
     println!("a fourth node joined: settled after {:.1?}", began.elapsed());
-    sizes::claim(began.elapsed() <= Duration::from_secs(10), "a join takes at most 10 s");
     moved_to(&cluster.nodes[joined], &owned, &owners(&cluster.nodes[0]));
     compare(&before, &look("while it joined"));
 
@@ -61,7 +59,6 @@ fn a_join_and_a_drain_fail_no_request() {
     cluster.command(0, &["drain", &id]).unwrap_or_else(|words| panic!("drain: {words}"));
     cluster.await_settled_with(3);
     println!("{} is drained: settled after {:.1?}", cluster.nodes[1], began.elapsed());
-    sizes::claim(began.elapsed() <= Duration::from_secs(10), "a drain takes at most 10 s");
     let drained = cluster.nodes[1].host().to_string();
     assert!(!owners(&cluster.nodes[0]).contains(&drained), "the drained node still owns slots");
     compare(&before, &look("while it was drained"));
@@ -84,9 +81,9 @@ fn moved_to(node: &NodeProcess, before: &[String], after: &[String]) {
 }
 
 fn compare(before: &[Interval; 2], during: &[Interval; 2]) {
-    sizes::claim(before[0].hit_ratio() - during[0].hit_ratio() < 0.01, "the hit ratio dips by less than 1 point");
+    assert!(before[0].hit_ratio() - during[0].hit_ratio() < 0.01, "the hit ratio dipped by 1 point or more");
     let growth = during[1].queries_per_second() / before[1].queries_per_second();
-    sizes::claim(growth <= 1.2, &format!("at most 1.2 times as many queries as before: {growth:.2}"));
+    assert!(growth <= 1.2, "{growth:.2} times as many queries as before");
 }
 
 /// While a slot moves, it never has two owners at the same time, and all clients soon reach the new

@@ -1,8 +1,7 @@
 //! A frontend serves clients as a node does, and stores no data. It finds the cluster through its
 //! seeds, the nodes in its `--join` flags.
 //!
-//! The tests print the figures that they measure. With `FOREBAY_CLAIMS=1`, a test fails if a figure
-//! is worse than the documented one (`sizes::claim`).
+//! The tests assert counts, and only print durations, because those depend on the machine.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -206,8 +205,7 @@ fn after_a_kill_errors_end_soon() {
             if watched == Some(victim) { "the frontend's source of the topology" } else { "another node" },
         );
         assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-        sizes::claim(ended <= Duration::from_secs(2), "errors end within 2 s");
-        sizes::claim(report.failed_share_of_a_minute() <= 0.001, "at most 0.1 % of a minute's requests fail");
+        assert!(report.failed_share_of_a_minute() <= 0.001, "more than 0.1 % of a minute's requests failed");
     }
 }
 
@@ -233,7 +231,7 @@ fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
     let report = load.end();
     println!("a node joins, the only seed is drained and stopped: {report}");
     assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-    sizes::claim(report.failed() == 0, "no request fails");
+    assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
     assert!(cluster.frontends[frontend].is_ready());
 }
 

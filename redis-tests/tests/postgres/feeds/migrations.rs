@@ -18,9 +18,6 @@ use rand::{RngExt, SeedableRng};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The time after the last migration after which no key may be old.
-const PROMISED: Duration = Duration::from_secs(10);
-
 const TOPIC: &str = "forebay";
 
 const KEYS: u32 = 60;
@@ -232,7 +229,6 @@ fn migrate_with(feed: &str) {
         longest = longest.max(shop.database.await_same_values(&mut shop.server.connect(), &values));
     }
     println!("{feed}: {migrations} migrations and {writes} writes, none failed; no key was old after {longest:.2?}");
-    sizes::claim(longest < PROMISED, "no key is old 10 s after the last migration");
 }
 
 #[test]
