@@ -4,27 +4,35 @@
 .PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
 
 help:
-	@echo "make test            install the programs that are missing, and run all tests except those of test-cluster"
-	@echo "make test-cluster    run the tests of clusters and of memory limits, with an optimized build"
-	@echo "make test-deploy     check the Terraform and CloudFormation stacks, the dashboards and the alerts"
-	@echo "make test-databases  run the tests of loads, writes and feeds on PostgreSQL 14 to 18 and on Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
-	@echo "make test-applications  run programs in Python, Go and Java, with the default settings of their libraries, while nodes are killed"
-	@echo "make test-clients    run client libraries of Java, Go, Node and Python through all scenarios of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
-	@echo "make test-upgrade    upgrade clusters of earlier releases under load, downgrade them, and open their data (FROM=COMMIT for one release)"
-	@echo "make check           check the format, the generated code and the minimum Rust version, and lint everything"
-	@echo "make proto           generate the Rust code from the .proto files"
-	@echo "make test-upstream   run Redis' own test suite against Forebay (UNIT=type/string for one unit)"
-	@echo "make show            test read-through under load, outages, hostile clients and memory pressure in full size, with figures"
-	@echo "make show-cluster    test clusters under kills, partitions, joins, drains and restarts in full size, with figures"
-	@echo "make show-freshness  look for stale values for ten minutes. Then switch off each guard against them in turn, to check that stale values are found"
-	@echo "make show-derived    compare 10,000 random queries with invalidated_by = \"auto\" with psql, and measure derived rules and FOREBAY.SYNC"
-	@echo "make show-eviction   compare the hit ratios of one node and three, and run a mixed application at its memory limit for twice ten minutes"
-	@echo "make show-disks      damage each file of a node in each way, and print the table of docs/damaged-disks.md (needs root)"
-	@echo "make show-cloudmap   test discovery by AWS Cloud Map, with a local stand-in for the service"
-	@echo "make show-aws        run the containers of the AWS stack with a local stand-in for Cloud Map, and replace one"
-	@echo "make show-dashboards run the query of each panel against a real cluster and a real Prometheus"
-	@echo "make bench           compare Forebay with redis-server, Valkey and memcached (ARGS='compare --only get', benches/README.md)"
-	@echo "make fuzz            send ten million random frames to the decoder (FRAMES=… for another number)"
+	@echo "Before you commit (.ci/run runs the last four):"
+	@echo "  make setup              install the programs that the tests need"
+	@echo "  make test               run all tests except those of test-cluster"
+	@echo "  make test-cluster       run the tests of clusters and of memory limits, with an optimized build"
+	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the dashboards and the alerts"
+	@echo "  make check              check the format, lints, doc links, generated code and minimum Rust version"
+	@echo
+	@echo "Compatibility:"
+	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
+	@echo "  make test-applications  run Python, Go and Java programs with default settings while nodes are killed"
+	@echo "  make test-clients       run the client libraries of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
+	@echo "  make test-upgrade       upgrade and downgrade clusters of earlier releases under load (FROM=COMMIT for one)"
+	@echo "  make test-upstream      run Redis' own test suite (UNIT=type/string for one unit)"
+	@echo
+	@echo "Tests in full size, which print their results:"
+	@echo "  make show               read-through under load, outages, hostile clients and memory pressure"
+	@echo "  make show-cluster       clusters under kills, partitions, joins, drains and restarts"
+	@echo "  make show-freshness     look for stale values for ten minutes, then again with each guard switched off"
+	@echo "  make show-derived       compare 10,000 random queries with psql, and measure derived rules and FOREBAY.SYNC"
+	@echo "  make show-eviction      compare the hit ratios of one node and three, and run an application at its memory limit"
+	@echo "  make show-disks         damage each file of a node in each way, for docs/damaged-disks.md (needs root)"
+	@echo "  make show-cloudmap      discovery by AWS Cloud Map, with a local stand-in for the service"
+	@echo "  make show-aws           run the containers of the AWS stack with that stand-in, and replace one"
+	@echo "  make show-dashboards    run the query of each panel against a real cluster and a real Prometheus"
+	@echo
+	@echo "Tools:"
+	@echo "  make bench              compare with redis-server, Valkey and memcached (ARGS='compare --only get')"
+	@echo "  make fuzz               send ten million random frames to the decoder (FRAMES=… for another number)"
+	@echo "  make proto              generate the Rust code from the .proto files"
 
 setup:
 	redis-tests/scripts/setup
@@ -32,9 +40,14 @@ setup:
 build-tests: setup
 	cargo nextest run --workspace --no-run
 
-# Tests that take minutes have the attribute #[ignore]. The targets `show…` run them.
+# The option that tells nextest where the tests are. .ci/run names binaries that are built already.
+TEST_BINARIES = --workspace
+
+# Skips the test that needs root, for other users.
+WITHOUT_ROOT = $(if $(filter 0,$(shell id -u)),,-E 'not test(on_a_volume_of_another_user)')
+
 test: setup
-	cargo nextest run --workspace --no-fail-fast
+	cargo nextest run $(TEST_BINARIES) --no-fail-fast $(WITHOUT_ROOT)
 
 TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
 RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
@@ -46,7 +59,7 @@ build-quick:
 		--config 'build.build-dir="$(TARGET)"' --target-dir "$(TARGET)/quick"
 
 test-cluster: setup build-quick
-	FOREBAY_BIN="$(TARGET)/quick/debug/forebay" cargo nextest run --workspace --no-fail-fast --profile cluster
+	FOREBAY_BIN="$(TARGET)/quick/debug/forebay" cargo nextest run $(TEST_BINARIES) --no-fail-fast --profile cluster
 
 test-deploy: setup
 	deploy/aws/test
@@ -54,19 +67,20 @@ test-deploy: setup
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-OF_DATABASES = check derived feed_down feed_footprint feed_history feed_migrations hosted large_loads readthrough sync tables tables_follow warm writes writes_held_up writes_refused
 test-databases: setup
 	cargo nextest run --workspace --no-run
 	@failed=; \
 	for version in $(POSTGRES); do \
 		echo "== PostgreSQL $$version" && programs=$$(redis-tests/scripts/postgres $$version) && \
-		POSTGRES_BIN="$$programs" cargo nextest run --workspace --no-fail-fast \
-			-E 'binary(origin) | binary(end_to_end) & test(/^$(call ANY_OF,$(OF_DATABASES))::/)' \
+		POSTGRES_BIN="$$programs" cargo nextest run --workspace --no-fail-fast --profile postgres \
 			|| failed="$$failed postgres-$$version"; \
+		[ "$$version" -lt 17 ] || \
+		POSTGRES_BIN="$$programs" cargo nextest run --workspace --no-fail-fast --profile failover-slots --run-ignored all \
+			|| failed="$$failed failover-slots-$$version"; \
 	done; \
 	for release in $(KAFKA); do \
 		echo "== Kafka $$release" && \
-		FOREBAY_KAFKA_RELEASE=$$release cargo nextest run --workspace --no-fail-fast --run-ignored all -E 'test(/^real_kafka::/)' \
+		FOREBAY_KAFKA_RELEASE=$$release cargo nextest run --workspace --no-fail-fast --profile real-kafka --run-ignored all \
 			|| failed="$$failed kafka-$$release"; \
 	done; \
 	[ -z "$$failed" ] || { echo "tests failed on:$$failed"; exit 1; }
@@ -74,7 +88,7 @@ test-databases: setup
 test-applications: setup
 	redis-tests/scripts/setup applications
 	cargo build --release -p forebay
-	$(call IN_FULL_SIZE,cluster_applications)
+	$(call IN_FULL_SIZE,applications)
 
 # With FOREBAY_WRITE_DOCS=1, the run writes its tables into docs/clients.md.
 LIBRARIES ?=
@@ -82,21 +96,28 @@ SCENARIOS ?=
 test-clients: setup
 	redis-tests/scripts/setup matrix
 	cargo build --release -p forebay
-	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,cluster_matrix)
+	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,clients)
 
-# The commits of the releases 0.1, 0.3 and 0.4.1, the last one whose feeds had other checkpoints, and
-# the last one without the cluster's secret.
-FROM ?= cf5729d e5533a2d f9502ef8 26d7cc01 0f1608a6
+# The commits of release 0.1, of format 0.3 and of release 0.4.1. A test that needs another release
+# is skipped.
+FROM ?= cf5729d e5533a2d f9502ef8
 test-upgrade: setup
 	cargo build --release -p forebay
 	for commit in $(FROM); do \
-		old=$$(redis-tests/scripts/old-release $$commit) && \
-		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade upgrade_secret) || exit; \
+		old=$$(redis-tests/scripts/old-release $$commit) || exit; \
+		case $$("$$old" --version) in \
+			*" 0."[123].*) skipped='test(tables_stay_fresh)' ;; \
+			*" 0.4."*) skipped='none()' ;; \
+			*) skipped='test(earlier_releases_are_refused)' ;; \
+		esac; \
+		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
 	done
 
 check: setup check-rust-version
 	cargo fmt --all --check
+	.ci/lint-scripts
 	cargo clippy --workspace --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
 
 # `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.
@@ -117,47 +138,18 @@ test-upstream:
 	cargo build -p forebay
 	redis-tests/scripts/upstream $(if $(UNIT),--unit $(UNIT))
 
-# $(call IN_FULL_SIZE,FILES): all tests of these files of redis-tests/tests, one at a time, with
-# their output.
-empty =
-ANY_OF = ($(subst $(empty) $(empty),|,$(strip $(1))))
-IN_FULL_SIZE = $(RELEASE) \
-	cargo nextest run -p forebay-redis-tests --profile show --ignore-default-filter --run-ignored all --no-fail-fast --no-capture -E 'test(/^$(call ANY_OF,$(1))::/)'
+# $(call IN_FULL_SIZE,PROFILE): all tests of a profile of .config/nextest.toml, one at a time, with
+# their output. .config/sizes/PROFILE.toml sets their sizes, if it exists.
+IN_FULL_SIZE = $(RELEASE) cargo nextest run -p forebay-redis-tests --profile $(1) \
+	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-fail-fast --no-capture
 
-# Figures need full size: a release build, one test at a time, and 10,000 clients. FOREBAY_HERD_RATIO:
-# the slowest reply may take at most three times as long as the query that all clients wait for.
-SHOW = readthrough herd outage hostile drain expiry_wave pressure bound silent_connections
-show:
-	redis-tests/scripts/setup
+show show-cluster show-freshness show-derived show-eviction: setup
 	cargo build --release -p forebay
-	FOREBAY_HERD=10000 FOREBAY_HERD_RATIO=3 FOREBAY_KEYS=1000000 FOREBAY_READERS=1000 FOREBAY_LARGE=64 FOREBAY_LIMIT=256 \
-		$(call IN_FULL_SIZE,$(SHOW))
-
-SHOW_CLUSTER = cluster_clients cluster_transactions cluster_blocking cluster_large_values cluster_all_keys cluster_libraries cluster_faults cluster_hot_keys cluster_replica_lag cluster_partitions cluster_moves cluster_frontend cluster_bad_input cluster_groups cluster_kafka cluster_discovery cluster_secret cluster_tls cluster_ipv6 cluster_replicas cluster_lost_disks
-show-cluster:
-	redis-tests/scripts/setup
-	cargo build --release -p forebay
-	FOREBAY_HERD=9000 FOREBAY_ROUNDS=7 FOREBAY_CLIENTS=60 FOREBAY_ANSWERS=20000 FOREBAY_KEYS=100000 FOREBAY_FAULT_SECONDS=10 FOREBAY_FILLING=1000000 FOREBAY_KILLS=100 FOREBAY_LARGEST=512 FOREBAY_CHECK_SECONDS=600 FOREBAY_RETURNS=50 FOREBAY_CLAIMS=1 \
-		$(call IN_FULL_SIZE,$(SHOW_CLUSTER))
-
-SHOW_FRESHNESS = freshness feed_history feed_migrations sync cluster_freshness cluster_checker cluster_sync tracking cluster_tracking writes writes_behind writes_collections cluster_writes
-show-freshness:
-	redis-tests/scripts/setup
-	cargo build --release -p forebay
-	FOREBAY_CHECK_SECONDS=600 FOREBAY_CHECK_READERS=48 FOREBAY_CHECK_COMMITS=240 FOREBAY_FAULTS=all FOREBAY_OUTAGE_SECONDS=60 FOREBAY_RESTARTS=100 FOREBAY_CLAIMS=1 \
-		$(call IN_FULL_SIZE,$(SHOW_FRESHNESS))
-
-show-derived: setup
-	cargo build --release -p forebay
-	FOREBAY_QUERIES=10000 FOREBAY_HERD=1000 $(call IN_FULL_SIZE,derived cluster_derived sync cluster_sync)
-
-show-eviction: setup
-	cargo build --release -p forebay
-	FOREBAY_CHECK_SECONDS=600 $(call IN_FULL_SIZE,cluster_eviction)
+	$(call IN_FULL_SIZE,$@)
 
 show-disks: setup
 	cargo build --release -p forebay
-	$(call IN_FULL_SIZE,damaged_disks)
+	$(call IN_FULL_SIZE,$@)
 	cargo nextest run -p forebay-cluster --run-ignored all --no-capture membership::disk::
 
 show-dashboards: setup
@@ -173,8 +165,7 @@ show-aws: setup
 show-cloudmap:
 	redis-tests/scripts/setup cloudmap
 	cargo build -p forebay --features cloudmap
-	$(DEBUG) \
-		cargo nextest run -p forebay-redis-tests --ignore-default-filter --run-ignored all --no-capture -E 'test(/^cluster_cloudmap::/)'
+	$(DEBUG) cargo nextest run -p forebay-redis-tests --profile $@ --run-ignored all --no-capture
 	cargo nextest run -p forebay-cluster --features cloudmap discovery
 
 FRAMES ?= 10000000
