@@ -16,7 +16,6 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::sizes;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;
 
 /// How long nodes are cut off from each other. This is shorter than an owner's lease (700 ms), so

@@ -4,7 +4,7 @@
 //! The tests assert counts, and only print durations, because those depend on the machine.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
