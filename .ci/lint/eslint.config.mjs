@@ -1,0 +1,5 @@
+// .ci/lint-scripts copies this file beside the installed packages, where its imports resolve.
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [js.configs.recommended, { languageOptions: { globals: globals.node } }];
