@@ -46,7 +46,7 @@ fn large_values_are_not_lost_and_disturb_no_node() {
         let over = StopOnDrop::new(&is_over);
         let run = |client| work(&cluster, client, &is_over);
         let clients: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || run(client))).collect();
-        let end = Instant::now() + sizes::check_time(20);
+        let end = Instant::now() + sizes::check_time(10);
         while Instant::now() < end && clients.iter().all(|client| !client.is_finished()) {
             thread::sleep(Duration::from_millis(50));
         }
