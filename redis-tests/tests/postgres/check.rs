@@ -209,7 +209,7 @@ fn check_reports_an_invalid_load_many_query() {
     ] {
         let checked = check(&database.url(), &file(many));
         assert!(!checked.is_right, "{many}");
-        let place = "groups.toml:5:13: error: group \"product\".load_many: ";
+        let place = "groups.toml:6:13: error: group \"product\".load_many: ";
         assert!(checked.complaints.contains(place), "{}", checked.complaints);
         assert!(checked.complaints.contains(problem) && checked.complaints.contains(hint), "{}", checked.complaints);
     }
