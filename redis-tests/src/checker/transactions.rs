@@ -1,6 +1,6 @@
 //! The check of transactions: clients run them in a cluster while nodes die and links are cut. The
 //! history of each fault must be strictly serializable
-//! ([`transaction_order`](crate::cluster::transaction_order)).
+//! ([`transaction_order`]).
 
 use std::fmt;
 use std::time::{Duration, Instant};

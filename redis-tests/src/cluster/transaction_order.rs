@@ -13,7 +13,7 @@
 //!    unknown what that one read. The order within a chain is fixed, and must agree with the times.
 //! 3. No write takes effect between two transactions of a chain. So a chain is like one value of a
 //!    register: its first transaction writes the value, and the others read it. Then
-//!    [`linearizability`](super::linearizability) decides whether the chains can be ordered.
+//!    [`linearizability`] decides whether the chains can be ordered.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
