@@ -1,0 +1,114 @@
+//! Hot keys are keys that clients read very often. Nodes that do not own such a key get a short
+//! lease from its owner. During the lease, they return the cached reply. After any client has read
+//! a new value, no client reads an older one.
+
+use std::time::{Duration, Instant};
+
+use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
+use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
+use forebay_redis_tests::connection::{Connection, encode};
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::sizes;
+
+/// The number of clients whose reads and writes are recorded ([`Registers`]).
+const CLIENTS: usize = 12;
+
+/// The number of writes to wait for before, during and after a fault.
+const ENOUGH: u64 = 100;
+
+/// A fault that is applied to a node.
+type Fault = fn(&mut NodeProcess);
+
+/// Nodes return cached replies of hot keys while clients write these keys, and while the owner
+/// shuts down, is killed, and is paused. The history must stay linearizable.
+#[test]
+#[ignore = "takes minutes: run it by make show-cluster"]
+fn a_hot_key_is_never_read_stale() {
+    let mut cluster = Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20"));
+    let (keys, writes, rest) = (3, 0.01, Duration::from_micros(500));
+    let mut registers = Registers::new(RegisterOptions { keys, writes, rest, ..options("hot") });
+    let names = registers.names();
+    registers.add(CLIENTS, &cluster.addresses());
+    registers.await_writes(2 * ENOUGH, TIMEOUT);
+    let faults: [(&str, Fault); 3] = [
+        ("shuts down", |owner| {
+            owner.terminate();
+            assert!(owner.await_end().success(), "the owner does not shut down cleanly");
+            owner.restart();
+        }),
+        ("is killed", |owner| {
+            owner.kill();
+            owner.restart();
+        }),
+        ("is paused", |owner| {
+            let awake = Instant::now() + sizes::fault();
+            owner.pause();
+            wait_until(awake);
+            owner.resume();
+        }),
+    ];
+    for (what, fault) in faults {
+        let owner = (0..cluster.nodes.len()).max_by_key(|node| cluster.owned_of(*node, &names).len()).expect("a node");
+        let others = cluster.others(owner);
+        // New clients at every node, because earlier clients have left nodes that failed.
+        registers.add(6, &cluster.addresses());
+        registers.await_writes(ENOUGH, TIMEOUT);
+        let sum = |field| cluster.nodes.iter().map(|node| node.counter(field)).sum::<u64>();
+        let [grants, taken_back] = [sum("hot_grants"), sum("hot_take_backs")];
+        let served = |cluster: &Cluster| {
+            others.iter().map(|node| cluster.nodes[*node].counter("hot_copies_served")).sum::<u64>()
+        };
+        let before = served(&cluster);
+        fault(&mut cluster.nodes[owner]);
+        registers.await_writes(ENOUGH, TIMEOUT);
+        cluster.await_settled();
+        registers.await_writes(ENOUGH, TIMEOUT);
+        let copied = served(&cluster) - before;
+        println!(
+            "the owner {what}: other nodes answered {copied} reads from cached replies; before the fault, {grants} leases and {taken_back} revocations"
+        );
+        assert!(copied > 1000 && taken_back > 10, "too few reads from cached replies, or too few revocations");
+    }
+    assert_consistent(&cluster, registers);
+}
+
+/// In a pipeline, reads after a write see it, and reads before the write do not. The client's node
+/// answers some of the reads from the cached reply, and forwards the others to the owner.
+#[test]
+#[ignore = "takes minutes: run it by make show-cluster"]
+fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
+    let cluster = Cluster::start(ClusterOptions::with("--hot-key-reads 20"));
+    let asked = &cluster.nodes[cluster.others(cluster.owner_of("key"))[0]];
+    let mut client = asked.connect();
+    let get = encode(&["GET", "key"]);
+    for turn in 0..100u32 {
+        let before = format!("{turn}");
+        let set = |value: &str| encode(&["SET", "key", value]);
+        assert_eq!(answers(&mut client, &[set(&before)]), ["+OK\r\n"]);
+        let copies = asked.counter("hot_copies_served");
+        let is_copied = || {
+            let seen = answers(&mut asked.connect(), &vec![get.clone(); 50]);
+            assert!(seen.iter().all(|seen| *seen == bulk(&before)), "{seen:?}");
+            asked.counter("hot_copies_served") > copies
+        };
+        assert!(eventually(TIMEOUT, is_copied), "the node gets no lease for the key");
+        let after = format!("{turn} and after");
+        let pipeline = [get.clone(), get.clone(), set(&after), get.clone(), get.clone()];
+        let (old, new) = (bulk(&before), bulk(&after));
+        assert_eq!(answers(&mut client, &pipeline), [&old, &old, "+OK\r\n", &new, &new], "turn {turn}");
+    }
+    assert_eq!(answers(&mut client, &[encode(&["FLUSHALL"]), get]), ["+OK\r\n", "$-1\r\n"]);
+}
+
+fn bulk(value: &str) -> String {
+    format!("${}\r\n{value}\r\n", value.len())
+}
+
+/// Sends the requests in one pipeline and returns the replies.
+fn answers(client: &mut Connection, requests: &[Vec<u8>]) -> Vec<String> {
+    client.send(&requests.concat()).expect("it is connected");
+    let mut answer = |_| String::from_utf8(client.read_raw().expect("a reply")).expect("text");
+    (0..requests.len()).map(&mut answer).collect()
+}
