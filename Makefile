@@ -117,6 +117,7 @@ check: setup check-rust-version
 	cargo fmt --all --check
 	.ci/lint-scripts
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
 

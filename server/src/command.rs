@@ -1,4 +1,4 @@
-//! The Redis commands. Each family has a file, with its rows of the command table at the top.
+//! The Redis commands. Each family is a module. A file begins with its rows of the command table.
 
 pub mod argument;
 mod hash;

@@ -7,3 +7,4 @@ mod frontend;
 mod hot_keys;
 mod large_values;
 mod transactions;
+mod undeclared_keys;

@@ -1,4 +1,4 @@
-//! Commands about sets, except those that combine several of them (`set_algebra.rs`).
+//! Commands about sets, except those that combine several of them (`set/algebra.rs`).
 //!
 //! Every change loads a missing set first. Otherwise the cache would have only the members that
 //! were added, and later reads would take them for the whole set.

@@ -1,4 +1,4 @@
-//! Commands about single sorted sets, except those about ranges of them (`sorted_set_ranges.rs`).
+//! Commands about single sorted sets, except those about ranges of them (`sorted_set/ranges.rs`).
 //!
 //! Every change loads a missing sorted set first. Otherwise the cache would have only the members
 //! that were added, and later reads would take them for the whole set.

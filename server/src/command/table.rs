@@ -1,4 +1,4 @@
-//! The command table. Its rows are the [`Spec`]s of all command families (`strings.rs`, `hashes.rs`
+//! The command table. Its rows are the [`Spec`]s of all command families (`string.rs`, `hash.rs`
 //! …).
 
 pub(crate) mod help;

@@ -2,7 +2,7 @@
 //! a lock.
 //!
 //! The store has its own settings (encodings, eviction). The table of names is in
-//! `command/config.rs`.
+//! `command/server/config.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};

@@ -5,7 +5,6 @@
 use std::thread;
 use std::time::Duration;
 
-use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
@@ -265,15 +264,21 @@ fn a_write_that_ends_after_a_group_change_is_not_cached_under_the_old_definition
     // timeout before it writes to the database.
     let mut server = start(&database, &["--origin-load-timeout", "8s"]);
     let mut client = server.connect();
-    let mut blocker = Psql::open(&database.url());
-    blocker.run("BEGIN; SELECT FROM counters WHERE id = 5 FOR UPDATE").expect("the database answers");
+    // A trigger holds the write up. After waiting for a lock, the node would repeat the write by
+    // the new definition.
+    database.sql(
+        "CREATE TABLE released (); \
+         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+           WHILE NOT EXISTS (SELECT FROM released) LOOP PERFORM pg_sleep(0.01); END LOOP; RETURN NEW; END $$; \
+         CREATE TRIGGER hold BEFORE UPDATE ON counters FOR EACH ROW EXECUTE FUNCTION hold()",
+    );
     assert_eq!(client.command("SET counter:5 55"), Reply::ok());
-    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     database.await_sql(waiting, "1");
     server.apply_groups(&GROUPS.replace("SELECT hits FROM", "SELECT -hits FROM"));
     // This reply shows that the node uses the new `load`.
     client.await_reply("GET counter:6", &Reply::bulk("-6"));
-    blocker.run("COMMIT").expect("the database answers");
+    database.sql("INSERT INTO released DEFAULT VALUES");
     client.await_figure("behind_pending_keys", 0);
     assert_eq!(database.sql("SELECT hits FROM counters WHERE id = 5"), "55");
     client.await_reply("GET counter:5", &Reply::bulk("-55"));
