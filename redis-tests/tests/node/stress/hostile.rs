@@ -317,6 +317,7 @@ fn a_failing_load_returns_its_error_and_affects_no_other_key() {
         ("GET raw:2", Reply::NilBulk),
         ("GET raw:3", Reply::bulk("")),
         ("HGET fields:1 raw", Reply::Bulk(b"\x00\xff\r\n".to_vec())),
+        ("GET document:1", Reply::bulk(r#"{"id":1,"body":"one","raw":"AP8NCg=="}"#)),
         ("HLEN fields:2", Reply::Integer(0)),
         ("GET twin:2", Reply::bulk("alone")),
         ("GET named:one", Reply::bulk("name one")),
@@ -330,7 +331,6 @@ fn a_failing_load_returns_its_error_and_affects_no_other_key() {
     }
     for (line, words) in [
         ("GET twin:1", "ORIGINERR group 'twin': "),
-        ("GET document:1", "ORIGINERR group 'document': "),
         ("GET refused:13", "ORIGINERR group 'refused': "),
         ("INCR twin:1", "ORIGINERR group 'twin': "),
         ("EXISTS twin:1", "ORIGINERR group 'twin': "),

@@ -131,7 +131,7 @@ fn filled_len(fill: &FillInfo) -> usize {
 enum Change {
     Overwrite(Meta, Content),
     Deadline(Option<i64>),
-    ReadOptions(u32),
+    Access(u32),
     ClearFill,
     Rename(Vec<u8>),
     Duplicate,

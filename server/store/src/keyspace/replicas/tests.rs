@@ -265,7 +265,7 @@ fn a_stale_entry_is_sent_with_its_deadline() {
     to.lock(SLOT, NOW + 20).install(&there, &entry).unwrap();
     let mut keyspace = to.lock(SLOT, NOW + 20);
     assert!(keyspace.peek(&there).is_none());
-    keyspace.set_access(crate::Access { allow_stale: true, ..keyspace.access() });
+    keyspace.set_access(crate::ReadOptions { allow_stale: true, ..keyspace.access() });
     assert_eq!(keyspace.peek(&there).map(|entry| entry.object_type()), Some(ObjectType::String));
     drop(keyspace);
     assert!(!from.lock(SLOT, NOW + 60).encode(&here, &mut entry), "a dead entry is not sent");
