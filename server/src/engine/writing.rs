@@ -65,8 +65,10 @@ impl Engine {
             return Ok(None);
         }
         let has_origin_writes = |key: &Key<'_>| origin.writes_of(key.bytes()).is_some();
-        // A transaction, or an attempt to take an element, cannot run on a copy of the entry.
-        let runs_in_place = command.spec.flags.contains(Flags::OTHER_DATABASE) || command.is_internal();
+        // These cannot run on a copy of one entry: a transaction, an attempt to take an element, and
+        // a command that uses further keys.
+        let runs_in_place =
+            command.spec.flags.intersects(Flags::OTHER_DATABASE | Flags::OTHER_KEYS) || command.is_internal();
         if let ([key], false) = (keys, runs_in_place) {
             return Ok(has_origin_writes(key).then_some(Wait::Origin));
         }

@@ -255,6 +255,18 @@ fn compare_with_plain_keys(strategy: &str) {
 }
 
 #[test]
+fn commands_that_use_further_keys_do_not_run_on_a_copy_of_a_written_key() {
+    let (database, server) = start("through");
+    let mut client = server.connect();
+    let mut check = |command, reply| check(&database, &mut client, command, reply, &[]);
+    check("MSET rank:red 1 rank:new 2", Reply::ok());
+    check("SORT tags:1 BY rank:*", texts(&["red", "new"]));
+    check("SORT tags:1 BY rank:* DESC GET rank:*", texts(&["2", "1"]));
+    let refusal = "ERR 'forebay.nested' is not possible with 'tags:1', whose group is written to the origin";
+    check("FOREBAY.NESTED tags:1 SADD tags:1 old", Reply::Error(refusal.into()));
+}
+
+#[test]
 fn a_member_that_the_database_refuses_is_not_cached() {
     let (database, server) = start("through");
     let mut client = server.connect();
