@@ -5,7 +5,6 @@ mod commits;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use forebay_cluster::state::Incarnation;
 use forebay_store::{Key, UnixMillis};
@@ -62,7 +61,7 @@ pub struct Session {
     /// Only on the peer port.
     pub(crate) asker: Option<Asker>,
     /// How long that node may cache the reply.
-    pub(crate) lease: Option<Duration>,
+    pub(crate) lease_millis: Option<u32>,
     /// How the session's reads are tracked (`CLIENT TRACKING`). `None` for nearly all sessions.
     pub(crate) tracks: Option<Box<Tracks>>,
     /// True once the connection has received messages of channels or of client tracking. Such a
@@ -166,7 +165,7 @@ impl Session {
             replicated: None,
             changes: None,
             asker: None,
-            lease: None,
+            lease_millis: None,
             tracks: None,
             had_pushes: false,
             commits: AwaitedCommits::default(),

@@ -231,23 +231,22 @@ pub(super) struct PackedAnswers {
 }
 
 impl PackedAnswers {
-    /// Adds a reply. With a `lease`, the forwarding node may cache it for this time. A reply that
+    /// Adds a reply. With a lease, the forwarding node may cache it for this time. A reply that
     /// is too large is replaced by an error.
-    pub(super) fn reply(&mut self, reply: &mut Reply, lease: Option<Duration>) {
+    pub(super) fn reply(&mut self, reply: &mut Reply, lease_millis: Option<u32>) {
         let length = reply.remaining();
         if length > MAX_REPLY {
             return self.too_large(reply, length);
         }
-        match lease {
+        match lease_millis {
             None => {
                 self.packed.put_u8(REPLY);
                 self.packed.put_u32_le(length as u32);
             }
-            Some(lasts) => {
+            Some(millis) => {
                 self.packed.put_u8(LEASED);
                 self.packed.put_u32_le((size_of::<u32>() + length) as u32);
-                // Less than a second, so it fits.
-                self.packed.put_u32_le(lasts.as_millis() as u32);
+                self.packed.put_u32_le(millis);
             }
         }
         match reply.chunk() {
@@ -428,7 +427,7 @@ mod tests {
         reply.simple("PONG");
         answers.reply(&mut reply, None);
         reply.integer(1);
-        answers.reply(&mut reply, Some(Duration::from_millis(300)));
+        answers.reply(&mut reply, Some(300));
         answers.misplaced(7);
         let mut packed = Bytes::copy_from_slice(answers.as_bytes());
         let (mut plain, mut written) = (packed.clone(), Reply::new());
@@ -452,7 +451,7 @@ mod tests {
         let large = Bytes::from(vec![0; MAX_REPLY / 8]);
         (0..8).for_each(|_| reply.raw_shared(large.clone()));
         reply.raw(&[b'x'; 100_000]);
-        answers.reply(&mut reply, Some(Duration::from_millis(300)));
+        answers.reply(&mut reply, Some(300));
         assert!(reply.is_empty() && reply.allocated() < 100_000, "its memory is kept");
         reply.integer(1);
         answers.reply(&mut reply, None);

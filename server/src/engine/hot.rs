@@ -49,7 +49,9 @@ pub(super) fn offer_lease(
     };
     let place = (key.slot(), key.db(), key.bytes());
     let second = u64::try_from(session.now / 1_000).unwrap_or_default();
-    session.lease = member.hot.grants.offer(place, asker, threshold, lasts, second, Instant::now);
+    let lease = member.hot.grants.offer(place, asker, threshold, lasts, second, Instant::now);
+    // Less than a second, so it fits.
+    session.lease_millis = lease.map(|lease| lease.as_millis() as u32);
 }
 
 /// One in this many forwarded reads is counted, and stands for all of them. Counting a read costs a

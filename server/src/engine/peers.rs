@@ -353,7 +353,7 @@ impl Bundle {
                 self.buffers.answers.misplaced(*epoch);
             }
             Step::Done | Step::Close | Step::Wait(_) => {
-                self.buffers.answers.reply(&mut self.buffers.reply, self.session.lease.take())
+                self.buffers.answers.reply(&mut self.buffers.reply, self.session.lease_millis.take())
             }
         }
         self.next = self.next.wrapping_add(1);
