@@ -88,6 +88,15 @@ impl<'r> Request<'r> {
     fn only_key(&self) -> Option<&'r Key<'r>> {
         self.keys.ok()?.first().filter(|_| self.command.has_one_key)
     }
+
+    /// As [`Self::only_key`], but also the key of a command such as DEL, if the request names only one.
+    #[inline]
+    fn single_key(&self) -> Option<&'r Key<'r>> {
+        match self.keys {
+            Ok([key]) if self.command.has_one_key || self.command.spec.split.is_some() => Some(key),
+            _ => None,
+        }
+    }
 }
 
 /// The state of a request after a run.

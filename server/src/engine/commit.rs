@@ -25,7 +25,7 @@ impl Engine {
     pub(super) fn begin_changes(&self, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
         let writes = request.command.spec.flags.contains(Flags::WRITE);
         if self.node.member().is_some() || writes && self.node.waiting.is_any() {
-            keyspace.list_changes(request.only_key());
+            keyspace.list_changes(request.single_key());
         }
     }
 
@@ -41,14 +41,15 @@ impl Engine {
         let event = request.command.full_name;
         if keyspace.has_changed_others() || session.changes.is_some() {
             let mut changes = session.changes.take().unwrap_or_default();
-            changes.end_command(event, keyspace.take_changed_keys(request.only_key()), None);
+            changes.end_command(event, keyspace.take_changed_keys(request.single_key()), None);
             let mut list = changes.list();
             for KeyChange { key, event, .. } in &list {
                 trace!(db = key.db(), slot = key.slot(), event, "a key has changed");
             }
             self.publish(session, request, keyspace, &mut list);
-        } else if let Some(&key) = request.only_key().filter(|_| keyspace.has_changed()) {
-            let change = KeyChange { key, event, replay: Replay::Request(request.args) };
+        } else if let Some(&key) = request.single_key().filter(|_| keyspace.has_changed()) {
+            let replay = if request.command.has_one_key { Replay::Request(request.args) } else { Replay::Value };
+            let change = KeyChange { key, event, replay };
             self.publish(session, request, keyspace, &mut [change]);
         } else if let Some(member) = self.node.member() {
             await_declared_keys(member, session, request);
@@ -76,7 +77,7 @@ impl Engine {
         for KeyChange { key, .. } in &*changes {
             session.await_revocation(member, key);
         }
-        let is_only_key = matches!((&*changes, request.only_key()), ([change], Some(key)) if change.key.is_same(key));
+        let is_only_key = matches!((&*changes, request.single_key()), ([change], Some(key)) if change.key.is_same(key));
         if !is_only_key || by_all {
             await_declared_keys(member, session, request);
         }
