@@ -205,9 +205,9 @@ impl<'c> Call<'c> {
         }
     }
 
-    /// Lets replicas run `command` in place of this one, for the key in its first argument. Call it
-    /// for each changed key if the command has several keys, or if its result depends on chance.
-    /// Otherwise a replica gets the whole value of such a key, even if it is large.
+    /// Lets replicas run `command` in place of this one, for the key in its first argument. A command
+    /// with one key must call it if its result depends on chance, because replicas may repeat it. A
+    /// command with several keys should call it for each changed key, or replicas get the whole value.
     pub fn replicate_as(&mut self, keyspace: &Keyspace<'_>, command: &[&[u8]]) {
         if keyspace.lists_changes() {
             let db = self.session.db;

@@ -1,6 +1,5 @@
-//! Data about the node itself: statistics by command, the slow log, latency events, metrics, and
-//! the overview for operators.
-
+//! What a node records about its own work: the slow log, latency events, failed logins, rates, and
+//! the counters of each worker. [`crate::report`] presents them.
 pub mod latency;
 pub mod logins;
 pub mod per_worker;

@@ -1,5 +1,5 @@
-//! Implements the interfaces through which replication uses the node: its store, its commands, and
-//! its connections to other nodes.
+//! Connects replication to the cluster: opens the streams to other nodes, and proposes complete
+//! replicas as in sync.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -28,7 +28,8 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 
 pub(super) const TABLE: &[Spec] = &[
-    Spec::new("sadd", -3, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SET).level(COLLECTIONS)
+    Spec::new("sadd", -3, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SET)
+        .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
         .on_keys(sadd).sets(|args| (2..args.len() as u32).collect())
@@ -68,12 +69,14 @@ pub(super) const TABLE: &[Spec] = &[
             "Returns for each given member whether the set has it.",
             "key member [member ...]",
         ),
-    Spec::new("smove", 4, FAST_WRITE, Categories::SET).level(COLLECTIONS)
+    Spec::new("smove", 4, FAST_WRITE, Categories::SET)
+        .level(COLLECTIONS)
         .keys(&[KeySpec::at(TAKEN, 1), KeySpec::at(KeyUse::RW.union(KeyUse::INSERT), 2)])
         .load(Load::AllBefore)
         .on_keys(smove)
         .docs("set", "1.0.0", "O(1)", "Moves a member from one set to another.", "source destination member"),
-    Spec::new("spop", -2, FAST_WRITE, Categories::SET).level(COLLECTIONS)
+    Spec::new("spop", -2, FAST_WRITE, Categories::SET)
+        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(spop)

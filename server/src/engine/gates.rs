@@ -1,5 +1,5 @@
 //! Checks that can stop a request before it runs, in Redis' order: permission for the command,
-//! authentication, memory, pause.
+//! authentication, feature level, memory, pause.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,7 +8,7 @@ use forebay_origin::Value;
 use forebay_resp::Args;
 
 use crate::call::command::Command;
-use crate::call::permission::{self};
+use crate::call::permission;
 use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::command::pubsub::check_while_subscribed;

@@ -340,7 +340,7 @@ impl<'s> Keyspace<'s> {
         entry.set_access(settings.policy().touched(entry.access(), &context));
     }
 
-    /// Notifies the store's [`KeyWatcher`](crate::Watcher) that the key has changed. For WATCH, this
+    /// Notifies the store's [`KeyWatcher`](crate::KeyWatcher) that the key has changed. For WATCH, this
     /// counts as a write.
     pub fn announce(&mut self, key: &Key<'_>) {
         let shard = self.shard_mut(key);

@@ -1,8 +1,8 @@
 //! Lengths in as few bytes as possible (LEB128): seven bits in each byte, the low ones first. The
 //! top bit is set if another byte follows.
 //!
-//! Formats between nodes use prost's varints. These functions also read lengths backward, and write
-//! them without a buffer.
+//! Formats between nodes use prost's varints. The store needs functions that read from memory that
+//! is not a slice, and that encode without a buffer.
 
 /// Maximum bytes of an encoded 32-bit length.
 pub(crate) const MAX_VARINT: usize = 5;

@@ -32,7 +32,8 @@ pub(crate) const TABLE: &[Spec] = &[
         -2,
         Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLE_KEYS).union(Flags::OTHER_KEYS),
         Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET).union(Categories::DANGEROUS),
-    ).level(COLLECTIONS)
+    )
+    .level(COLLECTIONS)
     .keys(&[SORTED, STORED])
     .load(Load::AllBefore)
     .on_keys(sort)

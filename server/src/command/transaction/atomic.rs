@@ -61,8 +61,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "Depends on the command",
             "For tests: runs a command at the owner of a key, without declaring the command's keys.",
             "key command [arg [arg ...]]",
-        )
-        .differs("Needs `--enable-debug-command`."),
+        ),
 ];
 
 /// A command that runs a transaction.

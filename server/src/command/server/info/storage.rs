@@ -35,7 +35,7 @@ pub(super) fn memory(report: &mut Report<'_>) {
     ]);
     report.field("mem_clients_normal", clients);
     report.zeros(&["mem_cluster_links", "mem_aof_buffer"]);
-    report.field("mem_allocator", "mimalloc");
+    report.field("mem_allocator", if cfg!(feature = "system-allocator") { "libc" } else { "mimalloc" });
     report.field("active_defrag_running", u8::from(node.compactions.running()));
     report.field("lazyfree_pending_objects", node.reclaimer.pending());
     report.field("lazyfreed_objects", node.reclaimer.reclaimed());
