@@ -113,12 +113,13 @@ test-upgrade: setup
 		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
 	done
 
+# The crates are internal, so their docs are for contributors and include private items.
 check: setup check-rust-version
 	cargo fmt --all --check
 	.ci/lint-scripts
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+	RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --workspace --no-deps --document-private-items
 	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
 
 # `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.

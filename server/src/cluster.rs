@@ -4,6 +4,8 @@
 //! Raft agrees on a [`ClusterState`](forebay_cluster::ClusterState). [`follow`] applies each new
 //! state to the node. The tasks in [`duties`] do the work that a state assigns to this node: they
 //! hand slots over, and report how up to date its replicas are when a slot has no owner.
+//!
+//! [`follow`]: mod@follow
 
 pub(crate) mod claims;
 pub mod duties;

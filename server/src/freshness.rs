@@ -1,7 +1,7 @@
 //! Removes cached values that the database has replaced.
 //!
 //! One node, the *feed leader*, reads the changes that are committed in the database
-//! ([`feed_leader`]). It reports each changed key to the key's owner (`FOREBAY.CHANGED`). The owner
+//! ([`crate::feed`]). It reports each changed key to the key's owner (`FOREBAY.CHANGED`). The owner
 //! removes the entry, and replies when the replicas have removed it, too. When the owners of all
 //! keys of a transaction have replied, the feed leader confirms the transaction to the database.
 //! From then on, the database need not keep the change for the feed. If a feed leader dies, the
@@ -45,6 +45,8 @@
 //!
 //! An entry stays if its own load has already seen the change. So a change that is reported twice,
 //! or just after the load, causes no second load.
+//!
+//! [`memory`]: crate::node::freshness::memory
 
 mod changed;
 pub mod fill;

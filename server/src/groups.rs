@@ -40,6 +40,11 @@
 //! for its keys are dropped as well ([`invalidated`]), except writes that the database does not
 //! have yet. When the database reports a change of a single key, a value that a client has written
 //! for it is dropped, too.
+//!
+//! [`look_through_keys`]: crate::freshness::sweep::look_through_keys
+//! [`may_be_former`]: crate::freshness::sweep::may_be_former
+//! [`sweep`]: crate::freshness::sweep
+//! [`invalidated`]: crate::node::groups::invalidated
 
 pub mod derived;
 mod follow;

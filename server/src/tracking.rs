@@ -3,7 +3,7 @@
 //!
 //! The node remembers each key that a tracking connection reads ([`TrackingTable`]). When the key
 //! changes, the node removes it from this table, and puts an `invalidate` message into the
-//! connection's [`Mailbox`](mailbox::Mailbox). The connection sends the messages between its
+//! connection's [`Mailbox`]. The connection sends the messages between its
 //! replies. With BCAST, a connection names prefixes instead. Then it gets an invalidation for each
 //! changed key that begins with one of them. Commands, messages and their order are those of Redis.
 //!
@@ -15,14 +15,14 @@
 //! 1. *A read sees the value and is remembered under one lock.* The owner runs a command under the
 //!    lock of its key's shard. Before the run releases the lock, it enters the reader into the
 //!    owner's table ([`Engine::remember`](crate::engine::Engine)). The store reports each change
-//!    under the same lock ([`Watcher`]). So no change comes between the read and the moment at
+//!    under the same lock ([`KeyWatcher`]). So no change comes between the read and the moment at
 //!    which the reader is in the table. If a key must be loaded first, the run is discarded and
 //!    enters no reader. The load that follows is not reported, because it replaces no value that a
 //!    client has read. A loaded value that may not be stored is used once, and is removed after the
 //!    reader was entered. The removal counts as a change, so the client gets an invalidation. It
 //!    needs one now, because the store reports no later database change for a key that it lacks.
 //! 2. *An invalidation comes after the reply with the value that it invalidates.* A mailbox is
-//!    emptied only while no request of its connection is under way ([`mailbox::write_pushes`]). So
+//!    emptied only while no request of its connection is under way ([`write_pushes`]). So
 //!    the invalidation waits for the reply, even if the value changes while another node's reply is
 //!    still on its way. With REDIRECT, this order is not guaranteed, because the invalidation goes
 //!    to another connection. The same is true in Redis.
@@ -41,7 +41,7 @@
 //!    that has forgotten the token still answers reads, but does not remember them. Their readers
 //!    get an invalidation too, because the next request for changes fails.
 //! 5. *When a slot moves, its keys are invalidated.* When a node applies a new topology, it
-//!    invalidates all keys of slots whose owner has changed ([`Tracking::moved`]). By then, the
+//!    invalidates all keys of slots whose owner has changed ([`notify::moved`]). By then, the
 //!    former owner no longer serves the slot. So each read that it has answered is in the table
 //!    already (step 3), and is invalidated.
 //! 6. *No invalidation is lost when a limit is reached.* If the table is full
@@ -59,6 +59,13 @@
 //! While no client tracks, a change costs a check of one flag
 //! ([`Store::is_watched`](forebay_store::Store::is_watched)), and a read costs a check of its
 //! session.
+//!
+//! [`TrackingTable`]: crate::client::tracking::table::TrackingTable
+//! [`Mailbox`]: crate::client::mailbox::Mailbox
+//! [`KeyWatcher`]: forebay_store::KeyWatcher
+//! [`write_pushes`]: crate::client::mailbox::write_pushes
+//! [`subscriptions`]: crate::client::tracking::subscriptions
+//! [`subscribers`]: crate::client::tracking::subscribers
 
 pub(crate) mod answer;
 mod drain;

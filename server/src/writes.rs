@@ -27,6 +27,9 @@
 //!    snapshot.
 //! 4. *A client that disconnects leaves nothing half done.* The statement and all later steps run
 //!    in a task of their own, which continues when the client's connection ends.
+//!
+//! [`Turns`]: crate::node::writes::turns::Turns
+//! [`Turns::quiet`]: crate::node::writes::turns::Turns::quiet
 
 pub mod behind;
 pub mod change;

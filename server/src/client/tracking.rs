@@ -83,7 +83,7 @@ pub struct Tracking {
     pub(crate) has_replica_readers: AtomicBool,
     pub subscribers: Subscribers,
     pub subscriptions: Subscriptions,
-    /// Held while [`Tracking::decide`] switches the store's reports on or off.
+    /// Held while [`crate::tracking::notify::decide`] switches the store's reports on or off.
     pub(crate) switch: Mutex<()>,
 }
 

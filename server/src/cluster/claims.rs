@@ -18,7 +18,7 @@
 //!    until each member, after the takeover, has offered all records of its journal to the owners
 //!    of their keys.
 //! 3. Until the slot is claimed, the owner writes none of its records to the database
-//!    ([`Behind::may_flush`]). So if all nodes end at any moment, either the cutoff is raised, or
+//!    ([`may_flush`]). So if all nodes end at any moment, either the cutoff is raised, or
 //!    the owner's journal still has its later writes. These have higher versions, and replace the
 //!    older ones. The only member of a cluster does not wait while its journal cannot be written,
 //!    because no other journal counts.
@@ -26,12 +26,14 @@
 //! A member that has been down for a minute ([`Standing::Lost`]) could delay the writes to the
 //! database for days, and a member of release 0.2 or earlier offers its records without a report.
 //! The owner does not wait for these members. It then writes the slot's records without a claim,
-//! and relies on the records that it remembers as done ([`REMEMBERED`](crate::writes::behind::REMEMBERED)). With
+//! and relies on the records that it remembers as done (`REMEMBERED` in [`crate::writes::behind`]). With
 //! `--min-acks` above 1, a member can be lost as soon as it is down. It still gets its minute.
 //!
 //! A node that has lost its Raft log still has its journal. It is removed from the cluster, and
 //! joins under a new number a moment later. No slot may be claimed in between, so a removed member
 //! still counts for some seconds ([`Members`]).
+//!
+//! [`may_flush`]: crate::writes::behind::pending::may_flush
 
 use std::collections::HashMap;
 use std::convert::Infallible;

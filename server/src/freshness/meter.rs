@@ -18,6 +18,8 @@
 //! Each question to a node contains the totals so far. So every member can report the totals of the
 //! whole cluster, and a new feed leader continues from them. A node's metrics count only the
 //! results that the node itself has found as the feed leader, so they can be summed over the nodes.
+//!
+//! [`sampler`]: crate::node::freshness::meter::sampler
 
 mod message;
 mod report;

@@ -1,4 +1,4 @@
-//! Loads keys before clients ask for them: those of `preload` ([`preload`]), and those of
+//! Loads keys before clients ask for them: those of `preload` ([`preload()`]), and those of
 //! `refresh = "on_change"`.
 //!
 //! These are ordinary loads of missing keys, so they pass the same fences as a client's.

@@ -5,7 +5,7 @@
 //! ([`claims`](crate::cluster::claims)). A record with an older version is obsolete: the database already
 //! has it, or the owner that raised the cutoff has it or a newer record of the key. The cluster
 //! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters. A
-//! cutoff says nothing about records of another cluster ([`adoption`](crate::writes::behind::adoption)).
+//! cutoff says nothing about records of another cluster (`writes/behind/adoption.rs`).
 //!
 //! The cluster stores the checkpoints of the change feeds, each under a name ([`Invalidations`]).
 //! Each node stores its [`JournalReport`] among them, under a name of its own. Nodes of release 0.1

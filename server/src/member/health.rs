@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// The results of [`watch`].
+/// The results of [`crate::cluster::health::watch`].
 #[derive(Default)]
 pub struct Health {
     pub(crate) has_settled: AtomicBool,

@@ -27,7 +27,7 @@ pub struct Agreement {
     pub(crate) sources: tokio::sync::Mutex<Sources>,
     /// The value of `--tables`. The tables are listed under this lock.
     pub(crate) tables: Option<tokio::sync::Mutex<TableSelection>>,
-    /// The groups of tables that the feed leader has announced ([`tables`]).
+    /// The groups of tables that the feed leader has announced ([`crate::groups::tables`]).
     pub(crate) announced: watch::Sender<String>,
     /// The lines that the log has about the tables.
     pub(crate) reported: Mutex<Vec<String>>,

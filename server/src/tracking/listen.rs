@@ -41,7 +41,7 @@ struct Owner {
     /// The number of the present attempt to listen. Answers to earlier attempts are ignored.
     attempt: u64,
     token: Option<u64>,
-    /// The version of the prefixes that the owner knows ([`Subscriptions::wanted`]), or
+    /// The version of the prefixes that the owner knows (`Subscriptions::wanted`), or
     /// [`SENDING`].
     informed_of: u64,
     /// This node may have missed changes of the owner. So clients with BCAST need an invalidation

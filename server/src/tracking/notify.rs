@@ -64,7 +64,7 @@ impl KeyWatcher for NodeWatcher {
     }
 }
 
-/// Connects the node's store with its [`Tracking`]. The store reports changes only while clients
+/// Connects the node's store with its tracking state. The store reports changes only while clients
 /// track.
 pub fn watch(node: &Arc<Node>) {
     node.store.watch_by(Box::new(NodeWatcher(Arc::downgrade(node))));

@@ -7,6 +7,8 @@
 //!
 //! In a cluster, the owner of a slot chooses the entries, and sends their removal to the replicas.
 //! [`shares`] decides which owner's turn it is.
+//!
+//! [`shares`]: mod@shares
 
 mod shares;
 

@@ -2,7 +2,7 @@
 //!
 //! Three more things are resident. The *program* is its code and stacks: room is reserved for it.
 //! *Empty* pages are returned to the system. *Holes* are the free blocks of pages in use, and a
-//! [compaction](super::compaction) closes them.
+//! [`compaction`] closes them.
 //!
 //! Background tasks do this work. But if the sizes of values change, clients can cause holes faster
 //! than a background task closes them. Then the requests that evict entries help, in proportion to

@@ -41,6 +41,14 @@
 //!
 //! Once the database has a value, a string may stay in the cache like a loaded one. Other values
 //! are removed, because other clients of the database may have changed other fields or members.
+//!
+//! [`record`]: mod@crate::journal::record
+//! [`KEPT`]: forebay_store::KEPT
+//! [`journal`]: crate::journal
+//! [`dead_letters`]: crate::journal::dead_letters
+//! [`schedule`]: crate::node::writes::schedule
+//! [`claims`]: crate::cluster::claims
+//! [`MAX_KEYS`]: crate::node::writes::behind::MAX_KEYS
 
 mod adoption;
 pub(crate) mod flush;
@@ -64,7 +72,8 @@ pub use replay::{inherit, put_back, take_from_a_journal};
 pub use write::write;
 
 /// The time for which a record that is done is kept. During this time, an older record from a
-/// journal is recognized as obsolete, even if the slot could not be claimed ([`claims`]).
+/// journal is recognized as obsolete, even if the slot could not be claimed
+/// ([`crate::cluster::claims`]).
 const REMEMBERED: UnixMillis = 3_600_000;
 
 /// The lifetime of a pending key's cached entry, if the key was removed or its value has expired.

@@ -92,7 +92,7 @@ pub struct Behind {
     pub(crate) claim_again: Notify,
     /// The version of the agreed groups that this node has taken last.
     groups_version: AtomicU64,
-    /// True once the journal's records have versions of this node's cluster ([`adoption`]).
+    /// True once the journal's records have versions of this node's cluster.
     pub(crate) is_adopted: AtomicBool,
     pub(crate) logs: Logs,
     pub counts: BehindCounts,

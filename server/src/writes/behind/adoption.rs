@@ -1,7 +1,7 @@
 //! Carries pending writes over from one cluster to another.
 //!
 //! A record's version has an epoch, which means nothing in another cluster. There, the record could
-//! seem obsolete ([`cutoffs`](crate::journal::cutoffs)), or newer than later writes. So the data directory
+//! seem obsolete ([`cutoffs`]), or newer than later writes. So the data directory
 //! names the cluster of its journal. When the node becomes a member of another cluster, it gives
 //! all records the epoch [`Version::FORMER_CLUSTER`]. No cutoff applies to them, and each write of
 //! the new cluster is newer.
