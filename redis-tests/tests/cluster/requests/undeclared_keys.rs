@@ -30,8 +30,7 @@ fn change_of_an_undeclared_key_reaches_every_consumer() {
     let mut at_owner = cluster.nodes[owner].connect();
     let is_woken = || {
         waiting.send(&encode(&["BLPOP", "{a}queue", "0.9"])).expect("it is connected");
-        let is_blocked =
-            eventually(Duration::from_secs(1), || cluster.nodes[owner].counter("total_blocking_keys") == 1);
+        let is_blocked = eventually(Duration::from_secs(1), || at_owner.figure("clients", "total_blocking_keys") == 1);
         assert_eq!(change("RPUSH {a}queue job"), Reply::Integer(1));
         let reply = waiting.read_raw().expect("a reply");
         at_owner.command("DEL {a}queue");
