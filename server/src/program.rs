@@ -215,6 +215,6 @@ fn print_faults(faults: &[Fault], code: u8) -> ExitCode {
         eprintln!("{fault}");
     }
     let count = faults.len();
-    eprintln!("{count} {} in the configuration", if count == 1 { "fault" } else { "faults" });
+    eprintln!("{count} {} in the configuration", if count == 1 { "error" } else { "errors" });
     ExitCode::from(code)
 }

@@ -66,7 +66,7 @@ fn check_prints_the_sql_that_grants_the_missing_rights() {
         "error: feed: there is no publication forebay, and \"feed\" does not own public.products",
         "let the owner of the tables, or a superuser, run: CREATE PUBLICATION forebay FOR TABLE public.products",
         "error: feed: \"feed\" may not replicate, so it can neither create a replication slot nor read from one",
-        "2 faults in the configuration",
+        "2 errors in the configuration",
     ] {
         assert!(checked.complaints.contains(words), "{words} is missing in {}", checked.complaints);
     }
@@ -256,7 +256,7 @@ fn check_reports_unusable_files_and_flags() {
     let printed =
         run(Command::new(forebay_binary()).arg("check").args(flags.into_iter().flat_map(|flag| [flag, &file])));
     assert!(printed.contains("error: --tls-cert:") && printed.contains("error: --tls-key:"), "{printed}");
-    assert!(printed.contains("error: --peer-tls-cert") && printed.contains("3 faults"), "{printed}");
+    assert!(printed.contains("error: --peer-tls-cert") && printed.contains("3 errors"), "{printed}");
     for wrong in [["--weight", "1000"], ["--advertise", "a:8001"], ["--discover", "nowhere"]] {
         let printed = run(Command::new(forebay_binary()).arg("check").args(wrong));
         assert!(printed.contains(&format!("error: {}:", wrong[0])), "{printed}");

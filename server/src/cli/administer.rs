@@ -38,7 +38,7 @@ pub enum AdministerError {
     #[error(transparent)]
     Output(#[from] io::Error),
     /// All faults of a file or a database.
-    #[error("{} faults", .0.len())]
+    #[error("{} errors", .0.len())]
     Faults(Vec<Fault>),
     #[error("{0}")]
     Refused(String),

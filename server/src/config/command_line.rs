@@ -114,7 +114,7 @@ pub(super) fn command() -> Command {
          needs --join or --discover",
     );
     let check = Command::new("check")
-        .about("Connect to the origin, prepare every group's SQL, and report all faults; changes nothing");
+        .about("Connect to the origin, prepare every group's SQL, and report all errors; changes nothing");
     Command::new("forebay")
         .about("A Redis-wire-compatible, read-through cache in front of Postgres")
         .version(env!("CARGO_PKG_VERSION"))

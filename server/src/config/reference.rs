@@ -31,12 +31,12 @@ A flag overrides the variable, the variable overrides the file, and the file ove
 | a time: `us`, `ms`, `s`, `m`, `h`, `d` | `--grace 1m30s` | `FOREBAY_GRACE=1m30s` | `grace = "1m30s"` |
 | a size: bytes, `kb`, `mb`, `gb` | `--maxmemory 2gb` | `FOREBAY_MAXMEMORY=2gb` | `maxmemory = "2gb"` |
 
-- `forebay check` takes the same settings as a node, and reports all faults at once, without starting a node.
+- `forebay check` takes the same settings as a node, and reports all errors at once, without starting a node.
 - An unknown flag or key is an error. An unknown variable that begins with `FOREBAY_` is a warning.
 - An empty variable counts as unset.
 - Each secret has a second setting that names a file with its value, such as `FOREBAY_REQUIREPASS_FILE`. The file is read
   at the start.
-- A relative path of `groups` in the configuration file is looked up in the working directory, and then beside that file.
+- A relative path of `groups` in the configuration file is looked up in the working directory, and then in that file's directory.
 - A [frontend](cluster.md#frontends) has only some of the settings. `forebay frontend --help` lists them.
 - These pages explain the settings in use: [cluster](cluster.md), [groups](groups.md) and
   [invalidation](invalidation.md) for the origin, [Kafka](kafka.md) for the brokers, and [security](security.md) for

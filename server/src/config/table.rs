@@ -37,7 +37,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "http-port",
         "PORT",
         "9999",
-        "HTTP: keys at /api?key=, health at /health and /ready, live figures at /; `off` for none",
+        "HTTP: keys at /api?key=, health at /health and /ready, live metrics at /; `off` for none",
     ),
     Setting::new(
         Topic::Listeners,
@@ -246,7 +246,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "maxmemory-policy",
         "NAME",
         "allkeys-lrfu",
-        "The eviction policy: allkeys-lrfu evicts loaded rows and keys with a ttl first; noeviction evicts only loaded rows; Redis' other policies work, too",
+        "The eviction policy: allkeys-lrfu evicts loaded rows and keys with a ttl first; noeviction evicts only loaded rows; Redis' other policies work, too. Without --maxmemory, the default is reported as noeviction",
     )
     .of_nodes(NO_DATA),
     Setting::new(
@@ -516,7 +516,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "grace",
         "TIME",
         "30s",
-        "How long a shutdown waits for connections to end, before it cuts them",
+        "How long a shutdown waits for connections to end, before it closes them",
     ),
     Setting::new(
         Topic::Running,

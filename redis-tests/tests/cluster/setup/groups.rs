@@ -149,7 +149,7 @@ fn invalid_groups_are_refused_with_the_reason() {
         assert!(words.iter().all(|word| printed.contains(word)), "not all of {words:?} are in:\n{printed}");
     };
     let two_faults = groups("new", "ttl = \"soon\"\nlod = 1");
-    refused(&mut cluster, &two_faults, &["groups.toml:", "soon", "did you mean `load`", "2 faults"]);
+    refused(&mut cluster, &two_faults, &["groups.toml:", "soon", "did you mean `load`", "2 errors"]);
     refused(&mut cluster, &groups("new", "").replace("FROM things", "FROM thngs"), &["group \"thing\".load", "thngs"]);
     refused(&mut cluster, "# nothing", &["no [[group]]", "--allow-empty"]);
     refused(&mut cluster, &"#".repeat((1 << 20) + 1), &["1048577 bytes", "1048576"]);

@@ -75,7 +75,7 @@ impl Screen {
             )?;
         }
         let console = first.http.map(|port| format!("Figures: http://{}/   ", address(&host.to_string(), port)));
-        writeln!(out, "\n{}End: Ctrl-C\n", console.unwrap_or_default())?;
+        writeln!(out, "\n{}Stop: Ctrl-C\n", console.unwrap_or_default())?;
         out.flush()
     }
 
