@@ -187,4 +187,12 @@ fn all_nodes_serve_a_new_table_and_preload_their_own_keys() {
     client.await_reply(&exists, &Reply::Integer(30));
     database.sql("DELETE FROM notes");
     client.await_reply(&exists, &Reply::Integer(0));
+
+    // A slot may arrive without its keys.
+    let leaving = cluster.owner_of("product:1000");
+    let mut client = cluster.nodes[cluster.others(leaving)[0]].connect();
+    assert_eq!(client.command("FLUSHALL"), Reply::ok());
+    cluster.nodes[leaving].terminate();
+    let is_preloaded = || matches!(client.command("DBSIZE"), Reply::Integer(50..));
+    assert!(eventually(TIMEOUT, is_preloaded), "the new owners do not load the keys of their new slots");
 }

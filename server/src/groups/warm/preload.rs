@@ -1,7 +1,7 @@
-//! Loads the keys that a group's `preload` names: each owner its own keys after a start or an
-//! invalidation of the group, or one node all keys for `forebay groups warm`.
+//! Loads the keys that a group's `preload` names: each owner its own keys after a start, an
+//! invalidation of the group or a move of slots, or one node all keys for `forebay groups warm`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -55,37 +55,60 @@ impl Warmings {
     }
 }
 
-/// Loads this node's keys of each group with `preload`, once for each generation. Never returns.
+/// The progress of preloading one group at this node.
+#[derive(Default)]
+struct Preloaded {
+    /// The group's definition and its query.
+    mark: (u16, String),
+    /// The slots whose keys were loaded under this mark, and that the node has owned since.
+    slots: HashSet<u16>,
+    /// The earliest time of the next run.
+    next: Option<Instant>,
+}
+
+/// Loads this node's keys of each group with `preload`, once for each generation and slot. A slot
+/// that arrives later may lack its keys, because its former owner had not loaded them yet. Never
+/// returns.
 pub async fn preload(engine: Arc<Engine>) -> Infallible {
     let node = engine.node();
-    // For each group, the mark of its last complete run, and the earliest time of the next run.
-    let mut runs: HashMap<String, (Option<(u16, String)>, Instant)> = HashMap::new();
+    let mut by_group: HashMap<String, Preloaded> = HashMap::new();
     let mut checks = crate::system::beat::every(CHECK_INTERVAL);
     loop {
         checks.tick().await;
         let Some(groups) = node.origin.as_ref().map(|origin| origin.groups()) else { continue };
         for rules in groups.rules() {
             let Some(query) = &rules.group.preload else { continue };
-            let mark = Some((rules.definition, query.clone()));
-            let is_due =
-                runs.get(&rules.group.name).is_none_or(|(done, next)| *done != mark && Instant::now() >= *next);
-            if !is_due || !(0..SLOT_COUNT).any(|slot| node.roles.get(slot).serves()) {
-                continue;
+            let preloaded = by_group.entry(rules.group.name.clone()).or_default();
+            let mark = (rules.definition, query.clone());
+            if preloaded.mark != mark {
+                preloaded.mark = mark;
+                preloaded.slots.clear();
             }
-            let progress = watch::Sender::default();
-            warm(&engine, rules, |key| node.roles.get(slot_of(key)).serves(), &progress).await;
-            let Warming { loaded, absent, error, .. } = progress.borrow().clone();
-            let group = &rules.group.name;
-            let next = match error {
-                None => (mark, Instant::now() + RETRY_PAUSE / 10),
-                Some(_) => (None, Instant::now() + RETRY_PAUSE),
-            };
-            match error {
-                None => info!(group, keys = loaded, absent, "keys were loaded in advance"),
-                Some(error) => warn!(group, keys = loaded, error, "not all keys were loaded in advance"),
+            if preloaded.next.is_none_or(|next| Instant::now() >= next) {
+                preload_new_slots(&engine, rules, preloaded).await;
             }
-            runs.insert(group.clone(), next);
         }
+    }
+}
+
+async fn preload_new_slots(engine: &Engine, rules: &Rules, preloaded: &mut Preloaded) {
+    let is_own = |slot: &u16| engine.node().roles.get(*slot).serves();
+    preloaded.slots.retain(is_own);
+    let new: HashSet<u16> = (0..SLOT_COUNT).filter(|slot| is_own(slot) && !preloaded.slots.contains(slot)).collect();
+    if new.is_empty() {
+        return;
+    }
+    let progress = watch::Sender::default();
+    warm(engine, rules, |key| new.contains(&slot_of(key)), &progress).await;
+    let Warming { loaded, absent, error, .. } = progress.borrow().clone();
+    let group = &rules.group.name;
+    if let Some(error) = error {
+        warn!(group, keys = loaded, error, "not all keys were loaded in advance");
+        preloaded.next = Some(Instant::now() + RETRY_PAUSE);
+    } else {
+        info!(group, keys = loaded, absent, "keys were loaded in advance");
+        preloaded.slots.extend(new);
+        preloaded.next = Some(Instant::now() + RETRY_PAUSE / 10);
     }
 }
 
