@@ -205,9 +205,10 @@ impl<'c> Call<'c> {
         }
     }
 
-    /// Lets replicas run `command` in place of this one, for the key in its first argument. A command
-    /// with one key must call it if its result depends on chance, because replicas may repeat it. A
-    /// command with several keys should call it for each changed key, or replicas get the whole value.
+    /// Lets replicas run `command` in place of this one, for the key in its first argument. A
+    /// command with one key must call it if its result depends on chance, because replicas may
+    /// repeat it. A command with several keys should call it for each changed key, or replicas get
+    /// the whole value.
     pub fn replicate_as(&mut self, keyspace: &Keyspace<'_>, command: &[&[u8]]) {
         if keyspace.lists_changes() {
             let db = self.session.db;

@@ -3,8 +3,8 @@
 //! The store lists every key that a run changes, declared or not ([`Keyspace::list_changes`]). The
 //! run adds which of its commands has changed the key, and how a replica repeats that. Afterwards,
 //! `engine/commit.rs` hands the list to all consumers. So a handler cannot forget to report a key.
-//! If it names no replay, replicas may repeat a command with one key, and get the whole values of the
-//! keys of any other command.
+//! If it names no replay, replicas may repeat a command with one key, and get the whole values of
+//! the keys of any other command.
 //!
 //! A command that has changed only its one key needs no [`RunChanges`]. Its list is one [`KeyChange`]
 //! on the stack.

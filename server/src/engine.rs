@@ -89,7 +89,8 @@ impl<'r> Request<'r> {
         self.keys.ok()?.first().filter(|_| self.command.has_one_key)
     }
 
-    /// As [`Self::only_key`], but also the key of a command such as DEL, if the request names only one.
+    /// As [`Self::only_key`], but also the key of a command such as DEL, if the request names only
+    /// one.
     #[inline]
     fn single_key(&self) -> Option<&'r Key<'r>> {
         match self.keys {

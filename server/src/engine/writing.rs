@@ -65,8 +65,8 @@ impl Engine {
             return Ok(None);
         }
         let has_origin_writes = |key: &Key<'_>| origin.writes_of(key.bytes()).is_some();
-        // These cannot run on a copy of one entry: a transaction, an attempt to take an element, and
-        // a command that uses further keys.
+        // These cannot run on a copy of one entry: a transaction, an attempt to take an element,
+        // and a command that uses further keys.
         let runs_in_place =
             command.spec.flags.intersects(Flags::OTHER_DATABASE | Flags::OTHER_KEYS) || command.is_internal();
         if let ([key], false) = (keys, runs_in_place) {

@@ -6,9 +6,10 @@
 //!
 //! **Invariant.** *Nothing is ever written to a frontend's store.* Its role in every slot is
 //! [`Away`](crate::node::roles::Role::Away), because only members set other roles
-//! ([`follow`](mod@crate::cluster::follow), [`duties`](crate::cluster::duties)). In a slot with this role, a process runs
-//! no commands on keys. A frontend has no origin, so it loads nothing. It has no listener for other
-//! nodes, so none can send it replicas. DEBUG, which could write in other ways, is disabled.
+//! ([`follow`](mod@crate::cluster::follow), [`duties`](crate::cluster::duties)). In a slot with
+//! this role, a process runs no commands on keys. A frontend has no origin, so it loads nothing. It
+//! has no listener for other nodes, so none can send it replicas. DEBUG, which could write in other
+//! ways, is disabled.
 
 use std::convert::Infallible;
 use std::sync::Arc;

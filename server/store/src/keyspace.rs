@@ -340,8 +340,8 @@ impl<'s> Keyspace<'s> {
         entry.set_access(settings.policy().touched(entry.access(), &context));
     }
 
-    /// Notifies the store's [`KeyWatcher`](crate::KeyWatcher) that the key has changed. For WATCH, this
-    /// counts as a write.
+    /// Notifies the store's [`KeyWatcher`](crate::KeyWatcher) that the key has changed. For WATCH,
+    /// this counts as a write.
     pub fn announce(&mut self, key: &Key<'_>) {
         let shard = self.shard_mut(key);
         shard.watched_keys.written(key);
