@@ -73,9 +73,9 @@ impl Pages {
             rewrite_from: REWRITE_FROM,
             slow_writes: SlowWrites::default(),
         };
-        let parts = reading::read(&content, |line| pages.note(line));
-        let is_first_unknown = content.is_empty() || parts.first().is_some_and(|part| part.bytes.start == 0);
-        let synced = if level.file == pages.first || is_first_unknown { level.reached as usize } else { 0 };
+        let is_of_this_file = level.file == pages.first || !reading::begins_intact(&content);
+        let synced = if is_of_this_file { level.reached as usize } else { 0 };
+        let parts = reading::read(&content, synced, |line| pages.note(line));
         match Damage::of(&content, parts, synced) {
             Some(damage) => pages.recover(damage),
             // The former process may have ended before it synced its last lines.

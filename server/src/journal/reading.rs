@@ -26,9 +26,10 @@ pub(super) enum Loss {
     Unknown,
 }
 
-/// Calls `found` for each intact line, in their order.
-pub(super) fn read(content: &Bytes, mut found: impl FnMut(Line)) -> Vec<DamagedPart> {
-    let reader = LineReader { content, checksums: OnceCell::new() };
+/// Calls `found` for each intact line, in their order. `synced` is the length that the file had on
+/// disk, or 0 if that is unknown.
+pub(super) fn read(content: &Bytes, synced: usize, mut found: impl FnMut(Line)) -> Vec<DamagedPart> {
+    let reader = LineReader { content, synced, checksums: OnceCell::new() };
     let (mut at, mut damaged) = (0, Vec::new());
     while at < content.len() {
         let (end, line) = match reader.intact(at) {
@@ -48,8 +49,15 @@ pub(super) fn read(content: &Bytes, mut found: impl FnMut(Line)) -> Vec<DamagedP
     damaged
 }
 
+/// True if the file's first line is intact.
+pub(super) fn begins_intact(content: &Bytes) -> bool {
+    LineReader { content, synced: 0, checksums: OnceCell::new() }.intact(0).is_some()
+}
+
 struct LineReader<'c> {
     content: &'c Bytes,
+    /// A line ends at this position, because only whole lines are synced.
+    synced: usize,
     /// Computed at the first damage.
     checksums: OnceCell<Checksums<'c>>,
 }
@@ -87,7 +95,13 @@ impl LineReader<'_> {
 
     /// The end of a damaged line, if the lengths within its record confirm the line's length. Such
     /// a line is not searched, because its value may contain bytes that look like lines.
+    ///
+    /// Damaged lengths can look like an interrupted write of a large value, which would hide the
+    /// rest of the file. But a write that was synced cannot have been interrupted.
     fn confirmed_end(&self, fields: &Fields) -> Option<usize> {
+        if fields.at < self.synced && self.synced < fields.end {
+            return None;
+        }
         let end = fields.end.min(self.content.len());
         let record = self.content.get(fields.key.end..end).filter(|_| fields.kind == APPENDED)?;
         KeyRecord::may_have_length(record, fields.end - fields.key.end).then_some(end)

@@ -1,5 +1,6 @@
 use std::fs::{self, OpenOptions};
 
+use bytes::Buf;
 use forebay_origin::NewValue;
 use proptest::prelude::*;
 
@@ -35,9 +36,10 @@ fn line_of(key: &str, value: &[u8]) -> Vec<u8> {
 }
 
 /// The keys of the intact lines, and the damaged parts.
-fn parse(content: Vec<u8>) -> (Vec<Bytes>, Vec<reading::DamagedPart>) {
+fn parse(content: Vec<u8>, synced: usize) -> (Vec<Bytes>, Vec<reading::DamagedPart>) {
     let mut keys = Vec::new();
-    let parts = reading::read(&content.into(), |(Line::Append(key, ..) | Line::Confirm(key, _))| keys.push(key));
+    let found = |(Line::Append(key, ..) | Line::Confirm(key, _))| keys.push(key);
+    let parts = reading::read(&content.into(), synced, found);
     (keys, parts)
 }
 
@@ -157,10 +159,33 @@ fn lines_within_a_damaged_or_torn_value_are_not_read() {
     let outer = line_of("outer", &[b"x", &line_of("inner", b"forged")[..]].concat());
     let mut flipped = outer.clone();
     flipped[outer.iter().rposition(|byte| *byte == b'x').unwrap()] ^= 1;
-    for damaged in [flipped, outer[..outer.len() - 1].to_vec()] {
-        let (keys, parts) = parse([line_of("a", b"1"), damaged].concat());
-        assert_eq!(keys, ["a"]);
-        assert_eq!(parts.iter().map(|part| &part.loss).collect::<Vec<_>>(), [&Loss::Key("outer".into())]);
+    let first = line_of("a", b"1");
+    for damaged in [&flipped[..], &outer[..outer.len() - 1]] {
+        for synced in [0, first.len(), first.len() + outer.len()] {
+            let (keys, parts) = parse([&first[..], damaged].concat(), synced);
+            assert_eq!(keys, ["a"]);
+            assert_eq!(parts.iter().map(|part| &part.loss).collect::<Vec<_>>(), [&Loss::Key("outer".into())]);
+        }
+    }
+}
+
+/// The lengths of the line and of its value both reach beyond the end of the file.
+#[tokio::test]
+async fn damage_that_looks_like_an_interrupted_write_hides_no_later_record() {
+    for (damaged_line, intact_keys) in [(0, "bc"), (1, "ac")] {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::create(directory.path()).unwrap();
+        for key in ["a", "b", "c"] {
+            append(&journal, key, 1).await;
+        }
+        journal.close();
+        let mut content = fs::read(directory.path().join(FILE)).unwrap();
+        let line = content.chunks_mut(line_of("a", b"value").len()).nth(damaged_line).unwrap();
+        let value = line.windows(5).position(|bytes| bytes == b"value").unwrap();
+        line[2] ^= 4;
+        line[value - 2] ^= 1;
+        fs::write(directory.path().join(FILE), content).unwrap();
+        assert_eq!(read(directory.path()).into_iter().map(|(key, _)| key).collect::<String>(), intact_keys);
     }
 }
 
@@ -173,7 +198,7 @@ fn a_value_full_of_seeming_lines_is_searched_in_one_pass() {
     seeming[HEAD] = APPENDED;
     let mut damaged = line_of("large", &seeming.repeat(1 << 15));
     damaged[..32].fill(0xff);
-    let (keys, parts) = parse([damaged, line_of("a", b"1")].concat());
+    let (keys, parts) = parse([damaged, line_of("a", b"1")].concat(), 0);
     assert_eq!((keys, parts.len()), (vec![bytes("a")], 1));
 }
 
@@ -258,7 +283,8 @@ proptest! {
         }
     }
 
-    /// Every byte belongs to an intact line or to a damaged part.
+    /// Every byte belongs to an intact line or to a damaged part. One case is left out: if the
+    /// lengths of a line and of its entry grow equally, the next lines look like part of the entry.
     #[test]
     fn all_intact_lines_are_read_whatever_bits_are_flipped(flips in prop::collection::vec((0_usize..20, any::<prop::sample::Index>(), 0_u8..8), 1..12)) {
         let whole: Vec<Vec<u8>> = (0..20).map(|key| line_of(&key.to_string(), &vec![1; key * 20])).collect();
@@ -266,7 +292,11 @@ proptest! {
         for (line, place, bit) in flips {
             *place.get_mut(&mut lines[line]) ^= 1_u8 << bit;
         }
-        let (keys, parts) = parse(lines.concat());
+        for (key, (line, whole)) in lines.iter().zip(&whole).enumerate() {
+            let growth = |at: usize| (&line[at..]).get_u32_le().saturating_sub((&whole[at..]).get_u32_le());
+            prop_assume!(growth(0) == 0 || growth(0) != growth(whole.len() - key * 20 - size_of::<u32>()));
+        }
+        let (keys, parts) = parse(lines.concat(), whole.concat().len());
         let mut at = 0;
         for (key, (line, whole)) in lines.iter().zip(&whole).enumerate() {
             let is_reported = parts.iter().any(|part| part.bytes.contains(&at));
@@ -287,6 +317,6 @@ proptest! {
 #[test]
 fn a_record_that_is_read_does_not_keep_the_file_in_memory() {
     let (content, mut lines) = (Bytes::from(line_of("key", b"value")), Vec::new());
-    assert!(reading::read(&content, |line| lines.push(line)).is_empty());
+    assert!(reading::read(&content, 0, |line| lines.push(line)).is_empty());
     assert!(lines.len() == 1 && content.is_unique());
 }
