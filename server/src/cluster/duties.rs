@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, ClusterState, Position, SlotSet, StateChange};
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::follow::role;
@@ -196,10 +197,10 @@ async fn hand_over_to(
     let left: SlotSet = frozen.iter().filter(|slot| !held.contains(*slot)).collect();
     if !left.is_empty() {
         debug!(%to, slots = left.len(), "a write or the new owner took too long: slots stay for now");
-        thaw(node, &membership.state().borrow(), from, &left);
+        thaw(node, &membership.state(), from, &left);
     }
     let moved = !held.is_empty() && agree(membership, from, to, &held, epoch).await;
-    thaw(node, &membership.state().borrow(), from, &held);
+    thaw(node, &membership.state(), from, &held);
     if moved { held.len() } else { 0 }
 }
 
@@ -260,12 +261,16 @@ fn freeze(node: &Node, slot: u16) -> bool {
     serves
 }
 
-/// Sets each frozen slot to its role in `state`.
-fn thaw(node: &Node, state: &ClusterState, number: NodeNumber, slots: &SlotSet) {
+/// Sets each frozen slot to its role in the latest state. The state is read under the slot's lock,
+/// so [`follow`](super::follow()) applies any later state afterwards.
+///
+/// The state is borrowed only for that read. A borrow blocks the next state, which in turn blocks
+/// all readers, and a reader may hold a slot's lock or a borrow of [`Node::changes`].
+pub fn thaw(node: &Node, states: &watch::Receiver<Arc<ClusterState>>, number: NodeNumber, slots: &SlotSet) {
     for slot in slots.iter() {
         let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
         if node.roles.get(slot) == Role::Frozen {
-            let role = role(state.slot(slot), number);
+            let role = role(states.borrow().slot(slot), number);
             node.roles.set(&mut keyspace, slot, role);
             if role.serves() {
                 // For a while the slot may have belonged to another node with other groups.

@@ -224,7 +224,8 @@ async fn introduce(engine: Arc<Engine>, membership: Arc<Membership>, introductio
     let Some(cluster) = &engine.node().cluster else { return };
     let mut numbers = membership.number();
     loop {
-        if let Some(number) = *numbers.borrow_and_update() {
+        let number = *numbers.borrow_and_update();
+        if let Some(number) = number {
             let state = Arc::clone(&membership.state().borrow());
             let (cluster_id, incarnation) = (state.cluster(), membership.incarnation());
             let hello = Hello { cluster: cluster_id, number: Some(number), incarnation, epoch: state.epoch() };
