@@ -9,12 +9,13 @@
 //! before the slots of that state. So when a node gets a slot, it already uses the groups of the
 //! same state, unless it cannot use them.
 //!
-//! **Invariant.** *In a slot that needs revalidation, no request is answered from an entry that was
-//! loaded by a former definition of its group (key, query, shape).*
+//! **Invariant.** *Once a node uses new groups, it answers no request from an entry that was loaded
+//! by a former definition of its group (key, query, shape).*
 //!
 //! 1. Every loaded entry carries the fingerprint of its definition.
-//! 2. When the groups change, the node replaces all of them at once. Then it marks every slot for
-//!    revalidation, under the lock of the slot's shard.
+//! 2. When the groups change, the node marks every slot for revalidation, under the lock of the
+//!    slot's shard. Then it replaces all groups at once, and marks the slots again, which restarts
+//!    the search of step 4. No mark is removed in between.
 //! 3. Before a request uses a marked slot, the slot's owner drops the entries of the request's keys
 //!    that carry another fingerprint than the present one ([`look_through_keys`]). A replica that
 //!    has such an entry forwards the request to the owner ([`may_be_former`]).

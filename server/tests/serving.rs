@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use forebay::cluster::duties;
 use forebay::config::{Config, Invocation};
+use forebay::groups::GroupsService;
+use forebay::node::roles::Role;
 use forebay::start::app::App;
+use forebay_cluster::membership::groups::{ApplyGroups, GroupsHandler};
 use forebay_origin::EmbeddedDatabase;
 use futures_util::FutureExt;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// The longest time that a test waits for an event.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -170,6 +174,61 @@ async fn http_get_loads_a_missing_key() {
     assert_eq!(status, 503, "{body}");
     assert!(body.starts_with("ORIGINERR "), "{body}");
     node.end().await;
+}
+
+/// The node marks its slots in ascending order, and `thing:2` is in slot 16,225 of 16,384.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_shows_a_version_of_the_groups_serves_no_older_definition() {
+    const VERSIONS: u64 = 30;
+    let node = TestNode::start(&[]).await;
+    wait_until(|| node.app.node().member().is_some_and(|member| member.is_ready())).await;
+    let origin = node.app.node().origin.clone().expect("an origin");
+    let service = Arc::new(GroupsService::new(Arc::clone(node.app.engine())));
+    let mut client = node.resp().await.into_std().expect("a socket");
+    client.set_nonblocking(false).expect("a blocking socket");
+    for version in 1..=VERSIONS {
+        let load = format!("SELECT '{version:02}' FROM rows WHERE id = $1");
+        let text = format!("[[group]]\nname = 'thing'\nkey = 'thing:{{id}}'\nload = \"{load}\"\nas = 'string'");
+        let groups = ApplyGroups { text, file: "groups.toml".to_owned(), unchecked: true, may_be_empty: false };
+        let service = Arc::clone(&service);
+        let applied = tokio::spawn(async move { service.apply(groups).await });
+        // This thread is not one of the runtime's, so it can read while the groups are replaced.
+        while origin.groups().version() < version && !applied.is_finished() {
+            std::thread::yield_now();
+        }
+        std::io::Write::write_all(&mut client, b"GET thing:2\r\n").expect("sent");
+        let mut reply = [0; 8];
+        std::io::Read::read_exact(&mut client, &mut reply).expect("a reply");
+        applied.await.expect("no panic").expect("the groups are valid");
+        assert_eq!(String::from_utf8_lossy(&reply), format!("$2\r\n{version:02}\r\n"));
+    }
+    drop(client);
+    node.end().await;
+}
+
+/// A reader of `changes` holds up the end of a handover. If the handover held up the next state in
+/// turn, and the reader wanted that state, all three would wait for ever.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handover_that_waits_for_a_lock_does_not_block_the_next_state() {
+    let started = TestNode::start(&[]).await;
+    let node = started.app.node();
+    wait_until(|| node.is_taking_part()).await;
+    let membership = &node.member().expect("a member").membership;
+    let (number, state) = (*membership.number().borrow(), Arc::clone(&membership.state().borrow()));
+    let (publisher, states) = watch::channel(Arc::clone(&state));
+    node.roles.set(&mut node.store.lock(0, 0), 0, Role::Frozen);
+    let published = std::thread::scope(|scope| {
+        let _reader = node.changes.borrow();
+        scope.spawn(|| duties::thaw(node, &states, number.expect("a number"), &[0].into_iter().collect()));
+        while node.roles.get(0) == Role::Frozen {
+            std::thread::yield_now();
+        }
+        let (done, published) = std::sync::mpsc::channel();
+        scope.spawn(move || done.send(publisher.send_replace(state)));
+        published.recv_timeout(DEADLINE)
+    });
+    assert!(published.is_ok(), "the next state waits for the handover");
+    started.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -116,10 +116,14 @@ impl Follower {
 }
 
 /// Replaces all groups. The caller holds the lock of the sources.
+///
+/// All slots are marked before the new groups are visible, so that a client that has seen their
+/// version gets no value of a former definition. The slots are marked again afterwards, because a
+/// search that has begun under the former groups has kept their entries.
 pub(super) async fn replace(node: &Node, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
+    let _change = node.groups.invalidated.keep_marks();
+    revalidate_all(node);
     origin.replace(sources.groups(), sources.version).await?;
-    // This comes second. A task checks the entries of marked slots, and then removes the marks. If it
-    // still checked by the former groups, it would keep their entries.
     revalidate_all(node);
     Ok(())
 }
@@ -139,7 +143,9 @@ pub async fn invalidate_alone(node: &Node, groups: &BTreeSet<String>) {
 /// new value and then writes, its write stays. The slots are marked again when the new generations
 /// are in use, because until then, a load of a former generation may have stored its value.
 async fn invalidate(node: &Node, origin: &Origin, generations: HashMap<String, u16>, newly_invalidated: Vec<String>) {
+    let mut change = None;
     let first = || {
+        change = Some(node.groups.invalidated.keep_marks());
         // A read replica may still lack the change that invalidated the group, and the keys of that
         // change are not known.
         node.freshness.memory.begin_anew(Instant::now());
@@ -148,8 +154,8 @@ async fn invalidate(node: &Node, origin: &Origin, generations: HashMap<String, u
     };
     if origin.invalidate_groups(generations, first).await {
         revalidate_all(node);
-        node.groups.invalidated.end();
     }
+    drop(change);
 }
 
 fn revalidate_all(node: &Node) {

@@ -13,7 +13,7 @@
 //! old only if that definition has changed since then.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use forebay_cluster::SLOT_COUNT;
@@ -34,8 +34,17 @@ pub(crate) struct InvalidatedGroups {
     /// For each slot, the number of the last invalidation for which it was searched.
     searched: Box<[AtomicU64]>,
     written: Mutex<Written>,
-    /// True while groups get new generations. No search may end meanwhile.
-    is_changing: AtomicBool,
+    /// The number of [`GroupsChange`]s under way.
+    changes: AtomicUsize,
+}
+
+/// Exists while groups get new definitions or generations. No search ends meanwhile.
+pub(crate) struct GroupsChange<'a>(&'a AtomicUsize);
+
+impl Drop for GroupsChange<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 /// Invalidations are numbered from 1. `last` is the number of the latest one, and `by_group` has
@@ -67,9 +76,8 @@ impl InvalidatedGroups {
     /// Begins an invalidation of `groups`. After this call, the caller must mark every slot for
     /// revalidation, before the first load by a new generation. Writes in marked slots are
     /// remembered ([`Self::note_write`]). So if a client has read a new value and then writes, its
-    /// entry stays. No search ends before [`Self::end`].
+    /// entry stays. The caller holds a [`GroupsChange`] until the new generations are in use.
     pub(crate) fn begin(&self, groups: impl IntoIterator<Item = String>) {
-        self.is_changing.store(true, Relaxed);
         let mut times = Times::clone(&self.times.load());
         times.last += 1;
         let last = times.last;
@@ -77,15 +85,16 @@ impl InvalidatedGroups {
         self.times.store(times.into());
     }
 
-    /// Ends the invalidation, because the new generations are in use.
-    pub(crate) fn end(&self) {
-        self.is_changing.store(false, Relaxed);
+    /// Keeps the marks of all slots until the result is dropped. Changes may overlap.
+    pub(crate) fn keep_marks(&self) -> GroupsChange<'_> {
+        self.changes.fetch_add(1, Relaxed);
+        GroupsChange(&self.changes)
     }
 
-    /// True between [`Self::begin`] and [`Self::end`]. Read it under the lock of a slot: the marks
-    /// are set under the same lock, after `begin`.
+    /// True while a [`GroupsChange`] exists. Read it under the lock of a slot: the marks are set
+    /// under the same lock, after [`Self::keep_marks`].
     pub(crate) fn is_changing(&self) -> bool {
-        self.is_changing.load(Relaxed)
+        self.changes.load(Relaxed) > 0
     }
 
     /// True if the slot may still hold entries that clients changed before the group's last
@@ -137,7 +146,7 @@ impl Default for InvalidatedGroups {
             times: ArcSwap::default(),
             searched: (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect(),
             written: Mutex::default(),
-            is_changing: AtomicBool::new(false),
+            changes: AtomicUsize::new(0),
         }
     }
 }
@@ -185,6 +194,16 @@ mod tests {
         invalidated.set_searched(&mut store.lock(7, 0), 7, 1);
         assert!(!invalidated.is_written_since(7, b"team:bob", 5));
         assert_eq!(invalidated.written.lock().bytes, 0);
+    }
+
+    #[test]
+    fn marks_stay_until_the_last_of_overlapping_changes_ends() {
+        let invalidated = InvalidatedGroups::default();
+        let (first, second) = (invalidated.keep_marks(), invalidated.keep_marks());
+        drop(first);
+        assert!(invalidated.is_changing());
+        drop(second);
+        assert!(!invalidated.is_changing());
     }
 
     #[test]
