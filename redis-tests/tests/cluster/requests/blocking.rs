@@ -78,11 +78,13 @@ fn used_memory(node: &NodeProcess) -> u64 {
 fn clients_of_different_nodes_are_served_in_the_order_in_which_they_began_to_wait() {
     let cluster = Cluster::start(ClusterOptions::default());
     let mut clients: Vec<_> = (0..6).map(|number| cluster.nodes[number % 3].connect()).collect();
+    let owner = &cluster.nodes[cluster.owner_of("queue")];
     for (number, client) in clients.iter_mut().enumerate() {
-        client.send(&encode(&["BLPOP", "queue", "0"])).expect("the request is sent");
-        let node = &cluster.nodes[number % 3];
-        let expected = format!("blocked_clients:{}\r", number / 3 + 1);
-        assert!(eventually(TIMEOUT, || node.connect().command("INFO clients").words().contains(&expected)));
+        // A node counts its client as blocked before the owner has the request. The client's second
+        // key shows at the owner that the request has arrived.
+        client.send(&encode(&["BLPOP", "queue", &format!("{{queue}}{number}"), "0"])).expect("the request is sent");
+        let has_arrived = || owner.connect().figure("clients", "total_blocking_keys") == number as u64 + 2;
+        assert!(eventually(TIMEOUT, has_arrived), "the request of client {number} does not reach the owner");
     }
     let elements: Vec<String> = (0..clients.len()).map(|number| number.to_string()).collect();
     let pushed = cluster.nodes[0].connect().command(&format!("RPUSH queue {}", elements.join(" ")));
