@@ -1,5 +1,6 @@
 //! What a node records about its own work: the slow log, latency events, failed logins, rates, and
 //! the counters of each worker. [`crate::report`] presents them.
+
 pub mod latency;
 pub mod logins;
 pub mod per_worker;

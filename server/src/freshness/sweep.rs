@@ -190,7 +190,7 @@ impl Search {
         let next = check_some(node, &mut keyspace, slot, walk.cursor);
         self.walk = next.map(|cursor| Walk { cursor, ..walk });
         // If any slot was marked during the walk, it may be this one. While groups are being
-        // invalidated, this slot may still get its mark. In both cases, the walk begins anew.
+        // changed, this slot may still get its mark. In both cases, the walk begins anew.
         let is_unchanged = node.roles.revalidations() == walk.revalidations && !node.groups.invalidated.is_changing();
         if next.is_none() && is_unchanged {
             node.groups.invalidated.set_searched(&mut keyspace, slot, walk.invalidation);

@@ -150,7 +150,7 @@ fn suggestions(host: IpAddr, all: &[Ports]) -> Vec<(String, &'static str)> {
         ]);
     }
     let benchmark = format!("redis-benchmark {option}-p {} -n 200000 -P 16 -r 34006 GET rank:__rand_int__", first.open);
-    suggestions.push((benchmark, "a benchmark: watch the figures below"));
+    suggestions.push((benchmark, "a benchmark: watch the numbers below"));
     suggestions
 }
 

@@ -200,7 +200,7 @@ impl Follower {
         self.outlet.report_faults(survey.all_faults());
         if survey.tables.is_empty() {
             let fault =
-                Fault::unplaced("feed", "there is no table that the feed can follow", "see the faults of the groups");
+                Fault::unplaced("feed", "there is no table that the feed can follow", "see the errors of the groups");
             return Err(self.outlet.refuse(fault));
         }
         self.show_obstacles(&[]);

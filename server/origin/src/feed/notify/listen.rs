@@ -164,7 +164,7 @@ impl Listener {
             return Ok(survey);
         }
         let no_table =
-            || Fault::unplaced("feed", "there is no table that the feed can follow", "see the faults of the groups");
+            || Fault::unplaced("feed", "there is no table that the feed can follow", "see the errors of the groups");
         Err(self.outlet.refuse(faults.into_iter().next().unwrap_or_else(no_table)))
     }
 

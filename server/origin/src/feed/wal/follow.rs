@@ -203,7 +203,7 @@ impl Follower {
             self.outlet.note_coverage(groups, Feed::Wal, &survey);
             self.outlet.report_faults(survey.all_faults());
             let fault =
-                Fault::unplaced("feed", "there is no table that the feed can follow", "see the faults of the groups");
+                Fault::unplaced("feed", "there is no table that the feed can follow", "see the errors of the groups");
             return Err(self.outlet.refuse(fault));
         }
         if !publication.existed && !self.memory.slot.is_empty() {

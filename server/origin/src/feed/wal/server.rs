@@ -87,7 +87,7 @@ pub(in crate::feed) async fn server_fault(connection: &mut PgConnection) -> Resu
         return Ok(fault(
             format!("wal_level is {level}, so the log does not have the changed rows"),
             "run: ALTER SYSTEM SET wal_level = 'logical'; then restart the server (Amazon RDS: rds.logical_replication = 1). \
-             Or write feed = \"notify\"",
+             Triggers (feed = \"notify\") do not need this",
         ));
     }
     Ok(None)
