@@ -32,6 +32,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 mod pgbouncer;
 pub mod ports;
+mod session;
 
 /// Time limit for an instance to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,30 +87,32 @@ impl TestPostgres {
         self.directory.join("data")
     }
 
-    /// Runs SQL and returns the rows as text, with columns separated by `|`. It uses `psql`, so
-    /// that the tests do not depend on the driver under test.
+    /// Runs SQL and returns the rows as text, with columns separated by `|`.
     pub async fn sql(&self, database: &str, text: &str) -> String {
         match self.try_sql(database, text).await {
             Ok(rows) => rows,
-            Err(words) => panic!("psql: {words}\nin: {text}"),
+            Err(words) => panic!("{words}\nin: {text}"),
         }
     }
 
     /// As [`Self::sql`], but returns an error instead of a panic.
     pub async fn try_sql(&self, database: &str, text: &str) -> Result<String, String> {
-        let mut psql = Command::new(program("psql"));
-        psql.args(["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "--set=ON_ERROR_STOP=1"])
-            .args(["--dbname", &self.url(database), "--command", text])
-            .env("PGGSSENCMODE", "disable")
-            .stdin(Stdio::null());
-        let output = tokio::task::spawn_blocking(move || psql.output())
-            .await
-            .expect("psql is waited for")
-            .expect("psql can be run");
-        if output.status.success() {
-            Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
-        } else {
-            Err(String::from_utf8_lossy(&output.stderr).into_owned())
+        let (port, database, text) = (self.port, database.to_owned(), text.to_owned());
+        let rows = tokio::task::spawn_blocking(move || session::run(port, SUPERUSER, &database, &text));
+        rows.await.expect("the session does not panic").map_err(|error| error.to_string())
+    }
+
+    /// Repeats a query in the database `postgres` until it returns the expected result. The pauses
+    /// grow, because each attempt starts a backend.
+    pub async fn await_sql(&self, query: &str, expected: &str) {
+        let began = Instant::now();
+        loop {
+            let found = self.sql("postgres", query).await;
+            if found == expected {
+                return;
+            }
+            assert!(began.elapsed() < TIMEOUT, "{query} -> {found}, expected {expected}");
+            tokio::time::sleep((began.elapsed() / 4).clamp(Duration::from_millis(5), Duration::from_millis(100))).await;
         }
     }
 
@@ -143,7 +146,7 @@ impl TestPostgres {
     }
 
     /// True if the server's lock file says that it accepts connections. This costs much less than
-    /// an attempt with `psql`.
+    /// an attempt to connect.
     fn is_ready(&self) -> bool {
         let lock = std::fs::read_to_string(self.data_directory().join("postmaster.pid")).unwrap_or_default();
         matches!(lock.lines().last().map(str::trim), Some("ready" | "standby"))
@@ -234,12 +237,7 @@ impl TestPostgres {
     /// Waits until `standby` has replayed everything that is committed here.
     pub async fn catch_up(&self, standby: &TestPostgres) {
         let position = self.sql("postgres", "SELECT pg_current_wal_lsn()").await;
-        let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{position}'");
-        let deadline = Instant::now() + TIMEOUT;
-        while standby.sql("postgres", &replayed).await != "t" {
-            assert!(Instant::now() < deadline, "the standby does not catch up with {position}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        standby.await_sql(&format!("SELECT pg_last_wal_replay_lsn() >= '{position}'"), "t").await;
     }
 
     fn configure(&self, settings: &[(&str, &str)]) {

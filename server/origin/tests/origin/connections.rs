@@ -168,7 +168,7 @@ async fn a_load_succeeds_after_the_server_has_closed_all_idle_connections() {
     postgres.sql("postgres", "CREATE ROLE app LOGIN; ALTER ROLE app SET idle_session_timeout = '2s'").await;
     let origin = slow_origin(&postgres).await;
     while backends(&origin).await.len() < 2 {}
-    while postgres.sql("postgres", "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'").await != "0" {}
+    postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "0").await;
     assert!(text(&origin, "slow:0").await.is_some());
     origin.close().await;
 }

@@ -36,12 +36,7 @@ async fn the_database_also_ends_a_query_that_takes_too_long() {
     assert_eq!(error, LoadError::Timeout { limit: Duration::from_millis(500) });
     assert!(error.reply().starts_with("ORIGINDOWN "), "{}", error.reply());
     let running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND application_name = 'forebay'";
-    let ended = async {
-        while postgres.sql("postgres", running).await != "0" {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the database ends the query");
+    postgres.await_sql(running, "0").await;
     origin.close().await;
 }
 

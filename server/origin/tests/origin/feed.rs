@@ -100,6 +100,7 @@ impl Shop {
         let deadline = Instant::now() + TIMEOUT;
         while let Err(words) = self.postgres.try_sql("postgres", sql).await {
             assert!(Instant::now() < deadline, "{words}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
@@ -185,19 +186,6 @@ pub(crate) async fn wait_until(what: &str, feed: &ChangeFeed, holds: impl Fn(&fo
     let deadline = Instant::now() + TIMEOUT;
     while !holds(&feed.status()) {
         assert!(Instant::now() < deadline, "timed out waiting until {what}: {:#?}", feed.status());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-/// Repeats a query until it returns the expected result.
-pub(crate) async fn wait_for(postgres: &TestPostgres, query: &str, expected: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let found = postgres.sql("postgres", query).await;
-        if found == expected {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{query} -> {found}, expected {expected}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

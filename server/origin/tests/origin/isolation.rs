@@ -34,16 +34,12 @@ fn string(loaded: &Result<Loaded, LoadError>) -> String {
     }
 }
 
-async fn await_sql(postgres: &TestPostgres, sql: &str, wanted: &str) {
-    let waiting = async { while postgres.sql("postgres", sql).await != wanted {} };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("{sql} is not {wanted}"));
-}
-
 /// Runs `work` while it cancels all queries that sleep.
 async fn waking<T>(postgres: &TestPostgres, work: impl Future<Output = T>) -> T {
     let cancelling = async {
         loop {
             postgres.sql("postgres", WAKE).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::select! {
@@ -59,12 +55,12 @@ async fn the_loads_and_writes_of_a_locked_table_leave_connections_for_other_grou
     let origin = shop::origin(config, groups(NOTES).into_iter().chain([shop::names()]).collect()).await;
     let migration = postgres.try_sql("postgres", "ALTER TABLE notes ADD x int; SELECT pg_sleep(600)");
     let clients = async {
-        await_sql(&postgres, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await;
+        postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1").await;
         let locked = keys("note", 100..120);
         let loads = join_all(locked.iter().map(|key| load(&origin, key)));
         let writes = join_all(locked.iter().map(|key| save(&origin, key, whole("eva"))));
         let others = async {
-            await_sql(&postgres, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'", "12").await;
+            postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'", "12").await;
             for id in 10..20 {
                 assert_eq!(text(&origin, format!("name:{id}")).await, Some(format!("product {id}")));
             }
@@ -87,7 +83,7 @@ async fn a_slow_group_leaves_connections_for_other_groups() {
     let slow = keys("slow", 1..=24);
     let mut loads = Box::pin(load_together(&origin, &slow));
     assert!((&mut loads).now_or_never().is_none());
-    await_sql(&postgres, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "12").await;
+    postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "12").await;
     assert_eq!(text(&origin, "name:1").await.as_deref(), Some("product 1"));
     assert_eq!(origin.status().groups[0].waiting, 24);
     waking(&postgres, loads).await;

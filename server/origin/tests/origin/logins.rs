@@ -16,7 +16,7 @@ pub(crate) async fn set_access(postgres: &TestPostgres, lines: &str) {
 /// Waits until new connections follow the configuration files.
 pub(crate) async fn reload(postgres: &TestPostgres) {
     let before = postgres.sql("postgres", "SELECT pg_conf_load_time() FROM pg_reload_conf()").await;
-    feed::wait_for(postgres, &format!("SELECT pg_conf_load_time() > '{before}'"), "t").await;
+    postgres.await_sql(&format!("SELECT pg_conf_load_time() > '{before}'"), "t").await;
 }
 
 /// Waits until the feed follows, and asserts that it reports an update.

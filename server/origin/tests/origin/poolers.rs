@@ -95,11 +95,6 @@ async fn psql(pooler: &TestPgBouncer, sql: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
 }
 
-async fn await_count(postgres: &TestPostgres, sql: &str, wanted: &str) {
-    let waiting = async { while postgres.sql("postgres", sql).await != wanted {} };
-    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap_or_else(|_| panic!("{sql} is not {wanted}"));
-}
-
 /// Loads each eighth cat and dog, from `first` on.
 async fn read_pets(origin: &Origin, first: usize) {
     for id in (first..=500).step_by(8) {
@@ -157,7 +152,7 @@ async fn the_database_ends_slow_loads_and_writes_behind_a_pooler_in_any_mode() {
         shop::wait_until_loadable(&origin, "cat:1").await;
         let (loaded, saved) = tokio::join!(load(&origin, "slow:1"), save(&origin, "slow:1", whole("late")));
         assert!(loaded.as_ref().is_err_and(LoadError::is_unanswered) && saved.is_err(), "{loaded:?} {saved:?}");
-        await_count(&postgres, RUNNING, "0").await;
+        postgres.await_sql(RUNNING, "0").await;
         origin.close().await;
     }
     assert_eq!(postgres.sql("postgres", "SELECT name FROM cats WHERE id = 1").await, "cat 1");
@@ -179,7 +174,7 @@ async fn a_write_that_arrives_after_its_time_limit_is_never_committed() {
         postgres.freeze(false).await;
     }
     origin.close().await;
-    await_count(&postgres, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "0").await;
+    postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "0").await;
     assert_eq!(postgres.sql("postgres", "SELECT name FROM cats WHERE id = 1").await, "in time");
 }
 

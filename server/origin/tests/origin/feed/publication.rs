@@ -2,7 +2,7 @@
 
 use forebay_origin::examine;
 
-use crate::feed::{Shop, change_of, config, gap, gap_behind_changes, groups, keys, wait_for, wait_until};
+use crate::feed::{Shop, change_of, config, gap, gap_behind_changes, groups, keys, wait_until};
 use crate::shop;
 
 const PUBLISHED: &str =
@@ -76,7 +76,7 @@ async fn a_table_is_unpublished_while_it_has_no_replica_identity() {
     .await;
     let (mut feed, _) = shop.start_feed().await;
     shop.sql("ALTER TABLE rest REPLICA IDENTITY NOTHING").await;
-    wait_for(&shop.postgres, PUBLISHED, "products").await;
+    shop.postgres.await_sql(PUBLISHED, "products").await;
     shop.sql("UPDATE events SET id = 2").await;
     wait_until("the group is excluded", &feed, |status| status.excluded == ["events"]).await;
     shop.sql("ALTER TABLE rest REPLICA IDENTITY DEFAULT").await;
@@ -161,6 +161,6 @@ async fn a_table_that_inherits_from_a_published_one_is_not_published_with_it() {
     let (feed, _) = shop.start_feed().await;
     assert_eq!(shop.sql(PUBLISHED).await, "base products");
     shop.origin.replace(groups(&groups_of(&["products"])), 2).await.unwrap();
-    wait_for(&shop.postgres, PUBLISHED, "products").await;
+    shop.postgres.await_sql(PUBLISHED, "products").await;
     feed.close().await;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedEvent, Origin, OriginConfig};
 use forebay_test_postgres::TestPostgres;
 
-use crate::feed::{GROUPS, MORE_TABLES, Shop, change, config, gap, groups, keys, next, wait_for, wait_until};
+use crate::feed::{GROUPS, MORE_TABLES, Shop, change, config, gap, groups, keys, next, wait_until};
 use crate::shop;
 
 /// Counts replication slots, publications, functions and triggers.
@@ -238,13 +238,13 @@ async fn triggers_are_dropped_with_their_groups() {
     let (postgres, origin, mut feed) = listening(schema, &both).await;
     assert_eq!(postgres.sql("postgres", FOOTPRINT).await, "0|0|2|4");
     origin.replace(groups(&group("a", "a(id)", "notify")), 2).await.unwrap();
-    wait_for(&postgres, FOOTPRINT, "0|0|1|2").await;
+    postgres.await_sql(FOOTPRINT, "0|0|1|2").await;
     // The trigger of a renamed table is dropped, and the new table gets one.
     postgres.sql("postgres", "ALTER TABLE a RENAME TO former; CREATE TABLE a (id int PRIMARY KEY)").await;
-    wait_for(&postgres, "SELECT tgrelid::regclass FROM pg_trigger WHERE tgname = 'forebay_a_row'", "a").await;
+    postgres.await_sql("SELECT tgrelid::regclass FROM pg_trigger WHERE tgname = 'forebay_a_row'", "a").await;
     gap(&mut feed).await;
     origin.replace(vec![shop::names()], 3).await.unwrap();
-    wait_for(&postgres, FOOTPRINT, "0|0|0|0").await;
+    postgres.await_sql(FOOTPRINT, "0|0|0|0").await;
     feed.close().await;
     origin.close().await;
 }
@@ -259,8 +259,9 @@ async fn a_table_without_a_primary_key_is_removed_from_the_publication() {
     let update = "UPDATE products SET name = 'x' WHERE id = 1";
     while let Err(words) = shop.postgres.try_sql("postgres", update).await {
         assert!(words.contains("does not have a replica identity"), "{words}");
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
-    wait_for(&shop.postgres, "SELECT count(*) FROM pg_publication_rel", "0").await;
+    shop.postgres.await_sql("SELECT count(*) FROM pg_publication_rel", "0").await;
     feed.close().await;
 }
 
@@ -271,9 +272,9 @@ async fn the_publication_has_only_tables_that_groups_name() {
     let tables = "SELECT string_agg(tablename, ' ' ORDER BY tablename) FROM pg_publication_tables";
     assert_eq!(shop.sql(tables).await, "notes prices products scores");
     shop.origin.replace(groups(&group("product", "products(id)", "wal")), 2).await.unwrap();
-    wait_for(&shop.postgres, tables, "products").await;
+    shop.postgres.await_sql(tables, "products").await;
     shop.origin.replace(vec![shop::names()], 3).await.unwrap();
-    wait_for(&shop.postgres, FOOTPRINT, "0|0|0|0").await;
+    shop.postgres.await_sql(FOOTPRINT, "0|0|0|0").await;
     feed.close().await;
 }
 

@@ -3,9 +3,7 @@
 use forebay_origin::{Feed, FeedConfig, FeedState, OriginConfig, examine};
 use forebay_test_postgres::TestPostgres;
 
-use crate::feed::{
-    GROUPS, MORE_TABLES, Shop, change_of, config, gap, gap_behind_changes, groups, wait_for, wait_until,
-};
+use crate::feed::{GROUPS, MORE_TABLES, Shop, change_of, config, gap, gap_behind_changes, groups, wait_until};
 use crate::shop;
 
 const READERS: &str =
@@ -28,11 +26,11 @@ async fn the_feed_never_counts_as_a_synchronous_standby() {
         shop.sql(&format!("UPDATE products SET name = 'x' WHERE id = {id}")).await;
         change_of(&mut feed, &format!("product:{id}")).await;
     }
-    wait_for(&shop.postgres, READERS, "forebay feed 1 async, standby sync").await;
+    shop.postgres.await_sql(READERS, "forebay feed 1 async, standby sync").await;
 
     let before = shop.sql("SELECT pg_current_wal_lsn()").await;
     shop.sql(FILL).await;
-    wait_for(&shop.postgres, &format!("SELECT confirmed_flush_lsn > '{before}' FROM pg_replication_slots"), "t").await;
+    shop.postgres.await_sql(&format!("SELECT confirmed_flush_lsn > '{before}' FROM pg_replication_slots"), "t").await;
     shop.sql("UPDATE products SET name = 'x' WHERE id = 6").await;
     change_of(&mut feed, "product:6").await;
     assert_eq!(feed.status().counts.interruptions, 0);
@@ -42,7 +40,7 @@ async fn the_feed_never_counts_as_a_synchronous_standby() {
     let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     tokio::join!(shop.sql("UPDATE products SET name = 'x' WHERE id = 7"), async {
         let position = change_of(&mut feed, "product:7").await.position.unwrap();
-        wait_for(&shop.postgres, &format!("SELECT write_lsn >= '{position}' FROM pg_stat_replication"), "t").await;
+        shop.postgres.await_sql(&format!("SELECT write_lsn >= '{position}' FROM pg_stat_replication"), "t").await;
         wait_until("the change is confirmed", &feed, |status| status.confirmed >= position).await;
         assert_eq!((shop.sql(waiting).await, shop.sql(READERS).await), ("1".into(), "forebay feed 1 async".into()));
         standby.start_again().await;
@@ -82,7 +80,7 @@ async fn a_feed_that_cannot_start_reports_and_limits_its_log() {
     })
     .await;
     shop.sql(FILL).await;
-    wait_for(&shop.postgres, "SELECT count(*) FROM pg_replication_slots", "0").await;
+    shop.postgres.await_sql("SELECT count(*) FROM pg_replication_slots", "0").await;
     feed.close().await;
 }
 
@@ -157,7 +155,7 @@ async fn the_feed_sends_no_query_to_an_idle_database() {
     // One second is twenty intervals of the feed's checks.
     let is_silent = "SELECT bool_and(state = 'idle' AND state_change < now() - interval '1 s') FROM pg_stat_activity \
                      WHERE application_name = 'forebay feed 1' AND backend_type = 'client backend'";
-    wait_for(&shop.postgres, is_silent, "t").await;
+    shop.postgres.await_sql(is_silent, "t").await;
     shop.sql("ALTER TABLE products ADD COLUMN colour text").await;
     assert_eq!(gap(&mut feed).await.groups, ["product".into()]);
     feed.close().await;

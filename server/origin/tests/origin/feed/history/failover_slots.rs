@@ -4,7 +4,7 @@ use forebay_origin::{ChangeFeed, FeedState};
 use forebay_test_postgres::TestPostgres;
 
 use super::{SLOT, assert_begins_anew, change_product};
-use crate::feed::{Shop, change_of, gap, wait_for, wait_until};
+use crate::feed::{Shop, change_of, gap, wait_until};
 
 /// A shop whose standby copies the feed's slot.
 async fn with_synchronized_slot() -> (Shop, ChangeFeed, TestPostgres) {
@@ -14,7 +14,7 @@ async fn with_synchronized_slot() -> (Shop, ChangeFeed, TestPostgres) {
     shop.sql("SELECT pg_create_physical_replication_slot('standby', true)").await;
     let settings = [("primary_slot_name", "standby"), ("hot_standby_feedback", "on")];
     let standby = shop.postgres.standby_with(&settings).await;
-    wait_for(&shop.postgres, "SELECT xmin IS NOT NULL FROM pg_replication_slots", "t").await;
+    shop.postgres.await_sql("SELECT xmin IS NOT NULL FROM pg_replication_slots", "t").await;
     let (feed, _) = shop.start_feed().await;
     shop.postgres.catch_up(&standby).await;
     let copied =
