@@ -1,13 +1,13 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests build-quick test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
+.PHONY: help setup build-unit-tests build-integration-tests test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
 
 help:
 	@echo "Before you commit (.ci/run runs the last four):"
 	@echo "  make setup              install the programs that the tests need"
 	@echo "  make test               run all tests except those of test-cluster"
-	@echo "  make test-cluster       run the tests of clusters and of memory limits, with an optimized build"
+	@echo "  make test-cluster       run the tests of clusters and of memory limits"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the dashboards and the alerts"
 	@echo "  make check              check the format, lints, doc links, generated code and minimum Rust version"
 	@echo
@@ -37,29 +37,33 @@ help:
 setup:
 	redis-tests/scripts/setup
 
-build-tests: setup
-	cargo nextest run --workspace --no-run
+# The options that tell nextest which tests to build. .ci/run names binaries that are built already.
+#
+# Integration tests start the server, so it is optimized for them. Unit tests run only a little of
+# the server each, and optimizing it a second time would take longer than they do.
+UNIT_TESTS = --workspace --lib
+INTEGRATION_TESTS = --workspace --bins --test '*' --config .config/quick.toml
 
-# The option that tells nextest where the tests are. .ci/run names binaries that are built already.
-TEST_BINARIES = --workspace
+TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
+
+# For .ci/run: each target builds its tests, and lists the binaries in a file with its name.
+LIST = --list-type binaries-only --message-format json >"$(TARGET)/$@.json"
+
+build-unit-tests: setup
+	cargo nextest list $(UNIT_TESTS) $(LIST)
+
+build-integration-tests: setup
+	cargo nextest list $(INTEGRATION_TESTS) $(LIST)
 
 # Skips the test that needs root, for other users.
 WITHOUT_ROOT = $(if $(filter 0,$(shell id -u)),,-E 'not test(on_a_volume_of_another_user)')
 
 test: setup
-	cargo nextest run $(TEST_BINARIES) --no-fail-fast $(WITHOUT_ROOT)
+	cargo nextest run $(UNIT_TESTS) --no-fail-fast
+	cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile integration $(WITHOUT_ROOT)
 
-TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
-RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
-
-# Only a build of tests enables the same features of the dependencies as `make test` does, and can
-# use them again. The test `serving` is small, and needs the binary.
-build-quick:
-	cargo test --workspace --no-run --test serving --config .config/quick.toml \
-		--config 'build.build-dir="$(TARGET)"' --target-dir "$(TARGET)/quick"
-
-test-cluster: setup build-quick
-	FOREBAY_BIN="$(TARGET)/quick/debug/forebay" cargo nextest run $(TEST_BINARIES) --no-fail-fast --profile cluster
+test-cluster: setup
+	cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile cluster
 
 test-deploy: setup
 	deploy/aws/test
@@ -68,19 +72,19 @@ test-deploy: setup
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
 test-databases: setup
-	cargo nextest run --workspace --no-run
+	cargo nextest run $(INTEGRATION_TESTS) --no-run
 	@failed=; \
 	for version in $(POSTGRES); do \
 		echo "== PostgreSQL $$version" && programs=$$(redis-tests/scripts/postgres $$version) && \
-		POSTGRES_BIN="$$programs" cargo nextest run --workspace --no-fail-fast --profile postgres \
+		POSTGRES_BIN="$$programs" cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile postgres \
 			|| failed="$$failed postgres-$$version"; \
 		[ "$$version" -lt 17 ] || \
-		POSTGRES_BIN="$$programs" cargo nextest run --workspace --no-fail-fast --profile failover-slots --run-ignored all \
+		POSTGRES_BIN="$$programs" cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile failover-slots --run-ignored all \
 			|| failed="$$failed failover-slots-$$version"; \
 	done; \
 	for release in $(KAFKA); do \
 		echo "== Kafka $$release" && \
-		FOREBAY_KAFKA_RELEASE=$$release cargo nextest run --workspace --no-fail-fast --profile real-kafka --run-ignored all \
+		FOREBAY_KAFKA_RELEASE=$$release cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile real-kafka --run-ignored all \
 			|| failed="$$failed kafka-$$release"; \
 	done; \
 	[ -z "$$failed" ] || { echo "tests failed on:$$failed"; exit 1; }
@@ -113,13 +117,19 @@ test-upgrade: setup
 		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
 	done
 
-# The crates are internal, so their docs are for contributors and include private items.
+GENERATOR = proto/generator/Cargo.toml
+WORKSPACES = Cargo.toml cluster/histogram/Cargo.toml $(GENERATOR)
+
+# The lints share the build directory with the tests. They have a target directory of their own, so
+# that they do not replace the binaries.
 check: setup check-rust-version
-	cargo fmt --all --check
+	for manifest in $(WORKSPACES); do cargo fmt --all --check --manifest-path $$manifest || exit; done
 	.ci/lint-scripts
-	cargo clippy --workspace --all-targets -- -D warnings
+	for manifest in $(WORKSPACES); do \
+		RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/.ci/lint-crate" cargo build --locked --workspace --all-targets \
+			--manifest-path $$manifest --config 'build.build-dir="$(TARGET)"' --target-dir "$(TARGET)/lint" || exit; \
+	done
 	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --workspace --no-deps --document-private-items
 	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
 
 # `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.
@@ -130,7 +140,6 @@ check-rust-version:
 	[ "$$stated" = "$$needed" ] || { echo "the locked crates need Rust $$needed, but rust-version in Cargo.toml is $$stated"; exit 1; }; \
 	grep -qF "Rust](https://rustup.rs) $$stated " README.md || { echo "README.md does not name Rust $$stated"; exit 1; }
 
-GENERATOR = proto/generator/Cargo.toml
 proto:
 	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR)
 
@@ -139,6 +148,8 @@ test-upstream:
 	redis-tests/scripts/setup upstream
 	cargo build -p forebay
 	redis-tests/scripts/upstream $(if $(UNIT),--unit $(UNIT))
+
+RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
 
 # $(call IN_FULL_SIZE,PROFILE): all tests of a profile of .config/nextest.toml, one at a time, with
 # their output. .config/sizes/PROFILE.toml sets their sizes, if it exists.

@@ -1,10 +1,10 @@
 //! Budgets for the instructions and allocations of a request, and for the memory of a key. These
 //! figures depend little on the machine and its load, so every test run checks them.
 //!
-//! The tests measure the binary of the dev profile, so the figures are not those of a release
-//! build. But a change that makes requests more expensive does so in both. If a change is worth its
-//! cost, raise the budget and give the reason. If a change makes requests cheaper, lower the
-//! budget, so that the gain is kept.
+//! The tests measure the binary that `make test` builds (`.config/quick.toml`), so the counts are
+//! not those of a release build. But a change that makes requests more expensive does so in both.
+//! If a change is worth its cost, raise the budget and give the reason. If a change makes requests
+//! cheaper, lower the budget, so that the gain is kept.
 
 use crate::callgrind::{Cost, Counter, Setup};
 use crate::contender::{Contender, Groups, Kind};
@@ -14,8 +14,8 @@ use forebay_redis_tests::server::forebay_binary;
 
 /// Instructions of a GET with a hit and of a SET, in pipelines of 16 with values of 64 bytes. An
 /// eighth is added for other compilers and processors.
-const GET_INSTRUCTIONS: f64 = 15_790.0 * 1.125;
-const SET_INSTRUCTIONS: f64 = 16_940.0 * 1.125;
+const GET_INSTRUCTIONS: f64 = 2_285.0 * 1.125;
+const SET_INSTRUCTIONS: f64 = 2_675.0 * 1.125;
 
 /// The most bytes of overhead for a key of 15 bytes with a value of 8 bytes.
 const KEY_OVERHEAD: f64 = 32.0;

@@ -10,6 +10,8 @@ unset "${!AWS_@}" "${!TF_VAR_@}"
 export AWS_EC2_METADATA_DISABLED=true AWS_ACCESS_KEY_ID=testing AWS_SECRET_ACCESS_KEY=testing AWS_REGION=eu-west-1
 export AWS_CONFIG_FILE=/dev/null AWS_SHARED_CREDENTIALS_FILE=/dev/null
 export CHECKPOINT_DISABLE=1 TF_IN_AUTOMATION=1 PYTHONDONTWRITEBYTECODE=1
+# Terraform and its providers then spend less time on garbage collection.
+export GOGC=400
 
 # Sets TERRAFORM to the program, or to nothing if there is none. TERRAFORM_PLUGINS is the directory
 # of the providers, or nothing if `terraform init` must download them.
