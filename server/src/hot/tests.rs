@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::NodeNumber;
 use forebay_resp::{Args, Protocol};
 use rand::rngs::StdRng;
-use rand::{Rng, RngExt, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::grants::DueRevocation;
 use super::{Asker, CachedReplies, Found, Grant, Grants, LONGEST, Revocation, Wanted};
@@ -331,8 +331,7 @@ fn number(reply: &[u8]) -> u64 {
 #[test]
 fn no_reader_gets_an_older_value_than_others_have_seen() {
     let mut seen = Seen::default();
-    let first: u64 = rand::rng().next_u64();
-    for seed in first..first + 200 {
+    for seed in 0..200 {
         println!("seed {seed}");
         let mut world = World::new(seed, None);
         (0..STEPS).for_each(|_| world.step());

@@ -2,6 +2,8 @@
 
 use forebay_origin::{OriginConfig, Snapshot, TargetId, Xid};
 use forebay_test_postgres::TestPostgres;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::shop::{self, load, text};
 
@@ -92,12 +94,13 @@ async fn running_transactions_count_as_unseen_on_a_standby() {
 async fn a_snapshot_sees_the_same_transactions_as_in_postgres() {
     let postgres = TestPostgres::start().await;
     let ids = 1_u64..40;
+    let mut random = StdRng::seed_from_u64(1);
     let snapshots: Vec<String> = (0..300)
         .map(|_| {
-            let xmin = rand::random_range(1..20_u64);
-            let xmax = xmin + rand::random_range(0..15_u64);
+            let xmin = random.random_range(1..20_u64);
+            let xmax = xmin + random.random_range(0..15_u64);
             let running: Vec<String> =
-                (xmin..xmax).filter(|_| rand::random_bool(0.3)).map(|xid| xid.to_string()).collect();
+                (xmin..xmax).filter(|_| random.random_bool(0.3)).map(|xid| xid.to_string()).collect();
             format!("{xmin}:{xmax}:{}", running.join(","))
         })
         .collect();
