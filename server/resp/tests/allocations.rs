@@ -1,26 +1,29 @@
-//! After its first requests, a connection decodes and replies without allocating. This file has
-//! only one test, because the counter counts the allocations of the whole process.
+//! After its first requests, a connection decodes and replies without allocating.
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::cell::Cell;
 
 use bytes::{Buf, Bytes};
 use forebay_resp::{Args, Decoded, Decoder, Frame, LINK_MIN, Limits, Reply};
 
+/// Counts the allocations of each thread, because the test harness allocates while a test runs.
 struct Counting;
 
-static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
+thread_local! {
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+}
 
-// SAFETY: every call is passed on to the system's allocator unchanged.
+// SAFETY: every call is passed on to the system's allocator unchanged. The counter is a plain cell
+// without a destructor, so its use allocates nothing.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller keeps `alloc`'s contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller keeps `realloc`'s contract.
         unsafe { System.realloc(block, layout, size) }
     }
@@ -46,11 +49,12 @@ fn a_warm_connection_allocates_nothing() {
     let mut connection = (Decoder::new(), Frame::new(), Reply::new());
     let shared = Bytes::from(vec![b'x'; LINK_MIN]);
     serve(&mut connection, &shared);
-    let before = ALLOCATIONS.load(Ordering::Relaxed);
+    let before = ALLOCATIONS.get();
+    assert!(before > 0, "the first requests allocate the buffers");
     for _ in 0..1000 {
         serve(&mut connection, &shared);
     }
-    assert_eq!(ALLOCATIONS.load(Ordering::Relaxed) - before, 0);
+    assert_eq!(ALLOCATIONS.get() - before, 0);
 }
 
 fn serve((decoder, frame, reply): &mut (Decoder, Frame, Reply), shared: &Bytes) {
