@@ -20,6 +20,8 @@ x-node: &node
   environment:
     FOREBAY_DISCOVER: dns:forebay
     FOREBAY_BOOTSTRAP_EXPECT: 3
+    # For a new cluster. An application that was written for one Redis server needs together.
+    FOREBAY_PLACEMENT: ${FOREBAY_PLACEMENT:-spread}
     FOREBAY_ORIGIN: postgres://shop:shop@postgres:5432/shop
     FOREBAY_GROUPS: /etc/forebay/groups.toml
     FOREBAY_REQUIREPASS: ${FOREBAY_REQUIREPASS:-forebay}

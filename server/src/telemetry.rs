@@ -92,16 +92,16 @@ impl Telemetry {
 
 impl ErrorCounts {
     /// Counts an error reply by its code. After `MAX_ERROR_CODES` codes, a new code is counted
-    /// only in the total.
-    pub fn count(&self, code: &str) {
+    /// only in the total. True if this reply is the first that is counted under its code.
+    pub fn count(&self, code: &str) -> bool {
         self.total.fetch_add(1, Relaxed);
-        if let Some(mut count) = self.by_code.get_mut(code) {
-            *count += 1;
-            return;
-        }
-        if self.by_code.len() < MAX_ERROR_CODES {
-            *self.by_code.entry(code.to_owned()).or_insert(0) += 1;
-        }
+        let mut count = match self.by_code.get_mut(code) {
+            Some(count) => count,
+            None if self.by_code.len() < MAX_ERROR_CODES => self.by_code.entry(code.to_owned()).or_insert(0),
+            None => return false,
+        };
+        *count += 1;
+        *count == 1
     }
 
     pub fn total(&self) -> u64 {

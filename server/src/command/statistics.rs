@@ -35,8 +35,22 @@ pub(crate) fn count(
 #[cold]
 pub(crate) fn answer_error(node: &Node, error: &CommandError, reply: &mut Reply) {
     let line = error.line();
-    node.telemetry.errors.count(CommandError::code(&line));
+    count_error(node, &line);
     reply.error(&line);
+}
+
+/// Counts an error reply. The first `CROSSSLOT` is also logged, because applications that work on
+/// one node meet it only in a cluster, and many of them hide the errors of their cache.
+#[cold]
+pub(crate) fn count_error(node: &Node, line: &[u8]) {
+    let code = CommandError::code(line);
+    if node.telemetry.errors.count(code) && code == "CROSSSLOT" {
+        tracing::warn!(
+            "a request was refused with CROSSSLOT, because its keys are in different slots. If the application \
+             expects one Redis server, run `forebay cluster placement together`. Further refusals are only counted, \
+             in forebay_errors_total"
+        );
+    }
 }
 
 #[cold]

@@ -22,6 +22,7 @@ use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
+use crate::command::statistics;
 use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
 use crate::error::CommandError;
 use crate::freshness::fill::LoadResult;
@@ -210,7 +211,13 @@ impl Engine {
                     return Err(CommandError::discarded(&text));
                 }
                 Err(error) if may_fail => return Err(error),
-                Err(error) => replies[begin..end].fill(Bytes::from([b"-", &error.line()[..], b"\r\n"].concat())),
+                Err(error) => {
+                    let line = error.line();
+                    for at in (begin..end).filter(|at| queued[*at].uses_keys()) {
+                        statistics::count_error(&self.node, &line);
+                        replies[at] = Bytes::from([b"-", &line[..], b"\r\n"].concat());
+                    }
+                }
             }
             let others = (begin..end).filter(|at| !queued[*at].uses_keys());
             for at in others.chain(alone.map(|_| end)) {

@@ -1,12 +1,14 @@
 //! `placement together`: one node owns all slots, so a plain client sees a single Redis server at
 //! each node.
 
+use std::net::SocketAddr;
 use std::thread;
 
 use forebay_redis_tests::cluster::load::{Load, LoadOptions};
-use forebay_redis_tests::cluster::node::TIMEOUT;
+use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::http;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 
@@ -65,6 +67,32 @@ fn the_placement_changes_while_clients_write() {
     let report = load.end();
     assert!(report.wrong().is_empty(), "{:?}", report.wrong());
     assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
+}
+
+#[test]
+fn refusals_of_spread_keys_are_counted_and_the_first_is_logged() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].connect());
+    let mut exec = |commands: &[&str]| {
+        assert_eq!(client.command("MULTI"), Reply::ok());
+        for command in commands {
+            assert_eq!(client.command(command).to_string(), "+QUEUED");
+        }
+        client.command("EXEC")
+    };
+    assert!(exec(&["SET secret 1", "SET b 1"]).is_error("CROSSSLOT"));
+    // DBSIZE divides the transaction, so only the commands after it are refused.
+    let divided = exec(&["SET a 1", "DBSIZE", "SET a 2", "PING", "SET b 2"]);
+    let refused: Vec<bool> = divided.items().expect("replies").iter().map(|item| item.is_error("CROSSSLOT")).collect();
+    assert_eq!(refused, [false, false, true, false, true], "{divided}");
+    assert!(cross_slot(&mut client).is_some());
+
+    let page = http::request(SocketAddr::from((node.host(), PORTS.metrics)), "GET", "/metrics", "").expect("metrics");
+    assert!(page.body.contains("forebay_errors_total{code=\"CROSSSLOT\"} 4\n"), "{}", page.body);
+    node.await_words(&["`forebay cluster placement together`"]);
+    let log = node.output();
+    let warnings: Vec<&str> = log.lines().filter(|line| line.contains("CROSSSLOT")).collect();
+    assert!(matches!(warnings[..], [warning] if !warning.contains("secret")), "{warnings:?}");
 }
 
 /// The error of a command whose keys have different slots, if there is one.
