@@ -1,7 +1,7 @@
 # The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
 # start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-unit-tests build-integration-tests test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
+.PHONY: help setup setup-build build-unit-tests build-integration-tests test test-cluster test-deploy test-databases test-applications test-clients test-upgrade check check-code check-proto check-rust-version proto test-upstream show show-cluster show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
 
 help:
 	@echo "Before you commit (.ci/run runs the last four):"
@@ -37,6 +37,9 @@ help:
 setup:
 	redis-tests/scripts/setup
 
+setup-build:
+	redis-tests/scripts/setup build
+
 # The options that tell nextest which tests to build. .ci/run names binaries that are built already.
 #
 # Integration tests start the server, so it is optimized for them. Unit tests run only a little of
@@ -49,10 +52,10 @@ TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
 # For .ci/run: each target builds its tests, and lists the binaries in a file with its name.
 LIST = --list-type binaries-only --message-format json >"$(TARGET)/$@.json"
 
-build-unit-tests: setup
+build-unit-tests: setup-build
 	cargo nextest list $(UNIT_TESTS) $(LIST)
 
-build-integration-tests: setup
+build-integration-tests: setup-build
 	cargo nextest list $(INTEGRATION_TESTS) $(LIST)
 
 # Skips the test that needs root, for other users.
@@ -117,20 +120,29 @@ test-upgrade: setup
 		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
 	done
 
-GENERATOR = proto/generator/Cargo.toml
-WORKSPACES = Cargo.toml cluster/histogram/Cargo.toml $(GENERATOR)
+# $(call LINT,MANIFEST,BUILD DIRECTORY): rustfmt, clippy and rustdoc for a workspace. The lints use
+# the dependencies in the build directory. They have a target directory of their own, so that they
+# do not replace the binaries.
+LINT = cargo fmt --all --check --manifest-path $(1) && \
+	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/.ci/lint-crate" cargo build --locked --workspace --all-targets \
+		--manifest-path $(1) --config 'build.build-dir="$(2)"' --target-dir "$(2)/lint"
 
-# The lints share the build directory with the tests. They have a target directory of their own, so
-# that they do not replace the binaries.
-check: setup check-rust-version
-	for manifest in $(WORKSPACES); do cargo fmt --all --check --manifest-path $$manifest || exit; done
+# The generator has its own directory, so that it does not wait for Cargo's lock on the main one.
+GENERATOR = proto/generator/Cargo.toml
+GENERATOR_TARGET = $(TARGET)/generator
+GENERATE = cargo run --quiet --locked --target-dir "$(GENERATOR_TARGET)" --manifest-path $(GENERATOR)
+
+check: check-code check-proto
+
+check-code: setup check-rust-version
 	.ci/lint-scripts
-	for manifest in $(WORKSPACES); do \
-		RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/.ci/lint-crate" cargo build --locked --workspace --all-targets \
-			--manifest-path $$manifest --config 'build.build-dir="$(TARGET)"' --target-dir "$(TARGET)/lint" || exit; \
-	done
+	$(call LINT,Cargo.toml,$(TARGET))
+	$(call LINT,cluster/histogram/Cargo.toml,$(TARGET))
 	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
-	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR) -- --check
+
+check-proto: setup-build
+	$(call LINT,$(GENERATOR),$(GENERATOR_TARGET))
+	$(GENERATE) -- --check
 
 # `rust-version` must be the highest one among the locked crates. Clippy checks the project's own code.
 check-rust-version:
@@ -141,7 +153,7 @@ check-rust-version:
 	grep -qF "Rust](https://rustup.rs) $$stated " README.md || { echo "README.md does not name Rust $$stated"; exit 1; }
 
 proto:
-	cargo run --quiet --locked --target-dir $(TARGET) --manifest-path $(GENERATOR)
+	$(GENERATE)
 
 UNIT ?=
 test-upstream:
