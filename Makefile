@@ -53,9 +53,11 @@ TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
 LIST = --list-type binaries-only --message-format json >"$(TARGET)/$@.json"
 
 build-unit-tests: setup-build
+	mkdir -p "$(TARGET)"
 	cargo nextest list $(UNIT_TESTS) $(LIST)
 
 build-integration-tests: setup-build
+	mkdir -p "$(TARGET)"
 	cargo nextest list $(INTEGRATION_TESTS) $(LIST)
 
 # Skips the test that needs root, for other users.
