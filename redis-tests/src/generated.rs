@@ -82,6 +82,12 @@ impl World {
         sql + "RESET ROLE"
     }
 
+    /// A query for the number of rows in the largest view.
+    pub fn largest_view(&self) -> String {
+        let counts: Vec<_> = (0..VIEWS).map(|view| format!("(SELECT count(*) FROM {}.v{view})", self.schema)).collect();
+        format!("SELECT greatest({})", counts.join(", "))
+    }
+
     pub fn removal(&self) -> String {
         format!("DROP SCHEMA {} CASCADE", self.schema)
     }

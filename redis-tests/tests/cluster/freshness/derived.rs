@@ -23,6 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The rounds of writes in one world. One of them also has a migration.
 const STEPS: usize = 8;
 
+/// A world is given up when a view has more rows. Queries join views with themselves, so Postgres
+/// would take minutes for one key.
+const MAX_VIEW_ROWS: usize = 300;
+
 /// The words of each kind of rule in `FOREBAY.EXPLAIN`.
 const KINDS: [&str; 5] = ["removes the key ", "*", "found through", "cached only with", "every key"];
 
@@ -34,6 +38,8 @@ struct Bench {
     /// The number of queries with each kind of rule.
     kinds: BTreeMap<&'static str, usize>,
     compared: usize,
+    /// The queries that were compared in all steps.
+    queries: usize,
     _database: Database,
 }
 
@@ -45,7 +51,7 @@ impl Bench {
         let cluster = Cluster::start(options);
         let clients = cluster.nodes.iter().map(|node| node.connect()).collect();
         let (admin, app) = (Psql::open(&database.url()), Psql::open(&url));
-        Bench { cluster, clients, admin, app, kinds: BTreeMap::new(), compared: 0, _database: database }
+        Bench { cluster, clients, admin, app, kinds: BTreeMap::new(), compared: 0, queries: 0, _database: database }
     }
 
     /// Returns the first difference between the cache and psql.
@@ -59,16 +65,25 @@ impl Bench {
         let prepare = |group: &Group| format!("PREPARE {} AS {};", group.name, group.truth());
         self.app.run(&format!("DEALLOCATE ALL; {}", world.groups.iter().map(prepare).collect::<String>()));
         let (mut compared, keys) = (Ok(()), world.groups.iter().flat_map(Group::keys).collect::<Vec<_>>());
+        let mut is_complete = true;
         for step in 0..=STEPS {
             let migration = if step == STEPS / 2 { world.migration() } else { String::new() };
             history.push(if step == 0 { String::new() } else { world.writes() + &migration });
             self.write_beside_reads(&history[step + 1], &keys);
+            let rows = self.admin.run(&world.largest_view()).expect("the database answers");
+            is_complete = rows[0].parse::<usize>().expect("a number") <= MAX_VIEW_ROWS;
+            if !is_complete {
+                break;
+            }
             compared = self.compare(&world.groups, step);
             if compared.is_err() {
                 break;
             }
         }
-        self.count_kinds(&world.groups);
+        if is_complete {
+            self.queries += world.groups.len();
+            self.count_kinds(&world.groups);
+        }
         self.admin.run(&world.removal()).expect("the database answers");
         compared.map_err(|difference| format!("{difference}\nfeed {feed}, after:\n{}", history.join("\n")))
     }
@@ -136,12 +151,15 @@ impl Bench {
 #[test]
 fn every_key_of_random_queries_equals_its_result_in_psql() {
     let (mut bench, seed, queries) = (Bench::start(), sizes::seed(), sizes::queries());
-    let per_world = (queries / 4).min(50);
-    for number in 0..queries / per_world {
+    let (per_world, mut number) = ((queries / 4).min(50), 0);
+    while bench.queries < queries {
         let outcome = bench.run(World::new(seed, number, per_world), ["wal", "notify"][number % 2]);
         outcome.unwrap_or_else(|difference| panic!("{difference}"));
+        number += 1;
     }
-    println!("{queries} queries, {} values compared, no difference; rules: {:?}", bench.compared, bench.kinds);
+    let Bench { queries, compared, kinds, .. } = &bench;
+    println!("{queries} queries, {compared} values compared, no difference; rules: {kinds:?}");
+    println!("{} of {number} worlds were given up for their size", number - queries / per_world);
     assert!(bench.kinds.values().all(|queries| *queries > 0), "a kind of rule was not tested");
 }
 
