@@ -203,6 +203,8 @@ impl Pair {
             line(&["LRANGE", key, "0", "-1"]),
             line(&["SMEMBERS", key]),
             line(&["ZRANGE", key, "0", "-1", "WITHSCORES"]),
+            line(&["XRANGE", key, "-", "+"]),
+            line(&["XPENDING", key, "g"]),
             line(&["OBJECT", "ENCODING", key]),
             line(&["PEXPIRETIME", key]),
         ];
@@ -297,7 +299,7 @@ fn ask(connection: &mut Connection, command: &Command) -> Reply {
 
 // ---- the generator ------------------------------------------------------------------------------
 
-const KEYS: [&str; 11] = ["a", "b", "c", "h", "i", "l", "m", "s", "t", "y", "z"];
+const KEYS: [&str; 12] = ["a", "b", "c", "h", "i", "l", "m", "s", "t", "x", "y", "z"];
 const LISTS: [&str; 2] = ["l", "m"];
 const SETS: [&str; 2] = ["s", "t"];
 const SORTED_SETS: [&str; 2] = ["y", "z"];
@@ -364,7 +366,7 @@ const FLOATS: [&str; 12] =
 /// seconds, M time to live in milliseconds, A absolute expiry time, Z invalid or past time, D
 /// database, P pattern, U type of BITFIELD, C cursor 0 or an invalid one, because the other cursors
 /// differ between the servers. All members of the sorted set `q` have the same score, because
-/// otherwise the result of ZRANGEBYLEX is unspecified.
+/// otherwise the result of ZRANGEBYLEX is unspecified. Q is a valid or invalid id in the stream `x`.
 const SHAPES: &str = "
 SET K V|SET K V NX|SET K V XX|SET K V GET|SET K V NX GET|SET K V XX GET|SET K V EX T|SET K V PX M|SET K V KEEPTTL
 SET K V EXAT 33177117420|SET K V PXAT 33177117420123|SET K V EX Z|SET K V NX XX|SET K V EX T KEEPTTL|SET K V NOSUCH
@@ -405,6 +407,11 @@ ZREMRANGEBYSCORE Y R R|ZREMRANGEBYLEX q H H|ZPOPMIN Y|ZPOPMAX Y S|ZMPOP 2 Y Y MI
 ZDIFF 2 Y Y WITHSCORES|ZUNIONSTORE Y 2 Y W|ZINTERSTORE Y 2 Y Y AGGREGATE MAX|ZUNIONSTORE Y 2 Y Y WEIGHTS G G AGGREGATE MIN|ZDIFFSTORE Y 2 Y Y
 ZINTERCARD 2 Y Y|ZADD q 0 E 0 E|ZADD q 0 E|ZSCAN q 0 COUNT 1000|ZADD Y G|ZUNIONSTORE Y 1 W|ZUNIONSTORE Y N Y
 SORT J ALPHA|SORT J|SORT J DESC LIMIT S S|SORT W ALPHA DESC|SORT Y ALPHA|SORT J ALPHA STORE J|SORT_RO J ALPHA|SORT J BY nosort GET # GET K
+XADD x Q F V|XADD x Q F V F V|XADD x 3-* F V|XADD x 7-* F V|XADD x 7-* f V|XADD K Q F V|XADD x NOMKSTREAM Q F|XADD x MAXLEN S 7-* F V
+XLEN x|XLEN K|XRANGE x Q Q|XRANGE x - + COUNT S|XREVRANGE x + Q|XDEL x Q Q|XTRIM x MINID Q|XTRIM x MAXLEN ~ S LIMIT S|XTRIM x MAXLEN N
+XGROUP CREATE x g 0 MKSTREAM|XGROUP CREATE x g Q MKSTREAM|XGROUP SETID x g Q|XGROUP DESTROY x F|XGROUP DELCONSUMER x g F|RENAME x K
+XREAD COUNT S STREAMS x Q|XREAD STREAMS x K 0 Q|XREADGROUP GROUP g F COUNT S STREAMS x >|XREADGROUP GROUP g F STREAMS x >|XPENDING x g
+XREADGROUP GROUP g F STREAMS x Q|XACK x g Q Q|XCLAIM x g F 0 Q Q|XCLAIM x g F 0 Q FORCE JUSTID|XAUTOCLAIM x g F 0 Q COUNT S|COPY x K REPLACE
 MULTI|MULTI|MULTI|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD|UNWATCH";
 
 /// A random command.
@@ -426,6 +433,7 @@ fn argument(word: &str, random: &mut StdRng) -> Vec<u8> {
         "R" => pick(&["-inf", "+inf", "0", "1", "(1", "2", "(3.25", "-1.5", "nan", "("], random),
         "H" => pick(&["-", "+", "[a", "(a", "[g", "[zz", "(", "[", "b"], random),
         "S" => pick(&["0", "1", "2", "3", "-1", "-2", "-3", "100", "-100"], random),
+        "Q" => pick(&["0", "1", "3", "3-1", "7-0", "7-1", "7-2", "(3", "-", "+", "$", "1-", "007"], random),
         "F" => pick(&FIELDS, random),
         "I" => pick(&INTEGERS, random),
         "N" => {

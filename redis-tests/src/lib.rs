@@ -55,5 +55,6 @@ pub mod server;
 pub mod sizes;
 pub mod small_disk;
 pub mod stop_on_drop;
+mod subscriber;
 pub mod text;
 pub mod traffic;

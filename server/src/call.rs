@@ -1,6 +1,7 @@
 //! The input of a command handler ([`Call`]), and its effect on the connection ([`Flow`]).
 
 pub mod command;
+mod events;
 mod nested;
 pub mod options;
 pub mod permission;
@@ -14,6 +15,7 @@ use forebay_store::{Expiry, Key, Keyspace, UnixMillis};
 
 use crate::client::session::Session;
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::node::Node;
 use command::Command;
 use spec::Run;
@@ -83,8 +85,12 @@ pub enum Flow {
     Transaction,
     /// Wait until a key has an element (`BLPOP`).
     Element,
-    /// Run the command again later, because a slot of this node is moving.
+    /// Run the command again later, because a slot of this node is moving, or the node has no lease.
     Unsettled,
+    /// Forward the request, because this process is a frontend (`PUBLISH`).
+    AtMember,
+    /// Reply OK when all nodes publish these keyspace events (`CONFIG SET`).
+    ShareClasses(Classes),
 }
 
 /// The longest `WAIT` or `FOREBAY.SYNC`, even without a timeout.
@@ -104,13 +110,7 @@ impl<'c> Call<'c> {
     /// # Errors
     /// When it is no integer, or negative.
     pub fn time_limit(&self, at: usize) -> Result<Duration, CommandError> {
-        let millis = forebay_store::parse_integer(self.arg(at));
-        match millis.map(u64::try_from) {
-            Some(Ok(0)) => Ok(LONGEST_WAIT),
-            Some(Ok(millis)) => Ok(Duration::from_millis(millis).min(LONGEST_WAIT)),
-            Some(Err(_)) => Err(CommandError::text("ERR timeout is negative")),
-            None => Err(CommandError::text("ERR timeout is not an integer or out of range")),
-        }
+        Ok(parse_timeout(self.arg(at))?.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT))
     }
 
     /// Argument `at`.
@@ -244,5 +244,17 @@ impl<'c> Call<'c> {
     #[inline]
     pub fn is(&self, at: usize, word: &str) -> bool {
         self.arg(at).eq_ignore_ascii_case(word.as_bytes())
+    }
+}
+
+/// Reads a timeout in milliseconds. `None` for 0.
+///
+/// # Errors
+/// When it is no integer, or negative.
+pub fn parse_timeout(millis: &[u8]) -> Result<Option<Duration>, CommandError> {
+    match forebay_store::parse_integer(millis).map(u64::try_from) {
+        Some(Ok(millis)) => Ok((millis > 0).then(|| Duration::from_millis(millis))),
+        Some(Err(_)) => Err(CommandError::text("ERR timeout is negative")),
+        None => Err(CommandError::text("ERR timeout is not an integer or out of range")),
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod key;
 mod list;
 mod set;
 mod sorted_set;
+mod stream;
 mod string;
 pub mod table;
 pub(crate) mod transaction;
@@ -46,6 +47,7 @@ pub(crate) static FAMILIES: &[&[Spec]] = &[
     string::lcs::TABLE,
     list::TABLE,
     server::memory::TABLE,
+    server::monitor::TABLE,
     string::numbers::TABLE,
     key::object::TABLE,
     pubsub::TABLE,
@@ -59,6 +61,7 @@ pub(crate) static FAMILIES: &[&[Spec]] = &[
     sorted_set::algebra::TABLE,
     sorted_set::ranges::TABLE,
     sorted_set::TABLE,
+    stream::TABLE,
     string::TABLE,
     string::substrings::TABLE,
     transaction::TABLE,

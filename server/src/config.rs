@@ -29,6 +29,7 @@ use forebay_cluster::{NodeId, PeerTlsFiles};
 use forebay_origin::{Fault, GroupConfig, OriginConfig, TableSelection, TextFileError, read_text_file};
 use forebay_store::EvictionPolicy;
 
+use crate::events::Classes;
 use crate::node::identity::DebugCommands;
 use crate::system::ecs;
 use access::{read_peer_tls, read_secrets, read_tls};
@@ -96,6 +97,7 @@ pub struct Config {
     /// The most changes per second for which the cluster checks whether a node still serves the old
     /// value; 0 for none.
     pub freshness_samples: u64,
+    pub notify_keyspace_events: Classes,
     /// When this many bytes of write-behind writes are pending, writes of further keys are refused.
     pub write_behind_max: u64,
     pub requirepass: Option<String>,
@@ -242,6 +244,7 @@ impl Config {
             tables_log: Vec::new(),
             warnings,
             freshness_samples: reader.value("freshness-samples", parse::samples),
+            notify_keyspace_events: reader.value("notify-keyspace-events", parse::event_classes),
             write_behind_max: reader.value("write-behind-max", parse::size),
             requirepass,
             tls,

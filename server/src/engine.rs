@@ -20,6 +20,7 @@ mod forward;
 pub mod gates;
 mod hot;
 mod keys;
+mod member;
 mod merge;
 mod part;
 mod patience;
@@ -63,7 +64,7 @@ const MAX_RUNS: usize = 5;
 
 /// The longest time that replies wait for replicas, and for the end of older cached replies on
 /// other nodes ([`Engine::acknowledged`]).
-const ACKNOWLEDGE: std::time::Duration = std::time::Duration::from_secs(5);
+pub(crate) const ACKNOWLEDGE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Runs requests.
 pub struct Engine {
@@ -195,7 +196,16 @@ impl Engine {
     /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
     /// other node answers from an older cached reply. False if that takes too long, or if this node
     /// no longer owns the keys: then the replies must not be sent.
+    /// Also waits until other nodes have the session's messages and subscriptions.
     pub(crate) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
+        if replicated.messages {
+            self.node.channels.delivered().await;
+        }
+        if replicated.subscriptions
+            && tokio::time::timeout(ACKNOWLEDGE, crate::pubsub::subscriptions_known(&self.node)).await.is_err()
+        {
+            return false;
+        }
         let Some(member) = self.node.member() else { return true };
         let held = async {
             let guards = &self.node.freshness.guards;

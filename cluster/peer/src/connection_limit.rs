@@ -56,7 +56,7 @@ pub struct Admitted {
 }
 
 /// While this value exists, the connection is not closed to make room.
-pub struct Busy<'a>(&'a Admitted);
+pub struct Busy(Arc<Admitted>);
 
 impl ConnectionLimit {
     pub fn new(most: usize) -> Arc<ConnectionLimit> {
@@ -125,10 +125,10 @@ impl Admitted {
     }
 
     /// Notes that a request runs. `None` if `most` requests run already.
-    pub fn busy(&self, most: usize) -> Option<Busy<'_>> {
+    pub fn busy(self: &Arc<Self>, most: usize) -> Option<Busy> {
         self.limit.busy.fetch_update(Relaxed, Relaxed, |busy| (busy < most).then_some(busy + 1)).ok()?;
         *self.state.waits_since.lock() = None;
-        Some(Busy(self))
+        Some(Busy(Arc::clone(self)))
     }
 
     /// Frees the place of a connection that stays open, because its caller is now known.
@@ -143,9 +143,9 @@ impl Drop for Admitted {
     }
 }
 
-impl Drop for Busy<'_> {
+impl Drop for Busy {
     fn drop(&mut self) {
-        let Admitted { limit, state, .. } = self.0;
+        let Admitted { limit, state, .. } = &*self.0;
         limit.busy.fetch_sub(1, Relaxed);
         *state.waits_since.lock() = Some(Instant::now());
         if state.is_displaced.load(Relaxed) {
@@ -168,8 +168,8 @@ mod tests {
 
     use super::*;
 
-    async fn admit(limit: &Arc<ConnectionLimit>, client: &str) -> Admitted {
-        limit.admit(client.parse().expect("an address")).await
+    async fn admit(limit: &Arc<ConnectionLimit>, client: &str) -> Arc<Admitted> {
+        limit.admit(client.parse().expect("an address")).await.into()
     }
 
     fn displaced<const N: usize>(connections: [&Admitted; N]) -> [bool; N] {

@@ -6,5 +6,7 @@ mod clients;
 mod frontend;
 mod hot_keys;
 mod large_values;
+mod pubsub;
+mod streams;
 mod transactions;
 mod undeclared_keys;

@@ -8,4 +8,5 @@ mod differential;
 mod info_format;
 mod large_requests;
 mod one_database;
+mod pubsub;
 mod tracking;

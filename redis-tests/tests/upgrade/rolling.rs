@@ -24,7 +24,7 @@ const FIRST_WITH_COLLECTIONS: (u32, u32) = (0, 3);
 const FIRST_WITH_PLACEMENTS: (u32, u32) = (0, 4);
 
 /// The first release with the present formats.
-const LATEST_FORMATS: (u32, u32) = (0, 5);
+const LATEST_FORMATS: (u32, u32) = (0, 6);
 
 /// The number of collections of each type that change during the upgrade.
 const COLLECTIONS: usize = 50;
@@ -73,7 +73,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
-    assert!(old_release() < LATEST_FORMATS, "the test needs a release before 0.5: make test-upgrade skips it");
+    assert!(old_release() < LATEST_FORMATS, "the test needs a release before 0.6: make test-upgrade skips it");
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].set_program(&old_forebay_binary());
@@ -94,6 +94,12 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     }
     let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
     assert!(refused.words().contains("needs release 0.5 on all nodes"), "{refused}");
+    for command in ["XADD new * a b", "PUBLISH news a", "SUBSCRIBE news", "CONFIG SET notify-keyspace-events KEA"] {
+        let refused = cluster.nodes[0].connect().command(command);
+        assert!(refused.words().contains("needs release 0.6 on all nodes"), "{command}: {refused}");
+    }
+    assert_eq!(cluster.nodes[0].connect().command("CONFIG SET notify-keyspace-events ''"), Reply::ok());
+    cluster.nodes[0].connect().subscribed("SUBSCRIBE __redis__:invalidate");
     if old_release() < FIRST_WITH_COLLECTIONS {
         for command in ["RPUSH new a", "SADD new a", "ZADD new 1 a", "MULTI"] {
             let refused = cluster.nodes[0].connect().command(command);
@@ -109,18 +115,18 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("release 0.5"), "{finished}");
+    assert!(finished.contains("release 0.6"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
     cluster.frontends[frontend]
-        .await_words(&["uses formats of release 0.5", &format!("this frontend is of release {old}")]);
+        .await_words(&["uses formats of release 0.6", &format!("this frontend is of release {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.5\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.6\n")));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["release 0.5", &old]);
+    cluster.nodes[2].await_words(&["release 0.6", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());

@@ -34,7 +34,8 @@ impl Call<'_> {
             self.session.changes.get_or_insert_default().end_command(self.command.full_name, keys, None);
         }
         let mark = self.reply.mark();
-        let result = KeyedRequest { command, args, keys: &keys }.run(self.node, self.session, keyspace, self.reply);
+        let result =
+            KeyedRequest { command, args, keys: &keys }.run_with_events(self.node, self.session, keyspace, self.reply);
         if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.changes.is_some()) {
             let repeatable = command.has_one_key.then(|| (args, &keys[0]));
             let changes = self.session.changes.get_or_insert_default();

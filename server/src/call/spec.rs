@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::{Call, Flow};
 use crate::error::CommandError;
+use crate::events::Classes;
 
 pub use flags::{Categories, Flags};
 pub use keys::{Begin, Find, InvalidKeyCount, KeySpec, KeyUse};
@@ -111,6 +112,12 @@ pub struct Spec {
     pub variable_use: fn(Args<'_>, usize) -> KeyUse,
     /// Finds the fields or members that the command sets regardless of their present values.
     pub sets: fn(Args<'_>) -> Positions,
+    /// For a command on keys with [`Flags::BLOCKING`]: true if these arguments let the client wait.
+    /// The handler itself never waits.
+    pub waits: Option<fn(Args<'_>) -> bool>,
+    /// The class and the name of the command's keyspace event, if they do not follow from its
+    /// categories and its name.
+    pub event: Option<(Classes, &'static str)>,
     /// The feature level that a cluster needs for this command. `None` if every release has it.
     pub level: Option<Release>,
     /// For a command that Redis Cluster restricts: returns the error with which the cluster port
@@ -163,6 +170,8 @@ impl Spec {
             deprecated: None,
             secrets: no_arguments,
             sets: no_arguments,
+            waits: None,
+            event: None,
             level: None,
             refused_in_cluster: None,
             variable_use: read_and_write,
@@ -242,6 +251,24 @@ impl Spec {
     /// Sets the function that finds the fields or members that the command sets.
     pub const fn sets(mut self, sets: fn(Args<'_>) -> Positions) -> Spec {
         self.sets = sets;
+        self
+    }
+
+    /// Sets the function that says whether a request waits.
+    pub const fn waits(mut self, waits: fn(Args<'_>) -> bool) -> Spec {
+        self.waits = Some(waits);
+        self
+    }
+
+    /// True if the client's node must turn this request on keys into attempts.
+    #[inline]
+    pub fn is_waiting(&self, args: Args<'_>) -> bool {
+        self.flags.contains(Flags::BLOCKING) && self.waits.is_some_and(|waits| waits(args))
+    }
+
+    /// Sets the keyspace event.
+    pub const fn event(mut self, class: Classes, name: &'static str) -> Spec {
+        self.event = Some((class, name));
         self
     }
 

@@ -2,21 +2,22 @@
 
 pub mod id;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize};
 use std::task::Waker;
 
+use bytes::Bytes;
 use dashmap::DashMap;
 use forebay_resp::Reply;
 use forebay_store::UnixMillis;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
-use super::mailbox::{self, Mailbox, Push};
-use crate::client::output_limits::Unsent;
+use super::channels::Subscribed;
+use super::mailbox::{self, Mailbox, Overflow, Push};
+use crate::client::output_limits::{Class, Unsent};
 use crate::client::tracking::terms::Terms;
 use crate::replication::ReplicaReader;
 use id::ClientId;
@@ -76,7 +77,9 @@ pub struct Client {
     /// The options of client tracking, if the connection tracks.
     pub tracking: Mutex<Option<Box<Terms>>>,
     /// The channels that the connection has subscribed to.
-    pub subscriptions: Mutex<BTreeSet<Box<[u8]>>>,
+    pub subscriptions: Mutex<Subscribed>,
+    /// True after MONITOR.
+    pub is_monitor: AtomicBool,
     /// Messages to the client that answer no request, such as invalidations.
     mailbox: Mutex<Mailbox>,
     /// The orders received so far, as bits of [`Order`], and [`PUSHES`].
@@ -244,6 +247,7 @@ impl Client {
             labels: Mutex::new(Labels { user: "default".to_owned(), ..Labels::default() }),
             tracking: Mutex::default(),
             subscriptions: Mutex::default(),
+            is_monitor: AtomicBool::new(false),
             mailbox: Mutex::default(),
             order: AtomicU8::new(Order::Nothing as u8),
             waker: AtomicWaker::new(),
@@ -266,7 +270,12 @@ impl Client {
     /// The bytes that the connection takes, including its buffers.
     pub fn memory(&self) -> usize {
         let query = self.query_capacity.load(Relaxed).max(self.query_bytes.load(Relaxed));
-        size_of::<Client>() + query + self.unsent.bytes()
+        size_of::<Client>() + query + self.unsent.bytes() + self.message_bytes()
+    }
+
+    /// The bytes of the messages of channels that wait in the mailbox.
+    pub fn message_bytes(&self) -> usize {
+        self.mailbox.lock().message_bytes()
     }
 
     /// Sends an order to the connection and wakes its task. A weaker order never replaces a
@@ -335,6 +344,21 @@ impl Client {
         can_receive
     }
 
+    /// Puts an encoded message of a channel into the mailbox. Above the limits, ends the connection.
+    pub(crate) fn send_message(&self, frame: &Bytes, limits: Class) -> Result<(), Overflow> {
+        let is_first = self.mailbox.lock().put_message(frame, self.unsent.bytes(), limits);
+        if is_first.inspect_err(|_| self.order(Order::Kill))? {
+            self.wake_for_pushes();
+        }
+        Ok(())
+    }
+
+    /// Writes the waiting messages of channels, but no invalidations.
+    pub(crate) fn write_messages(&self, reply: &mut Reply) {
+        let messages = self.mailbox.lock().take_messages();
+        mailbox::write_messages(messages, reply);
+    }
+
     pub(crate) fn wake_for_pushes(&self) {
         // Set the bit last: a task that sees it finds the messages in the mailbox.
         self.order.fetch_or(PUSHES, Release);
@@ -343,17 +367,20 @@ impl Client {
 
     /// Empties the mailbox, and returns its messages. A message may have used up the registered
     /// waker, so the task must call [`Client::register_waker`] again before it waits.
-    fn take_pushes(&self) -> Vec<Push> {
+    pub(crate) fn take_mail(&self) -> (Vec<Push>, Vec<Bytes>) {
         // Clear the bit first: a message that arrives afterwards sets it again.
         self.order.fetch_and(!PUSHES, Acquire);
-        self.mailbox.lock().take()
+        let mut mailbox = self.mailbox.lock();
+        (mailbox.take(), mailbox.take_messages())
     }
 
     /// Writes the waiting messages. Call it only while no request of the connection is under way.
     /// Otherwise an invalidation could come before the reply with the value that it invalidates.
     #[cold]
     pub fn write_pushes(&self, reply: &mut Reply) {
-        mailbox::write_pushes(self.take_pushes(), self.is_subscribed(), reply);
+        let (pushes, messages) = self.take_mail();
+        mailbox::write_pushes(pushes, self.is_subscribed(), reply);
+        mailbox::write_messages(messages, reply);
     }
 
     /// The strongest order of another task.

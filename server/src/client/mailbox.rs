@@ -1,12 +1,15 @@
 //! The mailbox of a connection: messages that are not replies, such as invalidations. They wait
 //! here until the connection can write them between its replies.
 
+use std::time::Instant;
+
 use bytes::Bytes;
-use forebay_resp::{Protocol, Reply};
+use forebay_resp::{LINK_MIN, Protocol, Reply};
 
 use super::clients::id::ClientId;
+use super::output_limits::Class;
 
-/// The most messages that may wait in a mailbox. If it is full, an invalidation of everything
+/// The most invalidations that may wait in a mailbox. If it is full, an invalidation of everything
 /// replaces them.
 const MAX_WAITING: usize = 16 * 1024;
 
@@ -49,29 +52,90 @@ impl Push {
 
 /// The waiting messages of one connection, the oldest first.
 #[derive(Default)]
-pub struct Mailbox(Vec<Push>);
+pub struct Mailbox {
+    pushes: Vec<Push>,
+    /// `None` until the first message of a channel arrives.
+    messages: Option<Box<Messages>>,
+}
+
+/// Messages of channels and lines of MONITOR, encoded in RESP2. Subscribers share their memory.
+#[derive(Default)]
+struct Messages {
+    frames: Vec<Bytes>,
+    bytes: usize,
+    above_soft_limit_since: Option<Instant>,
+    /// No message may follow one that was dropped.
+    has_overflowed: bool,
+}
+
+/// A subscriber has just exceeded `client-output-buffer-limit`.
+pub(crate) struct Overflow;
 
 impl Mailbox {
     pub(crate) fn put(&mut self, push: Push) {
-        if matches!(push, Push::Everything { .. }) && self.0.last() == Some(&push) {
+        if matches!(push, Push::Everything { .. }) && self.pushes.last() == Some(&push) {
             return;
         }
-        if self.0.len() >= MAX_WAITING {
-            let is_redirected = self.0.iter().any(Push::is_redirected);
-            let is_own = self.0.iter().any(|push| !push.is_redirected());
-            self.0 = Vec::new();
-            self.0.extend(is_redirected.then_some(Push::Everything { is_redirected: true }));
-            self.0.extend(is_own.then_some(Push::Everything { is_redirected: false }));
+        if self.pushes.len() >= MAX_WAITING {
+            let is_redirected = self.pushes.iter().any(Push::is_redirected);
+            let is_own = self.pushes.iter().any(|push| !push.is_redirected());
+            self.pushes = Vec::new();
+            self.pushes.extend(is_redirected.then_some(Push::Everything { is_redirected: true }));
+            self.pushes.extend(is_own.then_some(Push::Everything { is_redirected: false }));
         }
-        self.0.push(push);
+        self.pushes.push(push);
+    }
+
+    /// Returns true if no other message waits. `unsent` bytes have left the mailbox, but not the node.
+    pub(super) fn put_message(
+        &mut self,
+        frame: &Bytes,
+        unsent: usize,
+        [hard, soft, seconds]: Class,
+    ) -> Result<bool, Overflow> {
+        let messages = self.messages.get_or_insert_default();
+        if messages.has_overflowed {
+            return Ok(false);
+        }
+        messages.bytes += frame.len();
+        let (total, since) = ((messages.bytes + unsent) as u64, &mut messages.above_soft_limit_since);
+        *since = (soft > 0 && total >= soft).then(|| since.unwrap_or_else(Instant::now));
+        if hard > 0 && total >= hard || since.is_some_and(|since| since.elapsed().as_secs() > seconds) {
+            **messages = Messages { has_overflowed: true, ..Messages::default() };
+            return Err(Overflow);
+        }
+        messages.frames.push(frame.clone());
+        Ok(messages.frames.len() == 1)
+    }
+
+    pub(super) fn take_messages(&mut self) -> Vec<Bytes> {
+        let Some(messages) = &mut self.messages else { return Vec::new() };
+        messages.bytes = 0;
+        std::mem::take(&mut messages.frames)
+    }
+
+    pub(super) fn message_bytes(&self) -> usize {
+        self.messages.as_ref().map_or(0, |messages| messages.bytes)
     }
 
     pub(crate) fn take(&mut self) -> Vec<Push> {
-        std::mem::take(&mut self.0)
+        std::mem::take(&mut self.pushes)
     }
 }
 
-/// Writes messages to a connection.
+/// Writes encoded messages. In RESP3, an array gets the header of a push instead.
+pub(super) fn write_messages(frames: Vec<Bytes>, reply: &mut Reply) {
+    for frame in frames {
+        let mut rest = &frame[..];
+        if let [b'*', digit, b'\r', b'\n', elements @ ..] = rest {
+            reply.push(usize::from(digit - b'0'));
+            rest = elements;
+        }
+        if rest.len() < LINK_MIN { reply.raw(rest) } else { reply.raw_shared(frame.slice_ref(rest)) }
+    }
+}
+
+/// Writes invalidations to a connection.
 pub fn write_pushes(mut pushes: Vec<Push>, is_subscribed: bool, reply: &mut Reply) {
     if reply.protocol() == Protocol::Resp2 {
         // The connection may have changed from RESP3 to RESP2 since these messages arrived. With
@@ -141,16 +205,18 @@ fn begin(reply: &mut Reply) {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
+    use std::sync::Arc;
     use std::sync::atomic::Ordering::Relaxed;
 
     use super::*;
+    use crate::client::channels::{ChannelKind, Channels};
     use crate::client::clients::Client;
 
-    fn client(protocol: u8) -> Client {
+    fn client(protocol: u8) -> Arc<Client> {
         let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
         let client = Client::unlisted(nowhere, nowhere, 0);
         client.protocol.store(protocol, Relaxed);
-        client
+        Arc::new(client)
     }
 
     fn key(key: &'static str) -> Push {
@@ -196,7 +262,7 @@ mod tests {
     #[test]
     fn a_resp2_connection_gets_only_redirected_invalidations_on_its_channel() {
         let subscribed = client(2);
-        subscribed.subscriptions.lock().insert(CHANNEL.as_bytes().into());
+        Channels::default().subscribe(&subscribed, ChannelKind::Plain, CHANNEL.as_bytes());
         for push in [key("own"), Push::Key { key: Bytes::from("theirs"), is_redirected: true }, Push::Broken(7)] {
             subscribed.push(push);
         }
@@ -209,7 +275,7 @@ mod tests {
     #[test]
     fn a_connection_that_changes_to_resp2_gets_only_redirected_invalidations() {
         let subscribed = client(3);
-        subscribed.subscriptions.lock().insert(CHANNEL.as_bytes().into());
+        Channels::default().subscribe(&subscribed, ChannelKind::Plain, CHANNEL.as_bytes());
         let theirs = Push::OfPrefix { prefix: Bytes::from("p"), key: Bytes::from("p1"), is_redirected: true };
         for push in [theirs, of_prefix("p", "p2"), of_prefix("o", "o1")] {
             subscribed.push(push);

@@ -14,8 +14,8 @@ use forebay_store::UnixMillis;
 /// for which the soft limit may be exceeded. A limit of 0 bytes means no limit.
 pub type Class = [u64; 3];
 
-/// The names of the classes. The limits of `normal` apply to all clients, even to subscribers of
-/// channels. The limits of the other classes can be set and read with `CONFIG`, but have no effect.
+/// The names of the classes. The limits of `normal` apply to replies, and those of `pubsub` to
+/// messages. Those of `slave` can be set and read with `CONFIG`, but have no effect.
 pub const CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 
 /// Redis' defaults (redis.conf).
@@ -50,6 +50,11 @@ impl OutputLimits {
     /// The limits of all classes.
     pub fn all(&self) -> [Class; 3] {
         **self.classes.load()
+    }
+
+    /// The limits for messages of channels and for MONITOR.
+    pub fn of_subscribers(&self) -> Class {
+        self.classes.load()[2]
     }
 
     /// Replaces the limits of all classes.

@@ -14,6 +14,7 @@ use crate::changes::RunChanges;
 use crate::client::clients::{Client, NOT_QUEUEING};
 use crate::client::tracking::{Mode, Tracks};
 use crate::client::transaction::Transaction;
+use crate::events::RunEvents;
 use crate::hot::{Asker, Revocation};
 use crate::member::LocalMember;
 use crate::replication::Recorded;
@@ -42,6 +43,8 @@ pub struct Session {
     pub entry_port: EntryPort,
     /// True between MULTI and EXEC: commands are queued.
     pub(crate) is_queueing: bool,
+    /// True while EXEC runs a command without keys.
+    pub(crate) is_in_exec: bool,
     /// The commands since MULTI, and the watched keys. `None` if there are none.
     pub(crate) transaction: Option<Box<Transaction>>,
     /// The requests come from this node itself, or from another node.
@@ -57,6 +60,8 @@ pub struct Session {
     pub(crate) replicated: Option<Box<ReplicatedWork>>,
     /// The changes of the run under way. `None` between runs, and for most runs.
     pub(crate) changes: Option<Box<RunChanges>>,
+    /// The keyspace events of the run under way. `None` between runs, and without notifications.
+    pub(crate) events: Option<Box<RunEvents>>,
     /// The node that has forwarded the next request, if it can cache the reply ([`crate::hot`]).
     /// Only on the peer port.
     pub(crate) asker: Option<Asker>,
@@ -91,17 +96,23 @@ pub(crate) struct Unacknowledged {
     pub(crate) revocations: SmallVec<[Arc<Revocation>; 1]>,
     /// True if all replicas must hold the data, regardless of `--min-acks`.
     pub(crate) by_all: bool,
+    /// Other processes must have the session's published messages.
+    pub(crate) messages: bool,
+    /// Other nodes must know the session's subscriptions.
+    pub(crate) subscriptions: bool,
 }
 
 impl Unacknowledged {
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty() && self.revocations.is_empty()
+        self.recorded.is_empty() && self.revocations.is_empty() && !self.messages && !self.subscriptions
     }
 
     fn absorb(&mut self, later: Unacknowledged) {
         self.recorded.absorb(&later.recorded);
         self.revocations.extend(later.revocations);
         self.by_all |= later.by_all;
+        self.messages |= later.messages;
+        self.subscriptions |= later.subscriptions;
     }
 }
 
@@ -152,6 +163,7 @@ impl Session {
             authenticated,
             is_subscribed: false,
             is_queueing: false,
+            is_in_exec: false,
             transaction: None,
             replies: Replies::On,
             no_touch: false,
@@ -164,6 +176,7 @@ impl Session {
             by_lease: false,
             replicated: None,
             changes: None,
+            events: None,
             asker: None,
             lease_millis: None,
             tracks: None,

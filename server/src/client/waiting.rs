@@ -1,9 +1,12 @@
-//! Requests that wait for an element of a list or of a sorted set (BLPOP and similar commands).
+//! Requests that wait for an element of a list, a sorted set or a stream (BLPOP, XREAD and so on).
 //!
 //! A request that finds nothing gets a place in the queue of each of its keys, under the same
 //! locks. The places are in the order in which the requests began to wait, even if their clients
 //! use different nodes. Only the first request of a queue may take an element, and a change of the
 //! key wakes it. The request that has taken an element wakes the next one if there are more.
+//!
+//! A stream has a queue for each consumer group. It has another one for XREAD, in which a change
+//! wakes all requests, because they take nothing away.
 //!
 //! **No wake-up is lost.** A change that comes before the request has its places is visible to the
 //! request's run, because both need the key's lock. A change that comes later finds the places.
@@ -12,12 +15,12 @@
 //! second (`engine/blocking.rs`). If it does not repeat the request within [`GRACE`], the places
 //! are removed.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use forebay_store::{Key, Keyspace, ValueRef};
+use forebay_store::{Key, Keyspace, ObjectType};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -36,10 +39,35 @@ pub struct Ticket {
 
 /// The type of value that a request waits for. The requests for each type have their own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(u8)]
 pub enum Awaited {
-    List = b'L',
-    SortedSet = b'Z',
+    List,
+    SortedSet,
+    /// Entries of a stream, for XREAD.
+    Entries,
+    /// Entries for the consumer group whose name has this hash.
+    Group(u64),
+}
+
+impl Awaited {
+    /// The form in which nodes send it.
+    pub fn to_bytes(self) -> Vec<u8> {
+        match self {
+            Awaited::List => vec![b'L'],
+            Awaited::SortedSet => vec![b'Z'],
+            Awaited::Entries => vec![b'X'],
+            Awaited::Group(hash) => hash.to_le_bytes().into(),
+        }
+    }
+
+    /// Reads the result of [`Self::to_bytes`].
+    pub fn from_bytes(bytes: &[u8]) -> Option<Awaited> {
+        Some(match bytes {
+            b"L" => Awaited::List,
+            b"Z" => Awaited::SortedSet,
+            b"X" => Awaited::Entries,
+            hash => Awaited::Group(u64::from_le_bytes(hash.try_into().ok()?)),
+        })
+    }
 }
 
 /// The queues of all keys.
@@ -47,12 +75,14 @@ pub enum Awaited {
 pub struct Waiting {
     /// The number of places, so that most changes need no lock.
     places: AtomicUsize,
+    /// The number of places of consumers. Only they must notice that a key is gone.
+    consumers: AtomicUsize,
     queues: Mutex<Queues>,
 }
 
 #[derive(Default)]
 struct Queues {
-    by_name: HashMap<QueueName, BTreeMap<Ticket, Place>>,
+    by_name: BTreeMap<QueueName, BTreeMap<Ticket, Place>>,
     /// The requests that have left for a moment, in the order in which they left.
     away: VecDeque<(Instant, Ticket, Arc<[QueueName]>)>,
 }
@@ -98,19 +128,24 @@ impl Waiting {
             let place = Place { wake: Arc::clone(&wake), left_at: None };
             if queues.by_name.entry(name.clone()).or_default().insert(ticket, place).is_none() {
                 self.places.fetch_add(1, Relaxed);
+                self.consumers.fetch_add(matches!(ticket.awaits, Awaited::Group(_)).into(), Relaxed);
             }
         }
         drop(queues);
         WaitingRequest { waiting: Arc::clone(self), ticket, names, wake, comes_back: false }
     }
 
-    /// Removes the request's places, and wakes it if it waits. Call [`Waiting::changed`]
-    /// afterwards.
+    /// Removes the request's places, and wakes it if it waits. For a list or a sorted set, call
+    /// [`Waiting::changed`] afterwards.
     pub fn leave(&self, ticket: Ticket, keys: &[Key<'_>]) {
         if self.is_any() {
             let mut queues = self.queues.lock();
             for key in keys {
-                self.remove(&mut queues, ticket, &name(key, ticket.awaits));
+                let name = name(key, ticket.awaits);
+                self.remove(&mut queues, ticket, &name);
+                if matches!(ticket.awaits, Awaited::Group(_)) {
+                    queues.wake_first(&name);
+                }
             }
         }
     }
@@ -120,14 +155,13 @@ impl Waiting {
     #[cold]
     pub fn changed(&self, keyspace: &mut Keyspace<'_>, keys: &[Key<'_>]) {
         for key in keys {
-            let awaited = match keyspace.peek(key).map(|entry| entry.value()) {
-                Some(ValueRef::List(_)) => Awaited::List,
-                Some(ValueRef::SortedSet(_)) => Awaited::SortedSet,
-                _ => continue,
-            };
-            let mut queues = self.queues.lock();
-            self.remove_lost(&mut queues);
-            queues.wake_first(&name(key, awaited));
+            let found = keyspace.peek(key).map(|entry| entry.object_type());
+            let has_elements = matches!(found, Some(ObjectType::List | ObjectType::SortedSet | ObjectType::Stream));
+            if has_elements || found.is_none() && self.consumers.load(Relaxed) > 0 {
+                let mut queues = self.queues.lock();
+                self.remove_lost(&mut queues);
+                queues.wake(key, found);
+            }
         }
     }
 
@@ -154,6 +188,7 @@ impl Waiting {
         let Some(queue) = queues.by_name.get_mut(name) else { return };
         if let Some(place) = queue.remove(&ticket) {
             self.places.fetch_sub(1, Relaxed);
+            self.consumers.fetch_sub(matches!(ticket.awaits, Awaited::Group(_)).into(), Relaxed);
             place.wake.notify_one();
         }
         if queue.is_empty() {
@@ -163,6 +198,24 @@ impl Waiting {
 }
 
 impl Queues {
+    /// Wakes the requests for which a changed key with this type may have a reply.
+    fn wake(&self, key: &Key<'_>, found: Option<ObjectType>) {
+        let queues = self.by_name.range(name(key, Awaited::List)..);
+        for ((.., awaited), queue) in queues.take_while(|((db, name, _), _)| (*db, &**name) == (key.db(), key.bytes()))
+        {
+            let count = match (awaited, found) {
+                (Awaited::List, Some(ObjectType::List))
+                | (Awaited::SortedSet, Some(ObjectType::SortedSet))
+                | (Awaited::Group(_), _) => 1,
+                (Awaited::Entries, Some(ObjectType::Stream)) => queue.len(),
+                _ => 0,
+            };
+            for place in queue.values().take(count) {
+                place.wake.notify_one();
+            }
+        }
+    }
+
     fn wake_first(&self, name: &QueueName) {
         if let Some(first) = self.by_name.get(name).and_then(|queue| queue.values().next()) {
             first.wake.notify_one();

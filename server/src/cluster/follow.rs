@@ -17,6 +17,7 @@ use crate::freshness::sweep;
 use crate::groups::Follower;
 use crate::node::Node;
 use crate::node::roles::Role;
+use crate::pubsub;
 use crate::replication::{Duty, Host, Replication};
 use crate::tracking;
 use crate::writes::behind;
@@ -40,6 +41,7 @@ pub async fn follow(node: Arc<Node>, membership: Arc<Membership>, replication: A
             behind::adopt(&node.writes.behind, state.cluster(), membership.former_cluster()).await;
         }
         node.writes.behind.follow(&state);
+        pubsub::follow(&node, &state);
         if let Some(member) = node.member() {
             member.follow_level(&state);
             let needed = usize::from(member.min_acks).min(state.wanted_copies());

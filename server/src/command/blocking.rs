@@ -5,6 +5,7 @@
 //! holds the request until one of the keys changes ([`crate::client::waiting`]).
 
 use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 use forebay_resp::Args;
@@ -15,11 +16,12 @@ use super::key::look_to_write;
 use super::list as lists;
 use super::list::transfer as list_transfer;
 use super::sorted_set::pop as sorted_set_pop;
+use super::stream::read::StreamRead;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::call::{Call, Flow};
 use crate::client::waiting::{Awaited, Ticket};
 use crate::error::CommandError;
-use crate::member::level::COLLECTIONS;
+use crate::member::level::{COLLECTIONS, MESSAGING};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
 const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
@@ -104,7 +106,24 @@ pub(super) const TABLE: &[Spec] = &[
             "Makes one attempt of a command that waits for an element.",
             "numkeys key [key ...] ticket <FIRST | AGAIN | END> command [arg ...]",
         ),
+    stream_attempt("forebay.xread", Flags::READONLY, &[KeySpec::counted(KeyUse::RO.union(KeyUse::ACCESS), 1)]),
+    stream_attempt("forebay.xreadgroup", WRITE.union(Flags::ONCE), &[KeySpec::counted(TAKEN, 1)]),
 ];
+
+const fn stream_attempt(name: &'static str, flags: Flags, keys: &'static [KeySpec]) -> Spec {
+    Spec::new(name, -9, flags.union(Flags::INTERNAL), Categories::empty())
+        .level(MESSAGING)
+        .keys(keys)
+        .load(Load::AllBefore)
+        .on_keys(read_streams)
+        .docs(
+            "stream",
+            "7.2.0",
+            COST,
+            "Makes one attempt of a command that waits for entries.",
+            "numkeys key [key ...] ticket <FIRST | AGAIN | END> command [arg ...]",
+        )
+}
 
 const fn row(name: &'static str, arity: i16, flags: Flags, of: Categories, keys: &'static [KeySpec]) -> Spec {
     Spec::new(name, arity, flags, of).level(COLLECTIONS).keys(keys).on_node(wait)
@@ -132,8 +151,10 @@ fn wait_for_members(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 pub(crate) struct BlockingRequest<'c> {
     /// `None` for no limit.
     pub(crate) limit: Option<Duration>,
+    pub(crate) awaits: Awaited,
     keys: Vec<&'c [u8]>,
-    /// The command without waiting (`LMPOP`, `LMOVE`), and its arguments behind the keys.
+    /// The command without waiting (`LMPOP`, `LMOVE`), and its arguments behind the keys. For streams,
+    /// the whole request.
     command: Vec<Cow<'c, [u8]>>,
 }
 
@@ -169,20 +190,47 @@ impl<'c> BlockingRequest<'c> {
                 (limit, all[3..after_keys].to_vec(), borrowed(&[&[pop], &all[after_keys..]].concat()))
             }
         };
-        Ok(BlockingRequest { limit, keys, command })
+        let awaits = if command[0].starts_with(b"Z") { Awaited::SortedSet } else { Awaited::List };
+        Ok(BlockingRequest { limit, awaits, keys, command })
     }
 
-    pub(crate) fn awaits(&self) -> Awaited {
-        if self.command[0].starts_with(b"Z") { Awaited::SortedSet } else { Awaited::List }
+    /// Reads the arguments of XREAD or XREADGROUP.
+    ///
+    /// # Errors
+    /// When an option is invalid.
+    pub(crate) fn of_streams(args: Args<'c>, flags: Flags) -> Result<BlockingRequest<'c>, CommandError> {
+        let StreamRead { limit, reader, keys, .. } = StreamRead::parse(args, flags)?;
+        let awaits = reader.map_or(Awaited::Entries, |reader| {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(reader.group);
+            Awaited::Group(hasher.finish())
+        });
+        Ok(BlockingRequest {
+            limit,
+            awaits,
+            keys: keys.iter().collect(),
+            command: args.iter().map(Cow::from).collect(),
+        })
+    }
+
+    /// The keys that XREAD reads from `$` on, each with this argument.
+    pub(crate) fn open_ids(&mut self) -> Vec<(&'c [u8], &mut Cow<'c, [u8]>)> {
+        let ids = self.keys.iter().copied().rev().zip(self.command.iter_mut().rev());
+        ids.filter(|(_, id)| self.awaits == Awaited::Entries && id[..] == *b"$").collect()
     }
 
     /// The request for one attempt. Without a ticket, the client does not wait.
     pub(crate) fn attempt(&self, ticket: Option<Ticket>, phase: Phase) -> Vec<Vec<u8>> {
         let encode = |ticket: Ticket| {
             let Ticket { since, id, awaits } = ticket;
-            [&since.to_le_bytes()[..], &id.to_le_bytes(), &[awaits as u8]].concat()
+            [&since.to_le_bytes()[..], &id.to_le_bytes(), &awaits.to_bytes()].concat()
         };
-        let head = [b"forebay.take".to_vec(), self.keys.len().to_string().into_bytes()];
+        let name = match self.awaits {
+            Awaited::List | Awaited::SortedSet => "forebay.take",
+            Awaited::Entries => "forebay.xread",
+            Awaited::Group(_) => "forebay.xreadgroup",
+        };
+        let head = [name.into(), self.keys.len().to_string().into_bytes()];
         let keys = self.keys.iter().map(|key| key.to_vec());
         let attempt = [ticket.map(encode).unwrap_or_default(), phase.name().to_vec()];
         let command = self.command.iter().map(|arg| arg.to_vec());
@@ -231,7 +279,7 @@ pub(crate) fn ticket_of(args: Args<'_>) -> Option<(Ticket, usize)> {
     let keys = args.get(1).and_then(parse_integer)? as usize;
     let (since, rest) = args.get(2 + keys)?.split_first_chunk()?;
     let (id, awaits) = rest.split_first_chunk()?;
-    let awaits = if awaits == [Awaited::SortedSet as u8] { Awaited::SortedSet } else { Awaited::List };
+    let awaits = Awaited::from_bytes(awaits)?;
     let is_move = args.get(4 + keys)? == b"LMOVE";
     let ticket = Ticket { since: u64::from_le_bytes(*since), id: u64::from_le_bytes(*id), awaits };
     Some((ticket, if is_move { 1 } else { keys }))
@@ -264,6 +312,23 @@ fn take(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         call.node.waiting.changed(keyspace, &call.keys[..sources]);
     }
     taken.map(drop)
+}
+
+/// As [`take`], for XREAD and XREADGROUP.
+fn read_streams(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
+    let (ticket, keys) = ticket_of(call.args).ok_or(CommandError::Syntax)?;
+    let (phase, request) = (call.arg(3 + keys), StreamRead::parse(call.args.skip(4 + keys), call.command.spec.flags)?);
+    let read = if phase == Phase::End.name() {
+        call.reply.null_array();
+        Ok(true)
+    } else {
+        request.run(call, keyspace, phase == Phase::First.name())
+    };
+    if read == Ok(false) {
+        return Err(CommandError::NoElement);
+    }
+    call.node.waiting.leave(ticket, call.keys);
+    read.map(drop)
 }
 
 /// Runs the operation on the first of the `sources` keys that has an element for this request.

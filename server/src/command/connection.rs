@@ -49,15 +49,15 @@ pub(super) const TABLE: &[Spec] = &[
             "Selects the protocol version, and returns facts about the server.",
             "[protover [AUTH username password] [SETNAME clientname]]",
         ),
-    Spec::new("ping", -1, Flags::FAST, Categories::CONNECTION)
+    Spec::new("ping", -1, Flags::FAST.union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
         .on_node(ping)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs("connection", "1.0.0", "O(1)", "Returns PONG, or its argument.", "[message]"),
-    Spec::new("quit", -1, ALWAYS.union(Flags::IN_TRANSACTION), Categories::CONNECTION)
+    Spec::new("quit", -1, ALWAYS.union(Flags::IN_TRANSACTION).union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
         .on_node(quit)
         .deprecated("7.2.0", "closing the connection at the client")
         .docs("connection", "1.0.0", "O(1)", "Closes the connection.", ""),
-    Spec::new("reset", 1, ALWAYS.union(Flags::IN_TRANSACTION), Categories::CONNECTION).on_node(reset).docs(
+    Spec::new("reset", 1, ALWAYS.union(Flags::IN_TRANSACTION).union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION).on_node(reset).docs(
         "connection",
         "6.2.0",
         "O(1)",
@@ -129,6 +129,7 @@ fn quit(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     super::client::end_tracking(call);
     call.node.channels.leave(&call.session.client);
+    call.session.client.write_messages(call.reply);
     let session = &mut *call.session;
     session.is_subscribed = false;
     session.end_transaction();

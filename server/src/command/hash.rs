@@ -12,6 +12,7 @@ use super::random::hrandfield;
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
@@ -98,6 +99,7 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("hmset", -4, FAST_WRITE, Categories::HASH)
         .keys(UPDATED)
         .load(Load::Before)
+        .event(Classes::HASH, "hset")
         .on_keys(hmset)
         .sets(fields_of_pairs)
         .deprecated("4.0.0", "`HSET`, which takes several pairs")
@@ -134,13 +136,12 @@ pub(super) const TABLE: &[Spec] = &[
             "Sets fields, and returns how many of them are new.",
             "key field value [field value ...]",
         ),
-    Spec::new("hsetnx", 4, FAST_WRITE, Categories::HASH).keys(INSERTED_INTO).load(Load::Before).on_keys(hsetnx).docs(
-        "hash",
-        "2.0.0",
-        "O(1)",
-        "Sets a field, unless the hash has it already.",
-        "key field value",
-    ),
+    Spec::new("hsetnx", 4, FAST_WRITE, Categories::HASH)
+        .keys(INSERTED_INTO)
+        .load(Load::Before)
+        .event(Classes::HASH, "hset")
+        .on_keys(hsetnx)
+        .docs("hash", "2.0.0", "O(1)", "Sets a field, unless the hash has it already.", "key field value"),
     Spec::new("hstrlen", 3, FAST_READ, Categories::HASH).keys(LOOKED_AT).load(Load::OnMiss).on_keys(hstrlen).docs(
         "hash",
         "3.2.0",

@@ -18,6 +18,7 @@ use crate::call::Call;
 use crate::call::options::OptionParser;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 
@@ -132,8 +133,14 @@ fn look_with(keyspace: &mut Keyspace<'_>, key: &Key<'_>, access: ReadOptions) ->
 }
 
 fn del(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let removed = call.keys.iter().filter(|key| keyspace.remove(key)).count();
-    call.reply.integer(removed as i64);
+    let mut removed = 0;
+    for key in call.keys {
+        if keyspace.remove(key) {
+            removed += 1;
+            call.notify(keyspace, Classes::GENERIC, "del", key);
+        }
+    }
+    call.reply.integer(removed);
     Ok(())
 }
 
@@ -165,7 +172,7 @@ fn rename(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comman
     let [from, to] = source_and_target(call);
     look_to_write(keyspace, from).ok_or(CommandError::NoSuchKey)?;
     if from.bytes() != to.bytes() {
-        put_under(keyspace, from, to);
+        put_under(call, keyspace, from, to);
     }
     call.reply.ok();
     Ok(())
@@ -176,7 +183,7 @@ fn renamenx(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comm
     look_to_write(keyspace, from).ok_or(CommandError::NoSuchKey)?;
     let free = is_free(keyspace, to);
     if free {
-        put_under(keyspace, from, to);
+        put_under(call, keyspace, from, to);
     }
     call.reply.integer(i64::from(free));
     Ok(())
@@ -191,7 +198,7 @@ fn move_to_database(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<
     let to = &call.node.store.key(db, from.slot(), from.bytes());
     let moves = look_to_write(keyspace, from).is_some() && is_free(keyspace, to);
     if moves {
-        put_under(keyspace, from, to);
+        put_under(call, keyspace, from, to);
     }
     call.reply.integer(i64::from(moves));
     Ok(())
@@ -213,6 +220,7 @@ fn copy(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     let copies = look(keyspace, from).is_some() && (options.replace || is_free(keyspace, to));
     if copies {
         keyspace.copy_of(from).into_iter().for_each(|copied| keyspace.put(to, copied));
+        call.notify(keyspace, Classes::GENERIC, "copy_to", to);
     }
     call.reply.integer(i64::from(copies));
     Ok(())
@@ -249,9 +257,13 @@ fn is_free(keyspace: &mut Keyspace<'_>, to: &Key<'_>) -> bool {
     keyspace.presence(to) != Presence::Present
 }
 
-fn put_under(keyspace: &mut Keyspace<'_>, from: &Key<'_>, to: &Key<'_>) {
+fn put_under(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, from: &Key<'_>, to: &Key<'_>) {
     if let Some(entry) = keyspace.take(from) {
         keyspace.put(to, entry);
+        let (left, arrived) =
+            if from.db() == to.db() { ("rename_from", "rename_to") } else { ("move_from", "move_to") };
+        call.notify(keyspace, Classes::GENERIC, left, from);
+        call.notify(keyspace, Classes::GENERIC, arrived, to);
     }
 }
 

@@ -12,6 +12,7 @@ use super::argument::index_range::IndexRange;
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::member::level::COLLECTIONS;
 use search::{lpos, lrem};
 use transfer::{lmove, lmpop, rpoplpush};
@@ -110,6 +111,7 @@ pub(super) const TABLE: &[Spec] = &[
         .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
+        .event(Classes::LIST, "lpush")
         .on_keys(lpushx)
         .docs(
             "list",
@@ -190,6 +192,7 @@ pub(super) const TABLE: &[Spec] = &[
         .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
+        .event(Classes::LIST, "rpush")
         .on_keys(rpushx)
         .docs(
             "list",

@@ -1,100 +1,258 @@
-//! SUBSCRIBE and UNSUBSCRIBE. There is no PUBLISH yet. The only messages are the invalidations that
-//! CLIENT TRACKING redirects to the connection.
+//! Pub/sub commands. [`crate::pubsub`] explains how messages reach the subscribers of other nodes.
 
-use forebay_resp::Protocol;
+use bytes::{Buf, Bytes};
+use forebay_resp::{Protocol, Reply};
 
-use crate::call::spec::{Categories, Flags, Spec};
+use super::table::help;
+use crate::call::command::Command;
+use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
 use crate::call::{Call, Flow};
-use crate::client::mailbox::CHANNEL;
+use crate::client::channels::ChannelKind::{self, Pattern, Plain, Sharded};
+use crate::client::channels::{Reach, is_shared};
+use crate::client::session::{EntryPort, Replies};
 use crate::error::CommandError;
+use crate::glob;
+use crate::member::level::MESSAGING;
 
-const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
-
-/// The commands that a subscribed connection may call in RESP2. There, a client could not
-/// distinguish the replies to other commands from messages.
-const WHILE_SUBSCRIBED: [&str; 5] = ["subscribe", "unsubscribe", "ping", "quit", "reset"];
-
-/// StackExchange.Redis subscribes to this channel whenever it connects. Its clients use the channel
-/// to report that they have reconfigured a server, which cannot happen here.
-const RECONFIGURED: &[u8] = b"__Booksleeve_MasterChanged";
+const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
+const SUBSCRIBES: Flags = ANY_TIME.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED);
+const PUBLISHES: Flags = ANY_TIME.union(Flags::FAST).union(Flags::MAY_REPLICATE).union(Flags::CONTINUES_BATCH);
+const SHARDED: &[KeySpec] = &[KeySpec::range(KeyUse::NOT_KEY, 1, -1, 1)];
 
 pub(super) const TABLE: &[Spec] = &[
-    Spec::new("subscribe", -2, ANY_TIME, Categories::PUBSUB)
-        .on_node(subscribe)
-        .differs(
-            "The only channel is `__redis__:invalidate`, for [client-side caching](client-caching.md). There is no \
-             `PUBLISH` yet. The configuration channel of StackExchange.Redis is accepted, and has no messages.",
-        )
-        .docs(
-            "pubsub",
-            "2.0.0",
-            "O(N) where N is the number of channels to subscribe to.",
-            "Subscribes to channels.",
-            "channel [channel ...]",
-        ),
-    Spec::new("unsubscribe", -1, ANY_TIME, Categories::PUBSUB).on_node(unsubscribe).docs(
+    Spec::new("psubscribe", -2, SUBSCRIBES, Categories::empty()).on_node(|call| subscribe(call, Pattern)).docs(
         "pubsub",
         "2.0.0",
-        "O(N) where N is the number of channels to unsubscribe.",
+        "O(N), N being the number of names",
+        "Subscribes to the channels that match patterns.",
+        "pattern [pattern ...]",
+    ),
+    Spec::new("publish", 3, PUBLISHES, Categories::empty()).on_node(|call| publish(call, Plain)).level(MESSAGING).docs(
+        "pubsub",
+        "2.0.0",
+        "O(N+M), N being the number of subscribers and M the number of patterns",
+        "Sends a message, and returns the number of its receivers in the cluster.",
+        "channel message",
+    ),
+    Spec::new("pubsub", -2, Flags::empty(), Categories::empty()).subcommands(PUBSUB).docs(
+        "pubsub",
+        "2.8.0",
+        "Depends on subcommand.",
+        "Describes the subscriptions.",
+        "",
+    ),
+    Spec::new("punsubscribe", -1, SUBSCRIBES, Categories::empty()).on_node(|call| unsubscribe(call, Pattern)).docs(
+        "pubsub",
+        "2.0.0",
+        "O(N), N being the number of names",
+        "Unsubscribes from some patterns, or from all.",
+        "[pattern [pattern ...]]",
+    ),
+    Spec::new("spublish", 3, PUBLISHES, Categories::empty())
+        .on_node(|call| publish(call, Sharded))
+        .level(MESSAGING)
+        .keys(&[KeySpec::one(KeyUse::NOT_KEY)])
+        .docs(
+            "pubsub",
+            "7.0.0",
+            "O(N), N being the number of subscribers",
+            "Sends a message to a sharded channel.",
+            "shardchannel message",
+        ),
+    Spec::new("ssubscribe", -2, SUBSCRIBES, Categories::empty())
+        .on_node(|call| subscribe(call, Sharded))
+        .keys(SHARDED)
+        .differs("Any node accepts any sharded channel, and a subscription stays when its slot moves.")
+        .docs(
+            "pubsub",
+            "7.0.0",
+            "O(N), N being the number of names",
+            "Subscribes to sharded channels.",
+            "shardchannel [shardchannel ...]",
+        ),
+    Spec::new("subscribe", -2, SUBSCRIBES, Categories::empty()).on_node(|call| subscribe(call, Plain)).docs(
+        "pubsub",
+        "2.0.0",
+        "O(N), N being the number of names",
+        "Subscribes to channels.",
+        "channel [channel ...]",
+    ),
+    Spec::new("sunsubscribe", -1, SUBSCRIBES, Categories::empty())
+        .on_node(|call| unsubscribe(call, Sharded))
+        .keys(SHARDED)
+        .docs(
+            "pubsub",
+            "7.0.0",
+            "O(N), N being the number of names",
+            "Unsubscribes from some sharded channels, or from all.",
+            "[shardchannel [shardchannel ...]]",
+        ),
+    Spec::new("unsubscribe", -1, SUBSCRIBES, Categories::empty()).on_node(|call| unsubscribe(call, Plain)).docs(
+        "pubsub",
+        "2.0.0",
+        "O(N), N being the number of names",
         "Unsubscribes from some channels, or from all.",
         "[channel [channel ...]]",
+    ),
+];
+
+const PUBSUB: &[Spec] = &[
+    Spec::new("channels", -2, ANY_TIME, Categories::empty()).on_node(|call| channels(call, Plain)).docs(
+        "pubsub",
+        "2.8.0",
+        "O(N), N being the number of names",
+        "Lists the channels that have subscribers.",
+        "[pattern]",
+    ),
+    help::row(Categories::empty(), "pubsub", "6.2.0"),
+    Spec::new("numpat", 2, ANY_TIME, Categories::empty()).on_node(numpat).docs(
+        "pubsub",
+        "2.8.0",
+        "O(N), N being the number of names",
+        "Returns the number of patterns that have subscribers.",
+        "",
+    ),
+    Spec::new("numsub", -2, ANY_TIME, Categories::empty()).on_node(|call| numsub(call, Plain)).docs(
+        "pubsub",
+        "2.8.0",
+        "O(N), N being the number of names",
+        "Returns the number of subscribers of each channel.",
+        "[channel [channel ...]]",
+    ),
+    Spec::new("shardchannels", -2, ANY_TIME, Categories::empty()).on_node(|call| channels(call, Sharded)).docs(
+        "pubsub",
+        "7.0.0",
+        "O(N), N being the number of names",
+        "Lists the sharded channels that have subscribers.",
+        "[pattern]",
+    ),
+    Spec::new("shardnumsub", -2, ANY_TIME, Categories::empty()).on_node(|call| numsub(call, Sharded)).docs(
+        "pubsub",
+        "7.0.0",
+        "O(N), N being the number of names",
+        "Returns the number of subscribers of each sharded channel.",
+        "[shardchannel [shardchannel ...]]",
     ),
 ];
 
 /// Refuses commands that a subscribed connection may not call.
 ///
 /// # Errors
-/// When the command is refused. The error has the words of Redis, so it also lists commands that
-/// Forebay does not have.
-pub fn check_while_subscribed(speaks_resp2: bool, command: &str) -> Result<(), CommandError> {
-    match speaks_resp2 && !WHILE_SUBSCRIBED.contains(&command) {
-        true => Err(CommandError::from(format!(
-            "ERR Can't execute '{command}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-        ))),
-        false => Ok(()),
+/// When the command is refused.
+pub fn check_while_subscribed(speaks_resp2: bool, command: &Command) -> Result<(), CommandError> {
+    if speaks_resp2 && !command.spec.flags.contains(Flags::WHILE_SUBSCRIBED) {
+        let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+        return Err(format!("ERR Can't execute '{}': {allowed}", command.full_name).into());
     }
+    Ok(())
 }
 
-fn subscribe(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    if let Some(other) = call.args.iter().skip(1).find(|channel| ![CHANNEL.as_bytes(), RECONFIGURED].contains(channel))
-    {
-        return Err(CommandError::from(format!(
-            "ERR there is no channel '{}': the only one is '{CHANNEL}', because PUBLISH is not supported",
-            String::from_utf8_lossy(other)
-        )));
+fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
+    if call.node.is_frontend() {
+        return Ok(Flow::AtMember);
     }
-    for channel in call.args.iter().skip(1) {
-        let count = call.node.channels.subscribe(&call.session.client, channel);
-        write_event(call, b"subscribe", Some(channel), count);
+    if !call.node.has_lease() {
+        return Ok(Flow::Unsettled);
     }
-    call.session.is_subscribed = true;
+    let published = call.node.channels.publish(kind, call.arg(1), call.arg(2));
+    if published.is_forwarded {
+        call.session.replicated.get_or_insert_default().unacknowledged.messages = true;
+    }
+    call.reply.integer(published.receivers as i64);
     Ok(Flow::Continue)
 }
 
-fn unsubscribe(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let own: Vec<Box<[u8]>> = match call.args.len() {
-        1 => call.session.client.subscriptions.lock().iter().cloned().collect(),
-        _ => call.args.iter().skip(1).map(Box::from).collect(),
+fn subscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
+    if call.session.is_internal {
+        return Err(CommandError::text("ERR only a client's own connection can subscribe"));
+    }
+    if call.args.iter().skip(1).any(|name| is_shared(kind, name)) {
+        crate::pubsub::check_releases(call.node)?;
+    }
+    for name in call.args.iter().skip(1) {
+        let is_shared = call.node.channels.subscribe(&call.session.client, kind, name);
+        confirm(call, kind, Some(name), is_shared);
+    }
+    Ok(Flow::Continue)
+}
+
+fn unsubscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
+    let names = match call.args.len() {
+        1 => call.session.client.subscriptions.lock().names(kind),
+        _ => call.args.iter().skip(1).map(Bytes::copy_from_slice).collect(),
     };
-    for channel in &own {
-        let count = call.node.channels.unsubscribe(&call.session.client, channel);
-        write_event(call, b"unsubscribe", Some(channel), count);
+    for name in &names {
+        let is_shared = call.node.channels.unsubscribe(&call.session.client, kind, name);
+        // After the confirmation, a RESP2 client would take a message for its next reply.
+        if call.session.replies == Replies::On && !call.session.is_in_exec {
+            call.session.client.write_messages(call.reply);
+        }
+        confirm(call, kind, Some(name), is_shared);
     }
-    if own.is_empty() {
-        write_event(call, b"unsubscribe", None, 0);
+    if names.is_empty() {
+        confirm(call, kind, None, false);
     }
-    call.session.is_subscribed = call.session.client.is_subscribed();
     Ok(Flow::Continue)
 }
 
-fn write_event(call: &mut Call<'_>, event: &[u8], channel: Option<&[u8]>, count: usize) {
-    call.reply.push(3);
-    call.reply.bulk(event);
-    match channel {
-        Some(channel) => call.reply.bulk(channel),
-        None => call.reply.null(),
+/// Confirms a change of the subscriptions. If it `is_shared`, the reply waits for the other nodes.
+fn confirm(call: &mut Call<'_>, kind: ChannelKind, name: Option<&[u8]>, is_shared: bool) {
+    let session = &mut *call.session;
+    if is_shared && call.node.cluster.is_some() {
+        session.replicated.get_or_insert_default().unacknowledged.subscriptions = true;
     }
-    call.reply.integer(count as i64);
+    let [plain, patterns, sharded] = ChannelKind::ALL.map(|kind| session.client.subscriptions.lock().count(kind));
+    session.is_subscribed = plain + patterns + sharded > 0;
+    // CLIENT REPLY does not suppress confirmations, so they go through the mailbox then.
+    let mut message = Reply::new();
+    let reply = if session.replies == Replies::On { &mut *call.reply } else { &mut message };
+    reply.push(3);
+    reply.bulk(call.command.full_name.as_bytes());
+    match name {
+        Some(name) => reply.bulk(name),
+        None => reply.null(),
+    }
+    reply.integer(if kind == Sharded { sharded } else { plain + patterns } as i64);
+    if !message.is_empty() {
+        call.node.channels.send([&session.client], &message.copy_to_bytes(message.len()));
+    }
+}
+
+fn channels(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
+    if call.args.len() > 3 {
+        return Err(call.subcommand_syntax());
+    }
+    describe(call, |call, reach| {
+        let mut names = call.node.channels.names(kind, reach);
+        names.retain(|name| call.args.get(2).is_none_or(|pattern| glob::matches(pattern, name)));
+        call.reply.array(names.len());
+        for name in names {
+            call.reply.bulk(&name);
+        }
+    })
+}
+
+fn numsub(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
+    describe(call, |call, reach| {
+        call.reply.array(2 * (call.args.len() - 2));
+        for name in call.args.iter().skip(2) {
+            call.reply.bulk(name);
+            call.reply.integer(call.node.channels.subscribers(kind, name, reach) as i64);
+        }
+    })
+}
+
+fn numpat(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    describe(call, |call, reach| call.reply.integer(call.node.channels.names(Pattern, reach).len() as i64))
+}
+
+/// Cluster clients add up the replies of all nodes, so the cluster port reports only this node.
+fn describe(call: &mut Call<'_>, write: impl FnOnce(&mut Call<'_>, Reach)) -> Result<Flow, CommandError> {
+    if call.node.is_frontend() {
+        return Ok(Flow::AtMember);
+    }
+    write(call, if call.session.entry_port == EntryPort::Direct { Reach::Process } else { Reach::Cluster });
+    Ok(Flow::Continue)
 }
 
 /// Replies to a PING in the form for subscribed connections in RESP2. Returns false for any other

@@ -8,6 +8,7 @@ pub(crate) mod introspection;
 pub(crate) mod latency;
 mod lolwut;
 pub(crate) mod memory;
+pub(crate) mod monitor;
 pub(crate) mod replicas;
 pub(crate) mod slowlog;
 

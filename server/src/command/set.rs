@@ -12,6 +12,7 @@ use super::random::{Pool, pick_different, srandmember};
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY;
@@ -174,7 +175,10 @@ fn smove(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Command
     keyspace.read_set(destination)?;
     if is_member && source.bytes() != destination.bytes() {
         keyspace.update_set(source, false, |set| set.remove(member))?;
-        keyspace.update_set(destination, true, |set| set.insert(member))?;
+        call.notify(keyspace, Classes::SET, "srem", source);
+        if keyspace.update_set(destination, true, |set| set.insert(member))? == Some(true) {
+            call.notify(keyspace, Classes::SET, "sadd", destination);
+        }
         call.replicate_as(keyspace, &[b"SREM", source.bytes(), member]);
         call.replicate_as(keyspace, &[b"SADD", destination.bytes(), member]);
     }

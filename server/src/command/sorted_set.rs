@@ -19,6 +19,7 @@ use super::random::zrandmember;
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::member::level::COLLECTIONS;
 use pop::{zmpop, zpopmax, zpopmin};
 
@@ -281,6 +282,7 @@ fn add(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, options: Options) -> Re
     let pairs = call.args.skip(at);
     let scores = (0..pairs.len()).step_by(2).map(|at| parse_score(&pairs[at]).ok_or(CommandError::NotAFloat));
     let scores: SmallVec<[f64; 8]> = scores.collect::<Result<_, _>>()?;
+    let changes = keyspace.changes();
     let counted = keyspace.update_sorted_set(&call.keys[0], !options.only_known, |set| {
         let (mut counted, mut last) = (0, None);
         for (number, score) in scores.iter().enumerate() {
@@ -293,6 +295,9 @@ fn add(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, options: Options) -> Re
         Ok::<_, CommandError>((counted, last))
     })?;
     let (counted, last) = counted.transpose()?.unwrap_or_default();
+    if options.increment && keyspace.changes() > changes {
+        call.notify(keyspace, Classes::SORTED_SET, "zincr", &call.keys[0]);
+    }
     match (options.increment, last) {
         (false, _) => call.reply.integer(counted),
         (true, Some(score)) => call.reply.double(score),

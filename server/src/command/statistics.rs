@@ -26,6 +26,7 @@ pub(crate) fn count(
     let ended = node.clock.instant();
     let nanos = node.clock.nanos_between(std::mem::replace(clock, ended), ended);
     node.telemetry.workers.of(session.worker).ran(command.id, nanos, failed);
+    super::server::monitor::show(node, session, command, args);
     if node.settings.is_slow(nanos / 1_000) || node.settings.is_spike(nanos / 1_000_000) {
         note_slow(node, session, command, args, nanos);
     }

@@ -15,6 +15,7 @@ use super::argument::expire_options::{ExpireTime, Lifetime, TimeForm};
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
@@ -38,6 +39,7 @@ pub(super) static TABLE: &[Spec] = &[
     Spec::new("getex", -2, WRITE_FAST.union(Flags::CACHE_ONLY), Categories::STRING)
         .keys(&[KeySpec::one(REPLACE).noted("RW and UPDATE because it changes the TTL")])
         .load(Load::OnMiss)
+        .event(Classes::GENERIC, "expire")
         .on_keys(getex)
         .docs(
             "string",
@@ -49,6 +51,7 @@ pub(super) static TABLE: &[Spec] = &[
     Spec::new("getset", 3, GROW_FAST, Categories::STRING)
         .keys(&[KeySpec::one(REPLACE)])
         .load(Load::Before)
+        .event(Classes::STRING, "set")
         .on_keys(getset)
         .deprecated("6.2.0", "`SET` with `GET`")
         .docs("string", "1.0.0", "O(1)", "Sets a key to a string, and returns the old value.", "key value"),
@@ -67,6 +70,7 @@ pub(super) static TABLE: &[Spec] = &[
         ),
     Spec::new("mset", -3, GROW, Categories::STRING)
         .keys(&[KeySpec::range(KeyUse::OW.union(KeyUse::UPDATE), 1, -1, 2)])
+        .event(Classes::STRING, "set")
         .on_keys(mset)
         .split(Merge::AllOk)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
@@ -81,6 +85,7 @@ pub(super) static TABLE: &[Spec] = &[
     Spec::new("msetnx", -3, GROW, Categories::STRING)
         .keys(&[KeySpec::range(KeyUse::OW.union(KeyUse::INSERT), 1, -1, 2)])
         .load(Load::AllBefore)
+        .event(Classes::STRING, "set")
         .on_keys(msetnx)
         .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
         .differs("Refused if a group [writes](writes.md) one of the keys to the SQL database.")
@@ -130,6 +135,7 @@ pub(super) static TABLE: &[Spec] = &[
     Spec::new("setnx", 3, GROW_FAST, Categories::STRING)
         .keys(&[KeySpec::one(KeyUse::OW.union(KeyUse::INSERT))])
         .load(Load::Before)
+        .event(Classes::STRING, "set")
         .on_keys(setnx)
         .deprecated("2.6.12", "`SET` with `NX`")
         .docs("string", "1.0.0", "O(1)", "Sets a key to a string if it does not exist.", "key value"),
@@ -185,7 +191,7 @@ fn getex(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Command
     write_string(call.reply, value);
     match lifetime {
         Lifetime::Unspecified | Lifetime::Keep => {}
-        Lifetime::Persist => remove_deadline(keyspace, key),
+        Lifetime::Persist => remove_deadline(call, keyspace, key),
         Lifetime::Until(time) => {
             let deadline = time.deadline(call.now, call.command.full_name)?;
             set_deadline(keyspace, key, time, deadline);
@@ -208,9 +214,10 @@ fn getex_lifetime(args: Args<'_>) -> Result<Lifetime<'_>, CommandError> {
     Ok(lifetime)
 }
 
-fn remove_deadline(keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
+fn remove_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
     if keyspace.deadline(key).flatten().is_some() {
         keyspace.set_deadline(key, None);
+        call.notify(keyspace, Classes::GENERIC, "persist", key);
     }
 }
 
@@ -305,6 +312,9 @@ fn set(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandEr
     };
     if sets {
         call.set_string(keyspace, key, 2, expiry);
+        if matches!(expiry, Expiry::At(_)) {
+            notify_with_deadline(call, keyspace);
+        }
     }
     match (options.get, sets) {
         (true, _) => {}
@@ -336,8 +346,15 @@ fn set_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>, form: Tim
     let time = ExpireTime { form, amount: call.arg(2) };
     let deadline = time.deadline(call.now, call.command.full_name)?;
     call.set_string(keyspace, &call.keys[0], 3, Expiry::At(deadline));
+    notify_with_deadline(call, keyspace);
     call.reply.ok();
     Ok(())
+}
+
+#[inline]
+fn notify_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) {
+    call.notify(keyspace, Classes::STRING, "set", &call.keys[0]);
+    call.notify(keyspace, Classes::GENERIC, "expire", &call.keys[0]);
 }
 
 fn mset(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

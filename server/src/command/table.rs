@@ -222,8 +222,8 @@ mod tests {
     fn repeatable_commands_are_listed() {
         const REPEATABLE: &str = "bitcount bitfield_ro bitpos expiretime get getbit getrange hexists hget hgetall hkeys hlen hmget \
                                   hstrlen hvals lindex llen lpos lrange pexpiretime scard sismember smembers smismember strlen \
-                                  substr type zcard zcount zlexcount zmscore zrange zrangebylex zrangebyscore zrank zrevrange \
-                                  zrevrangebylex zrevrangebyscore zrevrank zscore";
+                                  substr type xlen xrange xrevrange zcard zcount zlexcount zmscore zrange zrangebylex zrangebyscore \
+                                  zrank zrevrange zrevrangebylex zrevrangebyscore zrevrank zscore";
         let mut found: Vec<_> = Table::get().commands().filter(|command| command.is_repeatable).collect();
         found.sort_by_key(|command| command.full_name);
         let names: Vec<_> = found.iter().map(|command| command.full_name).collect();

@@ -14,6 +14,7 @@ use forebay_store::EvictionPolicy;
 use super::LogFormat;
 use super::origin_url::has_raw_password;
 use super::reader::Complaint;
+use crate::events::Classes;
 use crate::node::freshness::meter::MOST_SAMPLES;
 use crate::node::identity::DebugCommands;
 use crate::system::size::parse_size;
@@ -137,6 +138,11 @@ pub(super) fn samples(text: &str) -> Result<u64, Complaint> {
         Ok(count) if count <= MOST_SAMPLES => Ok(count),
         _ => Err(Complaint::new(format!("`{text}` is not a number of samples per second"), hint)),
     }
+}
+
+pub(super) fn event_classes(text: &str) -> Result<Classes, Complaint> {
+    let hint = "write K or E, and letters of `Ag$lshzxetmn`; for example, Ex publishes expired keys";
+    Classes::parse(text).ok_or_else(|| Complaint::new(format!("`{text}` is not a list of event classes"), hint))
 }
 
 pub(super) fn databases(text: &str) -> Result<u16, Complaint> {

@@ -251,6 +251,14 @@ pub(super) static SETTINGS: &[Setting] = &[
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Memory,
+        "notify-keyspace-events",
+        "CLASSES",
+        "",
+        "The keyspace events to publish, in Redis' letters: Ex for expired keys, KEA for nearly all. CONFIG SET overrides it for the whole cluster",
+    )
+    .of_nodes(NO_DATA),
+    Setting::new(
+        Topic::Memory,
         "databases",
         "COUNT",
         "16",

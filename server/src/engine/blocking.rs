@@ -1,4 +1,4 @@
-//! Requests that wait for an element of a list or of a sorted set (BLPOP and similar commands).
+//! Requests that wait for an element of a list, a sorted set or a stream (BLPOP, XREAD and so on).
 //!
 //! The client's node sends the owner one attempt after another. The owner holds an attempt until
 //! one of its keys changes, or for [`ATTEMPT`]. [`crate::client::waiting`] explains the order of
@@ -80,9 +80,18 @@ impl Engine {
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        let request = BlockingRequest::parse(args)?;
+        let spec = self.resolved(args).spec;
+        let mut request = match spec.waits {
+            Some(_) => BlockingRequest::of_streams(args, spec.flags)?,
+            None => BlockingRequest::parse(args)?,
+        };
+        // Otherwise, entries that arrive between two attempts would be skipped.
+        for (key, id) in request.open_ids() {
+            let line = self.run_for_transaction(session, &[b"forebay.lastid", key], reply).await?;
+            *id = line.get(1..).unwrap_or_default().trim_ascii_end().to_vec().into();
+        }
         let since = self.node.clock.unix().as_micros() as u64;
-        let ticket = Ticket { since, id: rand::random(), awaits: request.awaits() };
+        let ticket = Ticket { since, id: rand::random(), awaits: request.awaits };
         let deadline = request.limit.and_then(|limit| Instant::now().checked_add(limit));
         let client = Arc::clone(&session.client);
         client.await_element(true);

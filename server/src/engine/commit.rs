@@ -4,6 +4,7 @@
 //! |---|---|
 //! | requests that wait for an element | a wake-up |
 //! | replicas | one record with all changes, which also revokes the leases of hot keys |
+//! | subscribers | the keyspace events |
 //! | the session | the acknowledgements and revocations that its reply must wait for |
 //!
 //! Tracking clients and WATCH also need the changes that no run makes, such as evictions. So the
@@ -34,6 +35,9 @@ impl Engine {
     pub(super) fn commit(&self, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
         if keyspace.lists_changes() {
             self.commit_listed(session, request, keyspace);
+        }
+        if let Some(events) = session.events.take() {
+            self.node.channels.notify_all(&events);
         }
     }
 

@@ -19,6 +19,7 @@ use crate::client::session::ahead::Sent;
 use crate::client::session::{EntryPort, Session};
 use crate::client::waiting::WaitingRequest;
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::freshness::fill::{self, LoadResult};
 use crate::hot::Grant;
 use crate::system::clock::Instant;
@@ -52,7 +53,7 @@ pub enum Wait {
     Sync(std::time::Duration),
     /// The same for a request with keys of a group with `reads = "current"`. It then runs again.
     Commits,
-    /// An element of a list or sorted set (`BLPOP`).
+    /// An element of a list, sorted set or stream (`BLPOP`).
     Element,
     /// A change of a key, at the owner of the keys: then an attempt to take an element is made
     /// again.
@@ -61,6 +62,10 @@ pub enum Wait {
     Transaction,
     /// The owners, which must know that the session tracks its reads (`CLIENT TRACKING`).
     TrackingReady,
+    /// The reply of a member, to which a frontend forwards a request without keys.
+    Member,
+    /// All nodes, which must publish these keyspace events (`CONFIG SET`).
+    SharedClasses(Classes),
     /// A change in the cluster. For example, a slot is moving, its owner cannot be reached, or
     /// another node has forwarded the request by a newer topology than this node's. The request is
     /// routed again when the topology reaches this epoch, or after a short time.
@@ -218,6 +223,14 @@ impl Engine {
                 let held = self.count_replicas(session, args, goal).await;
                 reply.integer(held as i64);
                 self.end(session, command, args, reply, Ok(()), &mut clock)
+            }
+            Wait::Member => {
+                let done = Box::pin(self.ask_a_member(session, args, reply, patience)).await;
+                self.end(session, command, args, reply, done, &mut clock)
+            }
+            Wait::SharedClasses(classes) => {
+                let done = Box::pin(self.share_classes(session, classes, reply, patience)).await;
+                self.end(session, command, args, reply, done, &mut clock)
             }
             Wait::Transaction => {
                 let done = Box::pin(self.finish_transaction(session, args, reply)).await;

@@ -78,7 +78,7 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
         return Err(CommandError::NoAuth);
     }
     match session.is_subscribed {
-        true => check_while_subscribed(session.client.protocol.load(Relaxed) < 3, command.full_name),
+        true => check_while_subscribed(session.client.protocol.load(Relaxed) < 3, command),
         false => Ok(()),
     }
 }

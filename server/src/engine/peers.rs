@@ -1,5 +1,5 @@
 //! Serves other nodes: the requests that they forward, the changes of slots that this node has a
-//! replica of, and the messages of hot keys, client tracking and the freshness meter.
+//! replica of, and the messages of hot keys, pub/sub, client tracking and the freshness meter.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -16,6 +16,7 @@ use super::replica_host::ReplicationHost;
 use super::{Engine, Step};
 use crate::call::command::Command;
 use crate::call::spec::Flags;
+use crate::client::channels::wire::PUBSUB;
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::client::tracking::message::LISTEN;
@@ -23,6 +24,7 @@ use crate::client::tracking::{Mode, Tracks};
 use crate::freshness::meter::{self, LOOK};
 use crate::freshness::sync::{self, SYNC};
 use crate::hot::{self, Asker, REVOKE};
+use crate::pubsub;
 use crate::tracking::answer::answer_listener;
 
 /// Handles the calls of other nodes.
@@ -123,6 +125,11 @@ impl PeerHandler for PeerRequests {
         if request.first() == Some(&LISTEN) {
             let node = Arc::clone(self.engine.node());
             self.runtime.spawn(async move { answer.send(&answer_listener(node, request).await) });
+            return;
+        }
+        if request.first() == Some(&PUBSUB) {
+            let node = Arc::clone(self.engine.node());
+            self.runtime.spawn(async move { pubsub::answer(&node, request, answer).await });
             return;
         }
         if request.first() == Some(&LOOK) {

@@ -48,6 +48,7 @@ impl Engine {
             session.client.last_command.store(command.id as u32, Relaxed);
         }
         let ran = match command.spec.run {
+            Run::Keys(_) if command.spec.is_waiting(request.args) => return Step::Wait(Wait::Element),
             Run::Keys(_) => self.run_on_keys(session, request, reply, load_results),
             Run::Node(handler) => match command.spec.everywhere.filter(|_| self.has_others(session, request)) {
                 Some(merge) => return Step::Wait(Wait::Everywhere(merge)),
@@ -104,6 +105,8 @@ impl Engine {
             Flow::Sync(limit) => Ok(Step::Wait(Wait::Sync(limit))),
             Flow::TrackingReady => Ok(Step::Wait(Wait::TrackingReady)),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
+            Flow::AtMember => Ok(Step::Wait(Wait::Member)),
+            Flow::ShareClasses(classes) => Ok(Step::Wait(Wait::SharedClasses(classes))),
             Flow::Element => Ok(Step::Wait(Wait::Element)),
             Flow::Unsettled => Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })),
         });
@@ -214,12 +217,13 @@ impl Engine {
         }
         let _writing = session.tracks.as_deref().and_then(Tracks::writer).map(Writing::by);
         let _burst = (keys.len() > 1 && self.node.store.is_watched()).then(Burst::begin);
-        let result = KeyedRequest { command, args, keys }.run(&self.node, session, keyspace, reply);
+        let result = KeyedRequest { command, args, keys }.run_with_events(&self.node, session, keyspace, reply);
         // If all keys were loaded above, the command itself has removed the missing one.
         if keyspace.missed()
             && !loads_all_before
             && let Some(missing) = self.missing(keyspace, session, request, keys)
         {
+            session.events = None;
             debug_assert!(keyspace.changes() == 0, "{command:?} has changed something in a run that is discarded");
             return Ran::Missed(Box::new(missing));
         }

@@ -22,6 +22,7 @@ use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
+use crate::command::server::monitor;
 use crate::command::statistics;
 use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
 use crate::error::CommandError;
@@ -60,7 +61,7 @@ impl Engine {
         let transaction = session.transaction.get_or_insert_default();
         transaction.has_refused |= is_refused;
         // A transaction does not wait for elements.
-        let attempt = match command.spec.flags.contains(Flags::BLOCKING) {
+        let attempt = match command.spec.flags.contains(Flags::BLOCKING) && command.spec.waits.is_none() {
             true => BlockingRequest::parse(args).ok().map(|request| request.attempt(None, Phase::First)),
             false => None,
         };
@@ -313,6 +314,7 @@ impl Engine {
         for (queued, reply) in commands.iter().zip(replies).filter(|(queued, _)| !queued.command.is_internal()) {
             let counters = self.node.telemetry.workers.of(session.worker);
             counters.ran(queued.command.id, nanos / commands.len() as u64, reply.starts_with(b"-"));
+            monitor::show(&self.node, session, queued.command, queued.args());
         }
     }
 
@@ -346,7 +348,9 @@ impl Engine {
         let mut own = Reply::new();
         own.set_protocol(reply.protocol());
         let was_caching = session.tracks().is_some_and(|tracks| tracks.caching);
+        session.is_in_exec = true;
         let _step = Box::pin(self.execute(session, queued.args(), &mut own)).await;
+        session.is_in_exec = false;
         // CLIENT CACHING lasts until the end of the transaction.
         session.tracks.iter_mut().for_each(|tracks| tracks.caching |= was_caching);
         // HELLO changes the protocol.
@@ -372,8 +376,11 @@ fn take_refused(session: &Session, queued: &mut QueuedCommands<'_>) -> Vec<(usiz
 
 /// Splits off the next commands that run as one request, and the following command, which runs
 /// alone. A leading command without keys runs alone, so that it keeps its place in the order.
+/// PUBLISH does not, because a message must not leave before the changes that it announces.
 fn next_part<'q, 't>(queued: &'q [QueuedCommand<'t>]) -> (&'q [QueuedCommand<'t>], Option<&'q QueuedCommand<'t>>) {
-    let len = match queued.first().is_some_and(QueuedCommand::uses_keys) {
+    let publishes =
+        |queued: &QueuedCommand<'_>| queued.command.spec.flags.contains(Flags::PUBSUB | Flags::MAY_REPLICATE);
+    let len = match queued.first().is_some_and(|first| first.uses_keys() || publishes(first)) {
         true => queued.iter().position(QueuedCommand::is_about_all_keys).unwrap_or(queued.len()),
         false => 0,
     };

@@ -97,6 +97,9 @@ impl Engine {
         let (mark, mut clock) = (reply.mark(), self.node.clock.instant());
         let done = self.write_in_turn(session, command, args, reply).await;
         session.now = self.node.clock.unix_millis();
+        if let (Some(events), Ok(None)) = (session.events.take(), &done) {
+            self.node.channels.notify_all(&events);
+        }
         if let Ok(Some(step)) = done {
             reply.rewind(mark);
             return step;

@@ -25,6 +25,7 @@ use crate::engine::Engine;
 use crate::freshness::sync::SYNC_SINCE;
 use crate::groups::{self, derived, unfollowed};
 use crate::guards::Guard;
+use crate::pubsub::changes as announce;
 
 /// Pause after the first failure to report a change. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -214,6 +215,7 @@ impl EventHandler {
             let next = waiting.batch + 1;
             std::mem::replace(&mut *waiting, ToInvalidate { batch: next, ..ToInvalidate::default() })
         };
+        let invalidated = next.groups.clone();
         match self.engine.node().member() {
             Some(member) => self.agree(&member.membership, next).await,
             None => {
@@ -233,6 +235,9 @@ impl EventHandler {
                     memories.push((feed, memory));
                 }
             }
+        }
+        for group in invalidated {
+            announce::reload(self.engine.node(), &group).await;
         }
     }
 

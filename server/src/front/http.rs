@@ -5,6 +5,7 @@
 //! answers while the node drains.
 
 mod api;
+mod changes;
 mod console;
 mod health;
 mod hosts;
@@ -90,6 +91,7 @@ fn api_router(engine: &Arc<Engine>) -> Router {
     let guarded = Router::new()
         .route("/", get(console::page))
         .route("/api", get(api::get).put(api::put).delete(api::delete))
+        .route("/api/changes", get(changes::get))
         .route_layer(from_fn_with_state(Arc::clone(engine), password::require))
         .route_layer(from_fn_with_state(Arc::clone(engine), hosts::require));
     health_router(engine).merge(guarded).with_state(Arc::clone(engine))

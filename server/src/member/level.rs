@@ -17,6 +17,9 @@ use crate::error::CommandError;
 /// record.
 pub const COLLECTIONS: Release = Release::new(0, 3);
 
+/// The level of streams and of pub/sub.
+pub const MESSAGING: Release = Release::new(0, 6);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 
@@ -43,17 +46,7 @@ impl LocalMember {
     /// When a node of the cluster is older, or the cluster does not agree.
     pub async fn raise_level(&self, level: Release, command: &str) -> Result<(), CommandError> {
         let mut states = self.membership.state();
-        let outdated = states.borrow().oldest_member().filter(|member| member.release() < level).cloned();
-        if let Some(member) = outdated {
-            let (id, version) = (member.description.id, member.description.version);
-            let subject = match level {
-                COLLECTIONS => "lists, sets, sorted sets and transactions need".to_owned(),
-                _ => format!("'{command}' needs"),
-            };
-            return Err(CommandError::from(format!(
-                "ERR {subject} release {level} on all nodes, and node {id} has version {version}: upgrade it first"
-            )));
-        }
+        require_release(&states.borrow(), level, command)?;
         let is_agreed = match self.membership.propose(StateChange::raise_level(level)).await {
             Ok(Applied::Refused(_)) | Err(_) => false,
             Ok(_) => {
@@ -67,4 +60,19 @@ impl LocalMember {
         self.follow_level(&states.borrow());
         Ok(())
     }
+}
+
+/// Checks that all members run the release that `command` needs.
+///
+/// # Errors
+/// When a member is older.
+pub fn require_release(state: &ClusterState, level: Release, command: &str) -> Result<(), CommandError> {
+    let Some(member) = state.oldest_member().filter(|member| member.release() < level) else { return Ok(()) };
+    let (id, version) = (&member.description.id, &member.description.version);
+    let subject = match level {
+        COLLECTIONS => "lists, sets, sorted sets and transactions need".to_owned(),
+        _ => format!("'{command}' needs"),
+    };
+    Err(format!("ERR {subject} release {level} on all nodes, and node {id} has version {version}: upgrade it first")
+        .into())
 }

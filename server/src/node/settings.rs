@@ -36,7 +36,7 @@ pub struct Settings {
     pub proto_max_bulk_len: AtomicUsize,
     /// The highest allowed size of an incomplete request.
     pub client_query_buffer_limit: AtomicUsize,
-    pub output_limits: OutputLimits,
+    pub output_limits: Arc<OutputLimits>,
     /// Commands that take this many microseconds enter the slow log. Negative for none, 0 for all.
     pub slowlog_log_slower_than: AtomicI64,
     pub slowlog_max_len: AtomicUsize,
@@ -200,7 +200,7 @@ impl Default for Settings {
             tcp_keepalive: AtomicU64::new(defaults::TCP_KEEPALIVE_SECONDS),
             proto_max_bulk_len: AtomicUsize::new(defaults::BULK),
             client_query_buffer_limit: AtomicUsize::new(defaults::QUERY_BUFFER),
-            output_limits: OutputLimits::default(),
+            output_limits: Arc::default(),
             slowlog_log_slower_than: AtomicI64::new(defaults::SLOW_MICROS),
             slowlog_max_len: AtomicUsize::new(defaults::SLOW_ENTRIES),
             latency_monitor_threshold: AtomicU64::new(0),

@@ -89,6 +89,13 @@ fn connections(node: &Node, families: &mut Families) {
     let logins = node.telemetry.logins.counts().map(|(name, count)| (labels_of(&[("listener", name)]), count));
     let help = "Wrong passwords of clients, and connections to the peer port or the Raft port without a valid proof.";
     families.counters("forebay_failed_logins_total", help, logins);
+    let channels = &node.channels;
+    let help = "Published messages that were queued for other nodes and frontends, once for each.";
+    families.counter("forebay_messages_forwarded_total", help, channels.forwarded.load(Relaxed));
+    let reasons = [("slow", &channels.too_slow), ("gap", &channels.cut_off)];
+    let counts = reasons.map(|(reason, count)| (labels_of(&[("reason", reason)]), count.load(Relaxed)));
+    let help = "Subscribers that were disconnected, because they read too slowly or may have missed messages.";
+    families.counters("forebay_subscribers_disconnected_total", help, counts);
     let traffic = node.telemetry.workers.traffic();
     families.counter("forebay_received_bytes_total", "Bytes received from RESP clients.", traffic.bytes_in);
     families.counter("forebay_sent_bytes_total", "Bytes sent to RESP clients.", traffic.bytes_out);

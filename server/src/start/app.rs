@@ -21,6 +21,7 @@ use tracing::{info, warn};
 use super::error::StartError;
 use super::frontend::{as_frontend, follow_as_frontend};
 use super::join::{JoiningMember, join};
+use crate::client::channels::Channels;
 use crate::client::session::EntryPort;
 use crate::cluster::claims::claim;
 use crate::cluster::survivor::Survivor;
@@ -117,6 +118,7 @@ impl App {
                 survivor.hand_over(&node);
             }
             tracking::watch(&node);
+            node.channels.expect_listeners(std::time::Instant::now());
             let app =
                 App::open(node, listeners, (config.listeners.bind.main(), ports), tls, joining, background).await?;
             app.announce();
@@ -259,7 +261,9 @@ fn build(
         Some(cluster) => (Topology::of(&cluster.state().borrow(), None), Roles::all(Role::Away)),
         None => (Topology::solo(alone(address, ports)), Roles::all(Role::Owned)),
     };
+    let settings = settings(config, access);
     Ok(Node {
+        channels: Channels::new(Arc::clone(&settings.output_limits), config.notify_keyspace_events),
         reclaimer: Reclaimer::start()?,
         // Each worker thread has its own statistics, and so has the HTTP thread
         // (`Node::http_worker`).
@@ -268,7 +272,7 @@ fn build(
             Table::get().size(),
             Logins::new(Arc::clone(&access.failed_logins)),
         ),
-        settings: settings(config, access),
+        settings,
         identity,
         clock,
         store,
@@ -283,7 +287,6 @@ fn build(
         waiting: Default::default(),
         arrivals: Arc::default(),
         clients: Default::default(),
-        channels: Default::default(),
         compactions: Default::default(),
         expiry_due: Default::default(),
         evictions: Default::default(),

@@ -100,6 +100,7 @@ impl App {
             );
         }
         self.http.stop().await;
+        node.channels.delivered().await;
         behind::flush_before_the_end(&node).await;
         self.housekeeping.shutdown().await;
         node.writes.behind.close();

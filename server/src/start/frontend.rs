@@ -65,6 +65,7 @@ async fn follow(node: Arc<Node>, watcher: Arc<Watcher>) -> Infallible {
         if let Some(cluster) = node.cluster.as_ref().filter(|_| state.epoch() > 0) {
             let hello = Hello { cluster: state.cluster(), number: None, incarnation, epoch: state.epoch() };
             cluster.peers.introduce(hello);
+            crate::pubsub::follow(&node, &state);
             publish(&node, Topology::of(&state, None));
         }
         // The channel cannot close, because `watcher` holds the sender.

@@ -13,6 +13,7 @@ use crate::client::mailbox::Push;
 use crate::client::tracking::table::Readers;
 use crate::client::tracking::terms::Terms;
 use crate::client::tracking::{ReaderId, WRITER, Writer};
+use crate::events::Classes;
 use crate::node::Node;
 
 thread_local! {
@@ -53,6 +54,12 @@ impl KeyWatcher for NodeWatcher {
     fn changed(&self, slot: u16, key: &[u8]) {
         if let Some(node) = self.0.upgrade() {
             changed(&node, slot, key);
+        }
+    }
+
+    fn expired(&self, slot: u16, db: u16, key: &[u8]) {
+        if let Some(node) = self.0.upgrade().filter(|node| node.roles.get(slot).owns()) {
+            node.channels.notify(Classes::EXPIRED, "expired", db, key);
         }
     }
 

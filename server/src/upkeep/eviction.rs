@@ -21,6 +21,7 @@ use forebay_store::{EvictStep, EvictionObserver, EvictionScope, UnixMillis};
 use parking_lot::MutexGuard;
 use tracing::warn;
 
+use crate::events::Classes;
 use crate::node::Node;
 use crate::node::evictions::Shares;
 use crate::replication::{Replication, Shortage};
@@ -159,7 +160,7 @@ fn evict_from(
     now: UnixMillis,
     entries: usize,
 ) -> EvictStep {
-    let mut observer = Observer { may_evict, replication: node.member().map(|member| &*member.replication) };
+    let mut observer = Observer { may_evict, node, replication: node.member().map(|member| &*member.replication) };
     let step = node.store.evict_step_with(scope, now, entries, &mut rand::random::<u64>, &mut observer);
     if step.persistent > 0 && node.reads_through() && node.evictions.losses.allows(Instant::now()) {
         warn!(
@@ -171,9 +172,10 @@ fn evict_from(
     step
 }
 
-/// Limits evictions to some slots, and sends them to the replicas.
+/// Limits evictions to some slots, and sends them to the replicas and to subscribers.
 struct Observer<'n, F> {
     may_evict: F,
+    node: &'n Node,
     replication: Option<&'n Replication>,
 }
 
@@ -185,6 +187,9 @@ impl<F: Fn(u16) -> bool> EvictionObserver for Observer<'_, F> {
     fn evicted(&mut self, slot: u16, db: u16, key: &[u8]) {
         if let Some(replication) = self.replication {
             replication.record_eviction(slot, db, key);
+        }
+        if self.node.channels.classes().contains(Classes::EVICTED) && self.node.roles.get(slot).owns() {
+            self.node.channels.notify(Classes::EVICTED, "evicted", db, key);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Background work of a node. A thread keeps memory below its limit, wakes the workers for expiry,
 //! and closes idle or stalled connections. A task subscribes to changes of keys that this node's
-//! clients track (CLIENT TRACKING) and other nodes own.
+//! clients track (CLIENT TRACKING) and other nodes own. Another one fetches messages for subscribers.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tracing::warn;
 
 use crate::client::clients::Order;
 use crate::node::Node;
+use crate::pubsub;
 use crate::system::memory;
 use crate::tracking::{self, listen};
 use crate::upkeep::{eviction, expiry, resident};
@@ -22,7 +23,7 @@ use crate::upkeep::{eviction, expiry, resident};
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the thread and the task. They end when the returned set is shut down.
+/// Starts the thread and the tasks. They end when the returned set is shut down.
 ///
 /// # Errors
 /// If the system cannot create a thread.
@@ -38,6 +39,8 @@ pub fn start(node: &Arc<Node>, background: &Handle) -> io::Result<JoinSet<()>> {
     };
     tasks.spawn_on(keeping_thread, background);
     let listening = listen::listen(Arc::clone(node));
+    tasks.spawn_on(async move { match listening.await {} }, background);
+    let listening = pubsub::listen(Arc::clone(node));
     tasks.spawn_on(async move { match listening.await {} }, background);
     Ok(tasks)
 }
@@ -56,6 +59,7 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
             close_stalled(node);
         }
         tracking::clear_up(node);
+        pubsub::clear_up(node);
         node.telemetry.sample_rates(node.clock.unix_millis());
         if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return;
@@ -75,7 +79,7 @@ fn close_idle(node: &Node) {
         // The flag is read before the time, because a client that stops waiting sets the time
         // before it clears the flag.
         let is_silent = !client.is_waiting.load(Acquire) && now - client.last_active_at.load(Relaxed) > timeout;
-        if is_silent && !client.is_subscribed() {
+        if is_silent && !client.is_subscribed() && !client.is_monitor.load(Relaxed) {
             client.order(Order::Kill);
         }
     }
@@ -91,7 +95,7 @@ fn close_stalled(node: &Node) {
         return;
     }
     for client in node.clients.all() {
-        let reason = if limits.are_exceeded_too_long(&client.unsent, now) {
+        let reason = if limits.are_exceeded_too_long(&client.unsent, now) && !client.is_subscribed() {
             "more replies are unread than the soft limit of client-output-buffer-limit allows"
         } else if client.unsent.is_blocked_too_long(now) {
             "the client reads no replies, and there is no memory for its next requests"

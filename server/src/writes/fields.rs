@@ -55,7 +55,7 @@ pub fn apply(keyspace: &mut Keyspace<'_>, key: &Key<'_>, fields: &[ChangedField]
                 }
             }
         }),
-        Some(ObjectType::String | ObjectType::List) | None => Ok(None),
+        Some(ObjectType::String | ObjectType::List | ObjectType::Stream) | None => Ok(None),
     };
     debug_assert!(applied.is_ok(), "the type was checked");
 }
@@ -84,7 +84,7 @@ pub fn named_part(keyspace: &mut Keyspace<'_>, key: &Key<'_>, spec: &Spec, args:
             let other = set.iter().find(|(member, _)| !named.contains(member));
             Some(Value::SortedSet(members.chain(other.map(|(member, score)| (copy(member), score))).collect()))
         }
-        ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::List(_) => None,
+        ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::List(_) | ValueRef::Stream(_) => None,
     }
 }
 

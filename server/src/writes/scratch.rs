@@ -87,22 +87,28 @@ pub fn run(
             let put = keyspace.install(&own, part.as_deref().unwrap_or(entry));
             debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
         }
+        session.events = None;
         let before = value(&mut keyspace, &own);
-        let result = KeyedRequest { command, args, keys: &[own] }.run(node, session, &mut keyspace, reply);
+        let result = KeyedRequest { command, args, keys: &[own] }.run_with_events(node, session, &mut keyspace, reply);
         let changed = keyspace.has_changed();
         let deadline = keyspace.deadline(&own).flatten();
         let after = value(&mut keyspace, &own);
+        let is_stream = after.is_none() && keyspace.peek(&own).is_some();
         keyspace.uninstall(&own);
+        if is_stream {
+            return Err(CommandError::text("WRONGTYPE a key whose group is written to the origin cannot be a stream"));
+        }
         result.map(|()| Ran { changed, before, after, deadline })
     })
 }
 
-/// The key's value.
+/// The key's value. `None` also for a stream, which no group can have.
 pub(crate) fn value(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Value> {
     let copy = Bytes::copy_from_slice;
     Some(match keyspace.peek(key)?.value() {
         ValueRef::String(string) => Value::String(string.to_vec().into()),
         ValueRef::Hash(hash) => Value::Hash(hash.iter().map(|(field, value)| (copy(field), copy(value))).collect()),
+        ValueRef::Stream(_) => return None,
         ValueRef::List(list) => Value::List(list.iter().map(copy).collect()),
         ValueRef::Set(set) => {
             let mut digits = itoa::Buffer::new();

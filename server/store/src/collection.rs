@@ -1,4 +1,4 @@
-//! The forms in which collections (hashes, lists, sets and sorted sets) are stored.
+//! The forms in which collections (hashes, lists, sets, sorted sets and streams) are stored.
 //!
 //! A small collection is *compact*: a sequence of bytes within its entry. A large one is an object
 //! with an allocation of its own. Each type has a module that reads and changes both forms, and
@@ -21,6 +21,7 @@ use crate::prefetch::fetch_line;
 use crate::set::{self, SetMut};
 use crate::settings::StoreSettings;
 use crate::sorted_set::{RankedMembers, SortedSetMut};
+use crate::stream::Stream;
 
 /// The format of a compact collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +61,8 @@ impl CompactForm {
 /// Encoded collections consist of elements, and an element of one or two parts.
 impl ObjectType {
     /// The types of collections.
-    pub(crate) const COLLECTIONS: [ObjectType; 4] =
-        [ObjectType::Hash, ObjectType::List, ObjectType::Set, ObjectType::SortedSet];
+    pub(crate) const COLLECTIONS: [ObjectType; 5] =
+        [ObjectType::Hash, ObjectType::List, ObjectType::Set, ObjectType::SortedSet, ObjectType::Stream];
 
     /// The form of an empty collection.
     pub(crate) fn empty_form(self) -> CompactForm {
@@ -70,7 +71,7 @@ impl ObjectType {
             ObjectType::List => CompactForm::List,
             ObjectType::Set => CompactForm::IntegerSet,
             ObjectType::SortedSet => CompactForm::SortedSet,
-            ObjectType::String => unreachable!("a string is no collection"),
+            ObjectType::String | ObjectType::Stream => unreachable!("the type has no compact form"),
         }
     }
 
@@ -94,7 +95,7 @@ impl ObjectType {
                 let score = encoded_score(second).expect("the score has been checked");
                 SortedSetMut::new(edit).insert(first, score);
             }
-            ObjectType::String => unreachable!("a string is no collection"),
+            ObjectType::String | ObjectType::Stream => unreachable!("the type is not encoded as elements"),
         }
     }
 }
@@ -110,6 +111,7 @@ pub(crate) enum LargeCollection {
     /// The members are the table's fields. All values are empty.
     Set(FieldTable),
     SortedSet(RankedMembers),
+    Stream(Box<Stream>),
 }
 
 impl LargeCollection {
@@ -119,6 +121,7 @@ impl LargeCollection {
             LargeCollection::List(_) => ObjectType::List,
             LargeCollection::Set(_) => ObjectType::Set,
             LargeCollection::SortedSet(_) => ObjectType::SortedSet,
+            LargeCollection::Stream(_) => ObjectType::Stream,
         }
     }
 
@@ -128,6 +131,7 @@ impl LargeCollection {
             LargeCollection::List(chunks) => LargeCollection::List(chunks.clone()),
             LargeCollection::Set(table) => LargeCollection::Set(table.duplicate()),
             LargeCollection::SortedSet(members) => LargeCollection::SortedSet(members.duplicate()),
+            LargeCollection::Stream(stream) => LargeCollection::Stream(stream.clone()),
         }
     }
 
@@ -138,6 +142,7 @@ impl LargeCollection {
             LargeCollection::Hash(table) | LargeCollection::Set(table) => table.allocated(samples),
             LargeCollection::List(chunks) => chunks.allocated(samples),
             LargeCollection::SortedSet(members) => members.allocated(samples),
+            LargeCollection::Stream(stream) => stream.allocated(samples),
         };
         allocated_size(size_of::<LargeObject>()) + elements
     }
@@ -161,6 +166,7 @@ impl LargeCollection {
             LargeCollection::Hash(table) | LargeCollection::Set(table) => table.compact(visit),
             LargeCollection::List(chunks) => chunks.compact(visit),
             LargeCollection::SortedSet(members) => members.compact(visit),
+            LargeCollection::Stream(stream) => stream.log.compact(visit),
         }
     }
 }
@@ -227,6 +233,10 @@ impl NewCollection {
         buffer.clear();
         buffer.extend_from_slice(form.empty());
         NewCollection::Compact(form, buffer)
+    }
+
+    pub(crate) fn of_stream(stream: Stream) -> Self {
+        NewCollection::Large(Box::new(LargeObject::new(LargeCollection::Stream(Box::new(stream)))))
     }
 
     /// The collection that `fill` makes of an empty one.

@@ -70,7 +70,7 @@ impl Digest {
         }
     }
 
-    /// The digest of a list depends on the order of its elements.
+    /// The digest of a list or stream depends on the order of its elements.
     fn collection(&mut self, start: u64, collection: ValueRef<'_>) -> Option<u64> {
         self.spend(collection.size(), 0)?;
         let object_type = collection.object_type();
@@ -81,7 +81,7 @@ impl Digest {
             is_complete = spent.is_some();
             let element = parts.iter().fold(start, |before, part| chain(before, part));
             sum = match object_type {
-                ObjectType::List => chain(sum, &element.to_le_bytes()),
+                ObjectType::List | ObjectType::Stream => chain(sum, &element.to_le_bytes()),
                 _ => sum.wrapping_add(element),
             };
             is_complete

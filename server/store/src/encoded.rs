@@ -21,6 +21,7 @@
 //! behind each member of a sorted set its score, also with their lengths. The number of elements
 //! and the lengths are varints. A score is a floating-point number of eight bytes. Strings are
 //! never compressed in this format, because each node has its own settings for compression.
+//! A stream has a format of its own (`stream/records.rs`).
 
 use bytes::Bytes;
 
@@ -31,6 +32,7 @@ use crate::entry_ref::ValueRef;
 use crate::key::HashSeed;
 use crate::object_type::ObjectType;
 use crate::settings::StoreSettings;
+use crate::stream::{BlockLimits, Stream};
 use crate::string::{changed_value, compact_shared, text_value};
 use crate::varint::{checked_varint, encode_varint};
 
@@ -135,6 +137,7 @@ fn encode_value(value: ValueView<'_>, out: &mut Vec<u8>) {
     match ValueRef::of(value) {
         None => {}
         Some(ValueRef::String(string)) => string.append_to(out),
+        Some(ValueRef::Stream(stream)) => stream.encode(out),
         Some(collection) => {
             encode_length(collection.size(), out);
             collection.for_each_element(&mut |parts| {
@@ -188,6 +191,7 @@ impl<'b> Decoded<'b> {
             Kind::Absent => self.value.is_empty(),
             Kind::Integer => self.value.len() == size_of::<i64>(),
             Kind::Text | Kind::Changed => u32::try_from(self.value.len()).is_ok(),
+            Kind::Collection(ObjectType::Stream) => Stream::decode(self.value, BlockLimits::default()).is_some(),
             Kind::Collection(object_type) => return check_elements(self.value, object_type),
         };
         if is_good { Ok(()) } else { Err(Malformed) }
@@ -206,6 +210,10 @@ impl<'b> Decoded<'b> {
                 None => put(text_value(self.value, settings.compress_over())),
             },
             Kind::Changed => put(changed_value(&mut self.value.to_vec())),
+            Kind::Collection(ObjectType::Stream) => {
+                let stream = Stream::decode(self.value, settings.stream_blocks()).expect("the value has been checked");
+                NewCollection::of_stream(stream).with_value(put).0
+            }
             Kind::Collection(object_type) => {
                 let fill = |edit: &mut Edit<'_>| self.fill_collection(edit, object_type);
                 NewCollection::build(object_type.empty_form(), settings, seed, fill).with_value(put).0

@@ -10,6 +10,7 @@ use crate::object_type::{Encoding, ObjectType};
 use crate::set::SetRef;
 use crate::settings::StoreSettings;
 use crate::sorted_set::SortedSetRef;
+use crate::stream::Stream;
 use crate::string::StringRef;
 
 /// A value in the store.
@@ -25,6 +26,8 @@ pub enum ValueRef<'a> {
     Set(SetRef<'a>),
     /// A sorted set.
     SortedSet(SortedSetRef<'a>),
+    /// A stream.
+    Stream(&'a Stream),
 }
 
 /// Evaluates `$result` for the collection in `$value`, or `$string` for a string.
@@ -36,6 +39,7 @@ macro_rules! collection {
             ValueRef::List($each) => $result,
             ValueRef::Set($each) => $result,
             ValueRef::SortedSet($each) => $result,
+            ValueRef::Stream($each) => $result,
         }
     };
 }
@@ -59,7 +63,12 @@ impl<'a> ValueRef<'a> {
         let list = || ListRef::of(collection).map(ValueRef::List);
         let set = || SetRef::of(collection).map(ValueRef::Set);
         let sorted_set = || SortedSetRef::of(collection).map(ValueRef::SortedSet);
-        hash.or_else(list).or_else(set).or_else(sorted_set).expect("each collection has one of these types")
+        let stream = || Stream::of(collection).map(ValueRef::Stream);
+        hash.or_else(list)
+            .or_else(set)
+            .or_else(sorted_set)
+            .or_else(stream)
+            .expect("each collection has one of these types")
     }
 
     /// The value's type.
@@ -70,6 +79,7 @@ impl<'a> ValueRef<'a> {
             ValueRef::List(_) => ObjectType::List,
             ValueRef::Set(_) => ObjectType::Set,
             ValueRef::SortedSet(_) => ObjectType::SortedSet,
+            ValueRef::Stream(_) => ObjectType::Stream,
         }
     }
 
@@ -87,8 +97,10 @@ impl<'a> ValueRef<'a> {
     /// The bytes of the value itself, without overhead. Of a collection, at most `elements` are
     /// read.
     pub fn content_bytes(&self, elements: usize) -> usize {
-        if let ValueRef::String(string) = self {
-            return string.len();
+        match self {
+            ValueRef::String(string) => return string.len(),
+            ValueRef::Stream(stream) => return stream.allocated(Some(elements)),
+            _ => {}
         }
         let (mut left, mut bytes) = (elements, 0);
         self.for_each_element(&mut |parts| {
@@ -105,6 +117,7 @@ impl<'a> ValueRef<'a> {
     /// Visits the elements of a collection, until `visit` returns false. Lists and sorted sets are
     /// visited in their order. An element consists of one byte string, or of two: a field with its
     /// value, or a member with its score. The score is a floating-point number, little endian.
+    /// The elements of a stream are encoded records.
     pub fn for_each_element(&self, visit: &mut dyn FnMut(&[&[u8]]) -> bool) {
         match self {
             ValueRef::String(_) => {}
@@ -117,6 +130,9 @@ impl<'a> ValueRef<'a> {
             ValueRef::Set(set) => {
                 let mut scratch = itoa::Buffer::new();
                 set.iter().all(|member| visit(&[member.as_bytes(&mut scratch)]));
+            }
+            ValueRef::Stream(stream) => {
+                stream.for_each_record(false, &mut |record| visit(&[record]));
             }
             ValueRef::SortedSet(set) => {
                 set.iter().all(|(member, score)| visit(&[member, &score.to_le_bytes()]));

@@ -8,7 +8,7 @@ use crate::compact::{Buffer, MAX_ITEMS};
 use crate::entry_ref::ValueRef;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
-use crate::object_type::Encoding;
+use crate::object_type::{Encoding, ObjectType};
 
 use compact::CompactHash;
 pub(crate) use fields::FieldTable;
@@ -255,7 +255,7 @@ impl Keyspace<'_> {
         create: bool,
         change: impl FnOnce(&mut HashMut<'_, '_>) -> R,
     ) -> Result<Option<R>, UpdateError> {
-        self.update_collection(key, create, CompactForm::Hash, |edit| change(&mut HashMut::new(edit)))
+        self.update_collection(key, create, ObjectType::Hash, |edit| change(&mut HashMut::new(edit)))
     }
 }
 

@@ -54,6 +54,7 @@ mod settings;
 mod shard;
 mod sorted_set;
 mod store;
+mod stream;
 mod string;
 mod table;
 mod varint;
@@ -88,6 +89,9 @@ pub use set::{Members, SetMember, SetMut, SetRef};
 pub use settings::StoreSettings;
 pub use sorted_set::{Ranked, SortedSetMut, SortedSetRef};
 pub use store::{Store, StoreConfig};
+pub use stream::{
+    BlockLimits, Consumer, ConsumerGroup, Delivery, EntryLog, Stream, StreamEntry, StreamId, StreamMut, Trim, TrimTo,
+};
 pub use string::{StringMut, StringRef, StringView};
 pub use table::CURSOR_BITS;
 pub use watch::KeyWatcher;

@@ -11,7 +11,7 @@ use crate::compact::{self, Buffer, COUNT_LEN};
 use crate::entry_ref::ValueRef;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
-use crate::object_type::Encoding;
+use crate::object_type::{Encoding, ObjectType};
 use crate::packed::{self, Boundary, Packed, packed_len};
 use crate::settings::StoreSettings;
 
@@ -282,7 +282,7 @@ impl Keyspace<'_> {
         create: bool,
         change: impl FnOnce(&mut ListMut<'_, '_>) -> R,
     ) -> Result<Option<R>, UpdateError> {
-        self.update_collection(key, create, CompactForm::List, |edit| change(&mut ListMut::new(edit)))
+        self.update_collection(key, create, ObjectType::List, |edit| change(&mut ListMut::new(edit)))
     }
 }
 

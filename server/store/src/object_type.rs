@@ -14,6 +14,8 @@ pub enum ObjectType {
     Set = 4,
     /// Different strings, in the order of their scores.
     SortedSet = 5,
+    /// Entries in the order of their ids, with consumer groups.
+    Stream = 6,
 }
 
 impl ObjectType {
@@ -25,6 +27,7 @@ impl ObjectType {
             ObjectType::List => "list",
             ObjectType::Set => "set",
             ObjectType::SortedSet => "zset",
+            ObjectType::Stream => "stream",
         }
     }
 }
@@ -48,6 +51,8 @@ pub enum Encoding {
     IntSet,
     /// A large sorted set.
     SkipList,
+    /// Any stream.
+    Stream,
 }
 
 impl Encoding {
@@ -62,6 +67,7 @@ impl Encoding {
             Encoding::QuickList => "quicklist",
             Encoding::IntSet => "intset",
             Encoding::SkipList => "skiplist",
+            Encoding::Stream => "stream",
         }
     }
 }

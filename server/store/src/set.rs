@@ -11,7 +11,7 @@ use crate::hash::FieldTable;
 use crate::integer::parse_integer;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
-use crate::object_type::Encoding;
+use crate::object_type::{Encoding, ObjectType};
 use crate::prefetch::fetch_for_scan;
 use crate::same_bytes::same_bytes;
 
@@ -303,7 +303,7 @@ impl Keyspace<'_> {
         create: bool,
         change: impl FnOnce(&mut SetMut<'_, '_>) -> R,
     ) -> Result<Option<R>, UpdateError> {
-        self.update_collection(key, create, CompactForm::IntegerSet, |edit| change(&mut SetMut::new(edit)))
+        self.update_collection(key, create, ObjectType::Set, |edit| change(&mut SetMut::new(edit)))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use crate::eviction::{EvictionPolicy, LrfuStats};
+use crate::stream::BlockLimits;
 
 /// Settings that a command may change at any time. A change applies from the next access on. Stored
 /// values stay as they are until they are written again.
@@ -11,6 +12,8 @@ pub struct StoreSettings {
     hash_max_compact_entries: AtomicUsize,
     hash_max_compact_value: AtomicUsize,
     list_max_compact_size: AtomicI32,
+    stream_block_bytes: AtomicUsize,
+    stream_block_entries: AtomicUsize,
     set_max_integers: AtomicUsize,
     set_max_compact_entries: AtomicUsize,
     set_max_compact_value: AtomicUsize,
@@ -31,6 +34,8 @@ impl Default for StoreSettings {
             hash_max_compact_entries: AtomicUsize::new(512),
             hash_max_compact_value: AtomicUsize::new(64),
             list_max_compact_size: AtomicI32::new(-2),
+            stream_block_bytes: AtomicUsize::new(4096),
+            stream_block_entries: AtomicUsize::new(100),
             set_max_integers: AtomicUsize::new(512),
             set_max_compact_entries: AtomicUsize::new(128),
             set_max_compact_value: AtomicUsize::new(64),
@@ -82,6 +87,21 @@ impl StoreSettings {
     /// Sets [`Self::list_max_compact_size`].
     pub fn set_list_max_compact_size(&self, size: i32) {
         self.list_max_compact_size.store(size, Relaxed);
+    }
+
+    /// The size of a stream's blocks.
+    pub fn stream_blocks(&self) -> BlockLimits {
+        BlockLimits { bytes: self.stream_block_bytes.load(Relaxed), entries: self.stream_block_entries.load(Relaxed) }
+    }
+
+    /// Sets [`BlockLimits::bytes`].
+    pub fn set_stream_block_bytes(&self, bytes: usize) {
+        self.stream_block_bytes.store(bytes, Relaxed);
+    }
+
+    /// Sets [`BlockLimits::entries`].
+    pub fn set_stream_block_entries(&self, entries: usize) {
+        self.stream_block_entries.store(entries, Relaxed);
     }
 
     /// The most members that a set of integers may have in the encoding `intset`.

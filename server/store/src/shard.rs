@@ -319,6 +319,9 @@ impl Shard {
         self.counters.expired += 1;
         self.expired_through = self.expired_through.max(entry.deadline().unwrap_or(UnixMillis::MIN));
         self.watch.changed(self.slot(slot), entry.key());
+        if !entry.is_absent() && db != INTERNAL_DB {
+            self.watch.expired(self.slot(slot), db, entry.key());
+        }
         entry
     }
 

@@ -13,7 +13,7 @@ use crate::compact::MAX_ITEMS;
 use crate::entry_ref::ValueRef;
 use crate::key::Key;
 use crate::keyspace::{Keyspace, UpdateError, WrongType};
-use crate::object_type::Encoding;
+use crate::object_type::{Encoding, ObjectType};
 use compact::CompactSet;
 
 pub(crate) use members::RankedMembers;
@@ -292,7 +292,7 @@ impl Keyspace<'_> {
         create: bool,
         change: impl FnOnce(&mut SortedSetMut<'_, '_>) -> R,
     ) -> Result<Option<R>, UpdateError> {
-        self.update_collection(key, create, CompactForm::SortedSet, |edit| change(&mut SortedSetMut::new(edit)))
+        self.update_collection(key, create, ObjectType::SortedSet, |edit| change(&mut SortedSetMut::new(edit)))
     }
 }
 

@@ -55,6 +55,50 @@ pub(crate) fn checked_varint(bytes: &[u8]) -> Option<(u32, usize)> {
     None
 }
 
+/// Appends a number of up to 64 bits.
+#[inline]
+pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number > 0x7f {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Takes a number that [`put_number`] has written. `None` if `rest` does not begin with one.
+#[inline]
+pub(crate) fn take_number(rest: &mut &[u8]) -> Option<u64> {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = *rest.split_off_first()?;
+        number |= u64::from(byte & 0x7f).checked_shl(shift)?;
+        if byte < 0x80 {
+            return Some(number);
+        }
+        shift += 7;
+    }
+}
+
+/// Appends a string behind its length.
+#[inline]
+pub(crate) fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    put_number(out, string.len() as u64);
+    out.extend_from_slice(string);
+}
+
+/// Takes a string that [`put_string`] has written.
+#[inline]
+pub(crate) fn take_string<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
+    let length = usize::try_from(take_number(rest)?).ok()?;
+    rest.split_off(..length)
+}
+
+/// The number of bytes that [`put_string`] appends.
+#[inline]
+pub(crate) fn string_len(string: &[u8]) -> usize {
+    (string.len() | 1).ilog2() as usize / 7 + 1 + string.len()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

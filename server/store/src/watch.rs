@@ -17,6 +17,9 @@ pub trait KeyWatcher: Send + Sync {
     /// As [`Self::changed`], for all keys of a slot. Flushes and swaps of databases are not
     /// reported, so their callers must notify clients.
     fn cleared(&self, slot: u16);
+
+    /// Called when an expired value has been removed, even while changes are not reported.
+    fn expired(&self, _slot: u16, _db: u16, _key: &[u8]) {}
 }
 
 /// The watcher of all shards, and the switch for its notifications.
@@ -54,6 +57,10 @@ impl Watch {
         if self.is_on() {
             self.notify(|watcher| watcher.cleared(slot));
         }
+    }
+
+    pub(crate) fn expired(&self, slot: u16, db: u16, key: &[u8]) {
+        self.notify(|watcher| watcher.expired(slot, db, key));
     }
 
     #[cold]

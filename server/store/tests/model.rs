@@ -485,7 +485,7 @@ fn seen(value: ValueRef<'_>) -> Value {
             Value::Hash(hash.iter().map(|(field, value)| (field.to_vec(), value.to_vec())).collect())
         }
         ValueRef::List(list) => Value::List(list.iter().map(<[u8]>::to_vec).collect()),
-        ValueRef::Set(_) | ValueRef::SortedSet(_) => panic!("the test stores no sets"),
+        ValueRef::Set(_) | ValueRef::SortedSet(_) | ValueRef::Stream(_) => panic!("the test stores no sets or streams"),
     }
 }
 

@@ -59,6 +59,7 @@ case_files!(
     sort,
     sorted_set_ranges,
     sorted_sets,
+    streams,
     string_ranges,
     strings,
     tracking,

@@ -71,6 +71,9 @@ bitflags::bitflags! {
         const REMOVES_ROW = 1 << 37;
         /// Removes outdated entries, so it runs even if a slot lacks replicas for `--min-acks`.
         const INVALIDATES = 1 << 38;
+        /// Allowed on a subscribed RESP2 connection, whose client could not tell other replies from
+        /// messages.
+        const WHILE_SUBSCRIBED = 1 << 39;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;
     }

@@ -22,14 +22,17 @@ pub enum Begin {
     /// At the argument that this function finds, if any. `COMMAND` returns the type `unknown`, so
     /// clients ask `COMMAND GETKEYS`.
     Search(fn(Args<'_>) -> Option<usize>),
+    /// After a keyword, which clients look for from argument `from` on. The server calls `search`,
+    /// because the value of an option can equal the keyword.
+    Keyword { word: &'static str, from: u16, search: fn(Args<'_>) -> Option<usize> },
 }
 
 /// The extent of a series of keys.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
     /// The last key is `last` arguments after the first one. A negative `last` counts from the end,
-    /// where -1 is the last argument. Every `step`-th argument is a key. `limit` is only shown by
-    /// `COMMAND`, and is 0 for every command.
+    /// where -1 is the last argument. Every `step`-th argument is a key. With a `limit` of 2, only
+    /// the first half of these arguments are keys.
     Range { last: i16, step: u16, limit: u16 },
     /// Argument `at` has the number of keys, which begin at argument `first`. Both are relative to
     /// [`Begin`].
@@ -96,6 +99,10 @@ impl KeySpec {
             return Ok(());
         };
         match self.find {
+            Find::Range { limit: limit @ 2.., .. } => {
+                positions.extend((begin as u32..).take((args.len() - begin) / usize::from(limit)));
+                Ok(())
+            }
             Find::Range { last, step, .. } => {
                 let end = match last {
                     0.. => begin + last as usize,
@@ -133,7 +140,7 @@ impl Begin {
     fn resolve(self, args: Args<'_>) -> Option<usize> {
         match self {
             Begin::Index(index) => Some(usize::from(index)).filter(|&index| index < args.len()),
-            Begin::Search(search) => search(args),
+            Begin::Search(search) | Begin::Keyword { search, .. } => search(args),
         }
     }
 }

@@ -9,6 +9,7 @@ use forebay_store::UnixMillis;
 use super::super::table::Table;
 use super::tracking::redirect_of;
 use crate::call::{Call, Flow};
+use crate::client::channels::ChannelKind;
 use crate::client::clients::{Client, Order};
 use crate::error::CommandError;
 
@@ -91,15 +92,15 @@ impl Display for Line<'_> {
         let labels = client.labels.lock().clone();
         let (query, capacity) = (client.query_bytes.load(Relaxed), client.query_capacity.load(Relaxed));
         let replies = client.unsent.bytes();
-        let subscriptions = client.subscriptions.lock().len();
+        let [plain, patterns, sharded] = ChannelKind::ALL.map(|kind| client.subscriptions.lock().count(kind));
         let redirect = redirect_of(client.tracking.lock().as_deref());
         write!(f, "id={} addr={} laddr={} fd={}", client.id, client.peer, client.local, client.descriptor)?;
         write!(f, " name={} age={}", labels.name, (now - client.connected_at) / 1000)?;
         write!(f, " idle={} flags={}", (now - client.last_active_at.load(Relaxed)) / 1000, Flags(client))?;
-        write!(f, " db={} sub={subscriptions} psub=0 ssub=0 ", client.db.load(Relaxed))?;
+        write!(f, " db={} sub={plain} psub={patterns} ssub={sharded} ", client.db.load(Relaxed))?;
         write!(f, "multi={}", client.queued.load(Relaxed))?;
         write!(f, " qbuf={query} qbuf-free={} argv-mem=0 multi-mem=0", capacity.saturating_sub(query))?;
-        write!(f, " rbs=0 rbp=0 obl={replies} oll=0 omem=0 tot-mem={}", client.memory())?;
+        write!(f, " rbs=0 rbp=0 obl={replies} oll=0 omem={} tot-mem={}", client.message_bytes(), client.memory())?;
         write!(
             f,
             " events={} cmd={} user={}",
@@ -127,6 +128,7 @@ impl Display for Flags<'_> {
         let client = self.0;
         let terms = client.tracking.lock().clone();
         let letters = [
+            ('O', client.is_monitor.load(Relaxed)),
             ('P', client.is_subscribed()),
             ('x', client.queued.load(Relaxed) >= 0),
             ('b', client.blocked.load(Relaxed)),

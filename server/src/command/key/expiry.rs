@@ -8,6 +8,7 @@ use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::argument::expire_options::TimeForm;
 use crate::error::CommandError;
+use crate::events::Classes;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 /// Deadlines apply to the cache only. An expired key is removed from the cache, and its row stays
@@ -35,6 +36,7 @@ pub(crate) const TABLE: &[Spec] =
         Spec::new("expireat", -3, FAST_WRITE, Categories::KEYSPACE)
             .keys(UPDATED)
             .load(Load::Before)
+            .event(Classes::GENERIC, "expire")
             .on_keys(|call, keyspace| expire(call, keyspace, TimeForm::UNIX_SECONDS))
             .docs(
                 "generic",
@@ -56,6 +58,7 @@ pub(crate) const TABLE: &[Spec] =
         Spec::new("pexpire", -3, FAST_WRITE, Categories::KEYSPACE)
             .keys(UPDATED)
             .load(Load::Before)
+            .event(Classes::GENERIC, "expire")
             .on_keys(|call, keyspace| expire(call, keyspace, TimeForm::MILLISECONDS))
             .docs(
                 "generic",
@@ -67,6 +70,7 @@ pub(crate) const TABLE: &[Spec] =
         Spec::new("pexpireat", -3, FAST_WRITE, Categories::KEYSPACE)
             .keys(UPDATED)
             .load(Load::Before)
+            .event(Classes::GENERIC, "expire")
             .on_keys(|call, keyspace| expire(call, keyspace, TimeForm::UNIX_MILLISECONDS))
             .docs(
                 "generic",

@@ -10,9 +10,9 @@ use forebay_store::{Keyspace, ObjectType};
 
 use crate::call::spec::{Categories, Flags, Merge, Spec};
 use crate::call::{Call, Flow};
-use crate::command::argument::glob;
 use crate::command::elements::Elements;
 use crate::error::CommandError;
+use crate::glob;
 
 /// The number of elements that a step visits if the client does not set `COUNT`.
 const DEFAULT_COUNT: usize = 10;

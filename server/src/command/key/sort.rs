@@ -14,6 +14,7 @@ use crate::call::options::OptionParser;
 use crate::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::argument::scores::parse_score;
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::member::level::COLLECTIONS;
 
 const SORTED: KeySpec = KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS));
@@ -36,6 +37,7 @@ pub(crate) const TABLE: &[Spec] = &[
     .level(COLLECTIONS)
     .keys(&[SORTED, STORED])
     .load(Load::AllBefore)
+    .event(Classes::LIST, "sortstore")
     .on_keys(sort)
     .differs("`BY` and `GET` do not load missing keys from the SQL database.")
     .docs(
@@ -213,7 +215,7 @@ fn elements(call: &Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(Vec<Vec<u8>
             Ok((set.iter().map(|member| member.as_bytes(&mut scratch).to_vec()).collect(), true))
         }
         Some(ValueRef::SortedSet(set)) => Ok((set.iter().map(|(member, _)| member.to_vec()).collect(), false)),
-        Some(ValueRef::String(_) | ValueRef::Hash(_)) => Err(CommandError::WrongType),
+        Some(ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::Stream(_)) => Err(CommandError::WrongType),
     }
 }
 

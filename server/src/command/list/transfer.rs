@@ -5,6 +5,7 @@ use forebay_store::Keyspace;
 use super::End;
 use crate::call::Call;
 use crate::error::CommandError;
+use crate::events::Classes;
 
 pub(super) fn lmove(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let (from, to) = (End::parse(call, 3)?, End::parse(call, 4)?);
@@ -44,9 +45,11 @@ pub(crate) fn transfer(
         keyspace.read_list(destination)?;
         keyspace.update_list(source, false, |list| from.remove(list, 1))?;
         keyspace.update_list(destination, true, |list| to.push(list, &element))?;
-        call.replicate_as(keyspace, &[from.pop_command(), source.bytes()]);
-        call.replicate_as(keyspace, &[to.push_command(), destination.bytes(), &element]);
+        call.replicate_as(keyspace, &[from.pop_command().as_bytes(), source.bytes()]);
+        call.replicate_as(keyspace, &[to.push_command().as_bytes(), destination.bytes(), &element]);
     }
+    call.notify(keyspace, Classes::LIST, to.push_command(), destination);
+    call.notify(keyspace, Classes::LIST, from.pop_command(), source);
     call.reply.bulk(&element);
     Ok(())
 }
@@ -79,7 +82,11 @@ pub(crate) fn pop_key(
     call.reply.array(2);
     call.reply.bulk(key.bytes());
     let popped = keyspace.update_list(key, false, |list| end.pop(call, list, count))?.unwrap_or_default();
-    call.replicate_as(keyspace, &[end.pop_command(), key.bytes(), itoa::Buffer::new().format(popped).as_bytes()]);
+    call.replicate_as(
+        keyspace,
+        &[end.pop_command().as_bytes(), key.bytes(), itoa::Buffer::new().format(popped).as_bytes()],
+    );
+    call.notify(keyspace, Classes::LIST, end.pop_command(), key);
     Ok(())
 }
 
@@ -91,17 +98,17 @@ impl End {
         }
     }
 
-    fn pop_command(self) -> &'static [u8] {
+    fn pop_command(self) -> &'static str {
         match self {
-            End::Left => b"LPOP",
-            End::Right => b"RPOP",
+            End::Left => "lpop",
+            End::Right => "rpop",
         }
     }
 
-    fn push_command(self) -> &'static [u8] {
+    fn push_command(self) -> &'static str {
         match self {
-            End::Left => b"LPUSH",
-            End::Right => b"RPUSH",
+            End::Left => "lpush",
+            End::Right => "rpush",
         }
     }
 }

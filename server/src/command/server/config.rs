@@ -13,12 +13,13 @@ use forebay_resp::Args;
 use crate::call::spec::{Categories, Flags, Positions, Spec};
 use crate::call::{Call, Flow};
 use crate::client::session::EntryPort;
-use crate::command::argument::glob;
 use crate::command::table::help;
 use crate::error::CommandError;
+use crate::events::Classes;
+use crate::glob;
 use crate::node::Node;
 use kind::Value;
-use parameter::{Access, Parameter};
+use parameter::{Access, Effect, Parameter};
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
@@ -113,6 +114,14 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         changes.push((parameter, value));
     }
     apply(call, &changes)?;
+    let events = changes.iter().find(|(parameter, _)| matches!(parameter.effect, Effect::EventClasses));
+    if let Some(classes) = events.and_then(|(_, letters)| Classes::parse(&letters.to_string())) {
+        // Earlier releases accept the empty value, so it must not finish an upgrade.
+        if call.node.cluster.is_some() && !(classes | call.node.channels.classes()).is_empty() {
+            return Ok(Flow::ShareClasses(classes));
+        }
+        call.node.channels.set_classes(classes);
+    }
     call.reply.ok();
     Ok(Flow::Continue)
 }

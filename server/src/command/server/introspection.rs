@@ -8,9 +8,9 @@ use forebay_resp::Args;
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Flags, KeyUse, Spec};
 use crate::call::{Call, Flow};
-use crate::command::argument::glob;
 use crate::command::table::{Table, help};
 use crate::error::CommandError;
+use crate::glob;
 use describe::describe;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);

@@ -7,6 +7,7 @@ use forebay_store::{Keyspace, SortedSetMut, SortedSetRef};
 use super::scored_members::{Form, write_members};
 use crate::call::Call;
 use crate::error::CommandError;
+use crate::events::Classes;
 
 /// One end of a sorted set.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,10 +28,10 @@ impl End {
         }
     }
 
-    fn pop_command(self) -> &'static [u8] {
+    fn pop_command(self) -> &'static str {
         match self {
-            End::Min => b"ZPOPMIN",
-            End::Max => b"ZPOPMAX",
+            End::Min => "zpopmin",
+            End::Max => "zpopmax",
         }
     }
 
@@ -104,7 +105,11 @@ pub(crate) fn pop_key(
         None => take(call, set, end, 1, Form::Unwrapped),
     })?;
     let popped = popped.unwrap_or_default();
-    call.replicate_as(keyspace, &[end.pop_command(), key.bytes(), itoa::Buffer::new().format(popped).as_bytes()]);
+    call.replicate_as(
+        keyspace,
+        &[end.pop_command().as_bytes(), key.bytes(), itoa::Buffer::new().format(popped).as_bytes()],
+    );
+    call.notify(keyspace, Classes::SORTED_SET, end.pop_command(), key);
     Ok(())
 }
 

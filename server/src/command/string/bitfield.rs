@@ -9,6 +9,7 @@ use super::packed_integer::{IntegerType, Overflow};
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::node::Node;
 
 const COMPLEXITY: &str = "O(1) for each operation";
@@ -19,6 +20,7 @@ pub(crate) static TABLE: &[Spec] = &[
             .noted("This command allows both access and modification of the key")])
         .variable_use(use_of_bitfield)
         .load(Load::Before)
+        .event(Classes::STRING, "setbit")
         .on_keys(bitfield)
         .differs(
             "For a signed type and a value near -2^63, `SET` with `OVERFLOW SAT` stores the smallest number of the \

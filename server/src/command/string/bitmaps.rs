@@ -10,6 +10,7 @@ use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::argument::index_range::IndexRange;
 use crate::error::CommandError;
+use crate::events::Classes;
 use crate::node::Node;
 
 const READ: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];
@@ -37,6 +38,7 @@ pub(crate) static TABLE: &[Spec] = &[
             KeySpec::range(KeyUse::RO.union(KeyUse::ACCESS), 3, -1, 1),
         ])
         .load(Load::AllBefore)
+        .event(Classes::STRING, "set")
         .on_keys(bitop)
         .differs("Refused if a group [writes](writes.md) the destination to the SQL database.")
         .docs(

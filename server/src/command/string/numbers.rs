@@ -7,26 +7,33 @@ use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::argument::long_double::LongDouble;
 use crate::error::CommandError;
+use crate::events::Classes;
 
 const COUNT: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 const KEYS: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::UPDATE))];
 
 pub(crate) static TABLE: &[Spec] = &[
-    row("decr", 2).on_keys(decr).docs(
+    row("decr", 2).event(Classes::STRING, "incrby").on_keys(decr).docs(
         "string",
         "1.0.0",
         "O(1)",
         "Subtracts one from the integer value of a key.",
         "key",
     ),
-    row("decrby", 3).on_keys(decrby).docs(
+    row("decrby", 3).event(Classes::STRING, "incrby").on_keys(decrby).docs(
         "string",
         "1.0.0",
         "O(1)",
         "Subtracts a number from the integer value of a key.",
         "key decrement",
     ),
-    row("incr", 2).on_keys(incr).docs("string", "1.0.0", "O(1)", "Adds one to the integer value of a key.", "key"),
+    row("incr", 2).event(Classes::STRING, "incrby").on_keys(incr).docs(
+        "string",
+        "1.0.0",
+        "O(1)",
+        "Adds one to the integer value of a key.",
+        "key",
+    ),
     row("incrby", 3).on_keys(incrby).docs(
         "string",
         "1.0.0",

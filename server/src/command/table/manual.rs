@@ -16,7 +16,7 @@ Any Redis client can call these commands. They behave like those of Redis 7.2, e
 column. `COMMAND DOCS` returns the same descriptions to clients. Commands with subcommands also have `HELP`, as in
 `CLIENT HELP`.
 
-There are no commands yet for streams, scripts and ACL users, and no `PUBLISH`.
+There are no commands yet for scripts and ACL users.
 
 **Syntax.** Words in capitals are typed as they are, and other words stand for values. `[…]` is optional, `|` separates
 alternatives, `<…>` encloses them, and `...` repeats the part before it.
@@ -65,11 +65,12 @@ const SECTIONS: &[Section] = &[
     Section { title: "Lists", introduction: LISTS, group: Some("list") },
     Section { title: "Sets", introduction: "", group: Some("set") },
     Section { title: "Sorted sets", introduction: "", group: Some("sorted-set") },
+    Section { title: "Streams", introduction: "See [streams](streams.md).", group: Some("stream") },
     Section { title: "Bitmaps", introduction: "", group: Some("bitmap") },
     Section { title: "Transactions", introduction: TRANSACTIONS, group: Some("transactions") },
     Section { title: "Forebay", introduction: "Redis does not have these commands.", group: None },
     Section { title: "Connections", introduction: "", group: Some("connection") },
-    Section { title: "Channels", introduction: "", group: Some("pubsub") },
+    Section { title: "Pub/sub", introduction: "See [pub/sub](pubsub.md).", group: Some("pubsub") },
     Section { title: "Server", introduction: "", group: Some("server") },
     Section {
         title: "Cluster",

@@ -13,6 +13,7 @@ use crate::engine::bulks;
 use crate::freshness::parts::{self, Listed};
 use crate::freshness::sync::SYNC_SINCE;
 use crate::guards::Guard;
+use crate::pubsub::changes as announce;
 
 /// The most keys or parts in one request.
 const KEYS_OF_REQUEST: usize = 256;
@@ -80,9 +81,17 @@ impl EventHandler {
             let is_reported = match found.as_ref().unwrap_or(keys) {
                 AffectedKeys::These(keys) => {
                     self.report_keys(&commit, keys).await;
+                    announce::changed(self.engine.node(), group, keys).await;
                     true
                 }
-                AffectedKeys::Parts(parts) => self.report_parts(&commit, parts).await,
+                AffectedKeys::Parts(parts) => {
+                    let is_reported = self.report_parts(&commit, parts).await;
+                    if is_reported {
+                        // Only the cached keys of a part are known.
+                        announce::reload(self.engine.node(), group).await;
+                    }
+                    is_reported
+                }
                 AffectedKeys::All | AffectedKeys::Rows(..) => !self.has(Guard::WholeGroups),
             };
             if !is_reported {

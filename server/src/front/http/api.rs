@@ -51,7 +51,7 @@ use crate::engine::{Engine, unsure};
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The most requests that run at the same time, which mostly means that they wait for the database.
-const MAX_RUNNING: usize = 8192;
+pub(super) const MAX_RUNNING: usize = 8192;
 
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -158,9 +158,14 @@ async fn run(engine: &Engine, connection: &Connection, arguments: &[&[u8]]) -> P
 
 /// The key of a query string, percent-decoded. It may have any bytes, but not be empty.
 fn key_of(query: Option<&str>) -> Option<Vec<u8>> {
-    let spaced = parameter(query, "key")?.replace('+', " ");
-    let key: Cow<'_, [u8]> = percent_encoding::percent_decode_str(&spaced).into();
-    (!key.is_empty()).then(|| key.into_owned())
+    decoded_parameter(query, "key")
+}
+
+/// `None` if the parameter is missing or empty.
+pub(super) fn decoded_parameter(query: Option<&str>, name: &str) -> Option<Vec<u8>> {
+    let spaced = parameter(query, name)?.replace('+', " ");
+    let value: Cow<'_, [u8]> = percent_encoding::percent_decode_str(&spaced).into();
+    (!value.is_empty()).then(|| value.into_owned())
 }
 
 fn parameter<'q>(query: Option<&'q str>, name: &str) -> Option<&'q str> {
@@ -227,7 +232,7 @@ fn unexpected(answer: ParsedReply) -> Response {
     text(status, format!("{line}\n"))
 }
 
-fn text(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Response {
+pub(super) fn text(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Response {
     (status, text.into()).into_response()
 }
 

@@ -47,7 +47,8 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
             if !client.awaits_element() {
                 return until_killed(client, context);
             }
-            if client.has_pushes() {
+            // Further messages stay in the mailbox, which has a limit.
+            if client.has_pushes() && write(&mut *stream, context, &mut messages).is_ready() {
                 client.write_pushes(&mut messages);
                 // A message uses up the registered waker.
                 client.register_waker(context.waker());

@@ -25,7 +25,7 @@ use tracing::debug;
 use super::buffers::READ_BYTES;
 use super::connection::{End, TURN_BYTES};
 use crate::client::clients::{Client, Order};
-use crate::client::session::Session;
+use crate::client::session::{Session, Unacknowledged};
 use crate::engine::{Engine, unsure};
 use crate::system::memory;
 
@@ -61,7 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
         // Changes leave before their replies, because the client may read a replica next.
         inline::run();
         let are_held = match self.session.take_unacknowledged() {
-            Some(recorded) => Box::pin(self.engine.acknowledged(&recorded)).await,
+            Some(conditions) => Box::pin(await_conditions(self.engine, conditions)).await?,
             None => true,
         };
         let has_lost_lease = self.session.by_lease && !self.engine.still_owns(self.session);
@@ -207,6 +207,17 @@ impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.engine.node().clients.read_ahead.fetch_sub(self.bytes, Relaxed);
     }
+}
+
+/// Returns false if the replies must be withheld. No error can replace the confirmation of a
+/// subscription, so the connection ends instead.
+async fn await_conditions(engine: &Engine, conditions: Unacknowledged) -> Result<bool, End> {
+    let are_met = engine.acknowledged(&conditions).await;
+    if !are_met && conditions.subscriptions {
+        engine.node().channels.cut_off.fetch_add(1, Relaxed);
+        return Err(End::Unanswered);
+    }
+    Ok(are_met)
 }
 
 /// Makes one system call to write at most `most` bytes. A reply in one piece takes the plain call,

@@ -2,17 +2,19 @@
 
 use super::writes::Edited;
 use super::{Expiry, Keyspace, NotLoaded, UpdateError};
-use crate::collection::{CompactForm, Edit, NewCollection};
+use crate::collection::{Edit, NewCollection};
 use crate::entry::ValueView;
 use crate::key::Key;
+use crate::object_type::ObjectType;
+use crate::stream::Stream;
 
 impl Keyspace<'_> {
-    /// Changes a collection in place. `empty` is the form of an empty collection of its type.
+    /// Changes a collection in place.
     pub(crate) fn update_collection<R>(
         &mut self,
         key: &Key<'_>,
         create: bool,
-        empty: CompactForm,
+        object_type: ObjectType,
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> Result<Option<R>, UpdateError> {
         let (settings, seed) = (self.settings(), self.store.seed());
@@ -21,7 +23,7 @@ impl Keyspace<'_> {
             let ValueView::Collection(collection) = entry.value() else {
                 return Edited { changed: false, result: Err(UpdateError::WrongType) };
             };
-            if collection.object_type() != empty.object_type() {
+            if collection.object_type() != object_type {
                 return Edited { changed: false, result: Err(UpdateError::WrongType) };
             }
             let mut edit = Edit::of_entry(entry, settings, seed);
@@ -35,7 +37,7 @@ impl Keyspace<'_> {
         match edited {
             Ok(result) => result,
             Err(_) if !create => self.expect_known(key).map(|()| None).map_err(UpdateError::from),
-            Err(change) => self.create_collection(key, empty, change).map(Some).map_err(UpdateError::from),
+            Err(change) => self.create_collection(key, object_type, change).map(Some).map_err(UpdateError::from),
         }
     }
 
@@ -43,14 +45,20 @@ impl Keyspace<'_> {
     fn create_collection<R>(
         &mut self,
         key: &Key<'_>,
-        empty: CompactForm,
+        object_type: ObjectType,
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> Result<R, NotLoaded> {
         let found = self.find_to_create(key)?;
         let (settings, seed) = (self.settings(), self.store.seed());
-        let mut new = NewCollection::empty(empty, std::mem::take(&mut self.shard_mut(key).scratch));
-        let result = change(&mut Edit::of_new(&mut new, settings, seed));
-        let exists = !new.is_empty();
+        let is_stream = object_type == ObjectType::Stream;
+        let mut new = if is_stream {
+            NewCollection::of_stream(Stream::default())
+        } else {
+            NewCollection::empty(object_type.empty_form(), std::mem::take(&mut self.shard_mut(key).scratch))
+        };
+        let mut edit = Edit::of_new(&mut new, settings, seed);
+        let result = change(&mut edit);
+        let exists = if is_stream { edit.is_changed() } else { !new.is_empty() };
         let ((), scratch) = new.with_value(|value| {
             if exists {
                 self.store_value(key, found, Expiry::None, None, value);

@@ -3,6 +3,7 @@
 
 use super::kind::{Kind, Refusal};
 use crate::client::output_limits::{CLASSES, Class};
+use crate::events::Classes;
 use crate::system::size::parse_size;
 
 /// `seconds changes …`: when Redis saves snapshots.
@@ -34,10 +35,9 @@ pub(super) fn ticks(text: &str) -> Result<String, Refusal> {
 
 /// Letters for classes of keyspace events.
 pub(super) fn event_classes(text: &str) -> Result<String, Refusal> {
-    match text.chars().all(|letter| "Ag$lshzxeKEtmdn".contains(letter)) {
-        true => Ok(text.to_owned()),
-        false => Err(Refusal::Because("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")),
-    }
+    Classes::parse(text)
+        .map(|classes| classes.to_string())
+        .ok_or(Refusal::Because("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."))
 }
 
 /// Words that say how a signal shuts the server down, such as `nosave now`. They must not

@@ -73,4 +73,20 @@ pub(super) static ENCODINGS: &[Parameter] = &[
         },
     )
     .alias("zset-max-ziplist-value"),
+    Parameter::new(
+        "stream-node-max-bytes",
+        size(0, LONG_SIZE),
+        Effect::Custom {
+            read: |node| node.store.settings().stream_blocks().bytes.to_string(),
+            write: |node, value| node.store.settings().set_stream_block_bytes(value.size()),
+        },
+    ),
+    Parameter::new(
+        "stream-node-max-entries",
+        integer(0, LONG),
+        Effect::Custom {
+            read: |node| node.store.settings().stream_blocks().entries.to_string(),
+            write: |node, value| node.store.settings().set_stream_block_entries(value.size()),
+        },
+    ),
 ];

@@ -44,6 +44,8 @@ pub(super) enum Effect {
         read: fn(&Node) -> String,
         write: fn(&Node, &Value),
     },
+    /// The classes of keyspace events. `CONFIG SET` changes them last, for the whole cluster.
+    EventClasses,
     /// A fact about this process. `CONFIG SET` accepts only the current value. For another value,
     /// it returns `reason` to the client.
     Fact {
@@ -94,6 +96,7 @@ impl Parameter {
             Effect::Unsigned(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Size(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Custom { read, .. } | Effect::Fact { read, .. } => read(node),
+            Effect::EventClasses => node.channels.classes().to_string(),
             Effect::Always { value, .. } => value.to_owned(),
             Effect::OfPort { read, .. } => read(port).to_owned(),
             Effect::None(default) => settings.remembered(self.name).unwrap_or_else(|| default.to_owned()),
@@ -112,6 +115,7 @@ impl Parameter {
             Effect::Integer(cell) => cell(settings).store(value.signed(), Relaxed),
             Effect::Unsigned(cell) => cell(settings).store(value.unsigned(), Relaxed),
             Effect::Size(cell) => cell(settings).store(value.size(), Relaxed),
+            Effect::EventClasses => {}
             Effect::Custom { write, .. } => write(node, value),
             Effect::Fact { reason, .. } | Effect::Always { reason, .. } | Effect::OfPort { reason, .. } => {
                 if value.to_string() != self.read(node, port) {

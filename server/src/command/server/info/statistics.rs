@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Report, ratio};
+use crate::client::channels::ChannelKind;
 use crate::command::table::Table;
 
 pub(super) fn stats(report: &mut Report<'_>) {
@@ -53,8 +54,11 @@ pub(super) fn stats(report: &mut Report<'_>) {
 }
 
 fn channels_and_tracking(report: &mut Report<'_>) {
-    report.field("pubsub_channels", report.node.channels.len());
-    report.zeros(&["pubsub_patterns", "pubsubshard_channels", "latest_fork_usec", "total_forks"]);
+    for (name, kind) in ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"].into_iter().zip(ChannelKind::ALL)
+    {
+        report.field(name, report.node.channels.local_names(kind));
+    }
+    report.zeros(&["latest_fork_usec", "total_forks"]);
     report.zeros(&["migrate_cached_sockets", "slave_expires_tracked_keys"]);
     compactions(report);
     let tracking = &report.node.tracking;

@@ -118,13 +118,19 @@ fn key_spec(reply: &mut Reply, keys: &KeySpec) {
     begin(reply, keys.begin);
     reply.bulk(b"find_keys");
     match keys.begin {
-        Begin::Index(_) => find(reply, keys.find),
+        Begin::Index(_) | Begin::Keyword { .. } => find(reply, keys.find),
         Begin::Search(_) => typed(reply, "unknown", 0),
     }
 }
 
 fn begin(reply: &mut Reply, begin: Begin) {
     match begin {
+        Begin::Keyword { word, from, .. } => {
+            typed(reply, "keyword", 2);
+            reply.bulk(b"keyword");
+            reply.bulk(word.as_bytes());
+            number(reply, "startfrom", i64::from(from));
+        }
         Begin::Index(index) => {
             typed(reply, "index", 1);
             number(reply, "index", i64::from(index));

@@ -168,6 +168,7 @@ fn seen(store: &Store, key: &Key<'_>) -> String {
             members.sort();
             format!("{members:?}")
         }
+        ValueRef::Stream(_) => panic!("the test stores no streams"),
         ValueRef::SortedSet(set) => format!("{:?}", set.iter().collect::<Vec<_>>()),
     };
     format!("{:?} {:?} {:?} {value}", entry.object_type(), entry.deadline(), entry.fill())

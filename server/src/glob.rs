@@ -1,4 +1,4 @@
-//! Glob patterns, for `KEYS`, `SCAN … MATCH` and `CONFIG GET`.
+//! Glob patterns, for `KEYS`, `PSUBSCRIBE`, `SCAN … MATCH` and `CONFIG GET`.
 //!
 //! `?` matches any byte, and `*` any number of bytes. `[a-f]` matches a byte in a class, and
 //! `[^a-f]` a byte outside it. A backslash makes the next byte literal. Malformed patterns and

@@ -1,0 +1,254 @@
+//! The other processes that fetch this node's messages.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use super::wire::{InterestUpdate, Publication};
+use super::{ChannelKind, Channels, Registry};
+
+/// Far more than a cluster has nodes and frontends.
+const MAX_LISTENERS: usize = 4096;
+
+/// A listener ends if a message arrives while its queue has this many bytes.
+pub(super) const MAX_QUEUED: usize = 64 << 20;
+
+/// An answer takes no further message once it has this many bytes.
+const FETCHED_BYTES: usize = 256 << 10;
+
+/// A listener ends if it fetches nothing for this long. That is longer than it waits for an answer.
+pub const SILENCE: Duration = Duration::from_secs(30);
+
+/// Without messages, a fetch is answered after this time.
+const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+
+/// Publishers wait this long for a listener's progress. Then it counts as away until it fetches again.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// After a node has joined, listeners have this long to find it. They usually take milliseconds.
+pub(super) const BACKLOG_TIME: Duration = Duration::from_secs(5);
+const BACKLOG_BYTES: usize = 8 << 20;
+
+/// Another process with subscribers.
+pub struct RemoteListener {
+    pub token: u64,
+    queue: Mutex<Queue>,
+    filled: Notify,
+    /// The number of confirmed messages. Also notified when the listener goes away.
+    confirmed: watch::Sender<u64>,
+    is_away: AtomicBool,
+}
+
+struct Queue {
+    /// The messages that are not confirmed. `None` after the listener's end.
+    messages: Option<VecDeque<Publication>>,
+    bytes: usize,
+    /// The number of messages that were ever queued.
+    queued: u64,
+    /// The version of the last update.
+    version: Option<u64>,
+    heard_at: Instant,
+}
+
+/// All messages since this node has joined its cluster, for listeners that do not know it yet.
+pub(super) struct Backlog {
+    /// Incomplete if `bytes` exceeds [`BACKLOG_BYTES`].
+    messages: Vec<Publication>,
+    bytes: usize,
+    until: Instant,
+}
+
+impl Channels {
+    /// The listener with this token, unless it has ended.
+    pub fn listener(&self, token: u64) -> Option<Arc<RemoteListener>> {
+        self.registry.read().listeners.iter().find(|listener| listener.token == token && !listener.has_ended()).cloned()
+    }
+
+    /// Adds a listener. `None` if there are too many.
+    pub fn add_listener(&self, now: Instant) -> Option<Arc<RemoteListener>> {
+        let queue = Queue { messages: Some(VecDeque::new()), bytes: 0, queued: 0, version: None, heard_at: now };
+        let (filled, confirmed, is_away) = Default::default();
+        let token = rand::random::<u64>().max(1);
+        let listener = Arc::new(RemoteListener { token, queue: queue.into(), filled, confirmed, is_away });
+        let listeners = &mut self.registry.write().listeners;
+        (listeners.len() < MAX_LISTENERS).then_some(listener).inspect(|listener| listeners.push(Arc::clone(listener)))
+    }
+
+    /// Applies a listener's subscriptions. `None` if it has ended, or needs a backlog that is gone.
+    pub fn update_listener(&self, listener: &Arc<RemoteListener>, update: InterestUpdate) -> Option<()> {
+        let mut registry = self.registry.write();
+        let known = listener.queue.lock().version;
+        if !listener.has_ended() && known < Some(update.version) {
+            listener.queue.lock().version = Some(update.version);
+            if update.is_whole && known.is_some() {
+                registry.remove_interests(listener);
+            }
+            for interest in update.interests {
+                registry.change(interest.kind(), &interest.name.into(), |audience| {
+                    audience.listeners.retain(|(other, _)| other.token != listener.token);
+                    if interest.clients > 0 {
+                        audience.listeners.push((Arc::clone(listener), interest.clients as usize));
+                    }
+                });
+            }
+            if update.is_late && known.is_none() {
+                registry.replay_backlog(listener);
+            }
+        }
+        (!listener.has_ended()).then_some(())
+    }
+
+    /// Waits until each listener has confirmed the messages so far, or is away.
+    pub async fn delivered(&self) {
+        let listeners = self.registry.read().listeners.clone();
+        futures_util::future::join_all(listeners.iter().map(|listener| listener.delivered())).await;
+    }
+
+    /// Call it regularly while this node has no contact with its cluster. Listeners may not reach
+    /// it, so none of them ends, and it keeps a backlog.
+    pub fn expect_listeners(&self, now: Instant) {
+        let mut registry = self.registry.write();
+        let empty = || Backlog { messages: Vec::new(), bytes: 0, until: now }.into();
+        registry.backlog.get_or_insert_with(empty).get_mut().until = now + BACKLOG_TIME;
+        for listener in &registry.listeners {
+            listener.queue.lock().heard_at = now;
+        }
+    }
+
+    /// Removes listeners that are silent or have ended, and the backlog when its time is over.
+    pub fn clear_up(&self, now: Instant) {
+        let is_over = |backlog: &Mutex<Backlog>| backlog.lock().until < now;
+        let is_gone =
+            |listener: &Arc<RemoteListener>| listener.has_ended() || listener.queue.lock().heard_at + SILENCE < now;
+        let mut registry = self.registry.upgradable_read();
+        if registry.backlog.as_ref().is_some_and(is_over) {
+            registry.with_upgraded(|registry| registry.backlog = None);
+        }
+        while let Some(at) = registry.listeners.iter().position(is_gone) {
+            registry.with_upgraded(|registry| {
+                let listener = registry.listeners.swap_remove(at);
+                listener.end(&mut listener.queue.lock());
+                registry.remove_interests(&listener);
+            });
+        }
+    }
+}
+
+impl Registry {
+    fn remove_interests(&mut self, listener: &RemoteListener) {
+        for audiences in &mut self.audiences {
+            audiences.retain(|_, audience| {
+                audience.listeners.retain(|(other, _)| other.token != listener.token);
+                !audience.is_empty()
+            });
+            audiences.shrink_to_fit();
+        }
+    }
+
+    fn replay_backlog(&self, listener: &RemoteListener) {
+        let Some(backlog) = self.backlog.as_ref().map(Mutex::lock).filter(|backlog| backlog.bytes <= BACKLOG_BYTES)
+        else {
+            return listener.end(&mut listener.queue.lock());
+        };
+        for message in &backlog.messages {
+            let audiences = self.audiences_of(message.kind(), &message.channel);
+            if audiences.flat_map(|(_, audience)| &audience.listeners).any(|(other, _)| other.token == listener.token) {
+                listener.push(message);
+            }
+        }
+    }
+}
+
+impl Backlog {
+    pub(super) fn add(&mut self, kind: ChannelKind, channel: &[u8], payload: &[u8]) {
+        self.bytes += size_of::<Publication>() + channel.len() + payload.len();
+        if self.bytes <= BACKLOG_BYTES {
+            self.messages.push(Publication::new(kind, channel, payload));
+        } else {
+            self.messages = Vec::new();
+        }
+    }
+}
+
+impl RemoteListener {
+    /// Drops the messages up to number `confirmed`, and waits for the next ones. `None` if the
+    /// listener has ended, or has already confirmed more.
+    pub async fn fetch(&self, confirmed: u64) -> Option<Vec<Publication>> {
+        let (filled, now) = (self.filled.notified(), Instant::now());
+        self.queue.lock().heard_at = now;
+        self.is_away.store(false, Relaxed);
+        let messages = self.after(confirmed)?;
+        if messages.is_empty() && timeout(SIGN_OF_LIFE, filled).await.is_ok() {
+            return self.after(confirmed);
+        }
+        Some(messages)
+    }
+
+    /// Publishers no longer wait for the listener, but its messages are kept.
+    pub fn go_away(&self) {
+        self.is_away.store(true, Relaxed);
+        self.confirmed.send_modify(|_| ());
+    }
+
+    pub(super) fn is_away(&self) -> bool {
+        self.is_away.load(Relaxed)
+    }
+
+    pub(super) fn push(&self, message: &Publication) {
+        let queue = &mut *self.queue.lock();
+        match &mut queue.messages {
+            Some(_) if queue.bytes >= MAX_QUEUED => self.end(queue),
+            Some(messages) => {
+                messages.push_back(message.clone());
+                queue.bytes += message.size();
+                queue.queued += 1;
+                if messages.len() == 1 {
+                    self.filled.notify_waiters();
+                }
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn after(&self, confirmed: u64) -> Option<Vec<Publication>> {
+        let queue = &mut *self.queue.lock();
+        let messages = queue.messages.as_mut()?;
+        let done = messages.len().checked_sub(queue.queued.checked_sub(confirmed)? as usize)?;
+        queue.bytes -= messages.drain(..done).map(|message| message.size()).sum::<usize>();
+        if done > 0 {
+            self.confirmed.send_replace(confirmed);
+        }
+        if messages.is_empty() {
+            messages.shrink_to(FETCHED_BYTES / size_of::<Publication>());
+        }
+        let mut bytes = 0;
+        let fits = |message: &&Publication| {
+            bytes += message.size();
+            bytes - message.size() < FETCHED_BYTES
+        };
+        Some(messages.iter().take_while(fits).cloned().collect())
+    }
+
+    async fn delivered(&self) {
+        let (queued, mut confirmed) = (self.queue.lock().queued, self.confirmed.subscribe());
+        while *confirmed.borrow_and_update() < queued && !self.is_away() {
+            if timeout(PATIENCE, confirmed.changed()).await.is_err() {
+                self.go_away();
+            }
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.queue.lock().messages.is_none()
+    }
+
+    fn end(&self, queue: &mut Queue) {
+        queue.messages = None;
+        self.go_away();
+    }
+}

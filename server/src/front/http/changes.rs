@@ -1,0 +1,107 @@
+//! `GET /api/changes?group=NAME`: the commits that change a group's keys, as server-sent events.
+//!
+//! The response begins with a `reload` event. So a browser that reconnects misses nothing.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use forebay_cluster::peer::Busy;
+use futures_util::{StreamExt, stream};
+use tokio::time::timeout;
+
+use super::api::{MAX_RUNNING, decoded_parameter, text};
+use super::serve::Connection;
+use crate::client::channels::ChannelKind;
+use crate::client::clients::{Client, Order};
+use crate::engine::{ACKNOWLEDGE, Engine, bulks};
+use crate::node::Node;
+use crate::pubsub::changes::{CHANGED, RELOAD};
+use crate::pubsub::{check_releases, subscriptions_known};
+
+/// These responses last, so they must leave room for other requests.
+const MAX_STREAMS: usize = MAX_RUNNING / 2;
+
+/// After this long without events, a comment keeps proxies from closing the connection. A shutdown
+/// is noticed within this time, too.
+const HEARTBEAT: Duration = Duration::from_secs(3);
+
+pub(super) async fn get(
+    State(engine): State<Arc<Engine>>,
+    connection: Extension<Connection>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let node = Arc::clone(engine.node());
+    let Some(group) = decoded_parameter(query.as_deref(), "group") else {
+        return text(StatusCode::BAD_REQUEST, "name a group: /api/changes?group=NAME\n");
+    };
+    if let Some((status, reason)) = refusal(&node, &group) {
+        return text(status, reason);
+    }
+    let Some(_busy) = connection.admitted.busy(MAX_STREAMS) else {
+        return text(StatusCode::SERVICE_UNAVAILABLE, format!("{MAX_STREAMS} HTTP requests are under way already\n"));
+    };
+    let client = Arc::new(Client::unlisted(connection.peer, connection.local, node.clock.unix_millis()));
+    for prefix in [CHANGED, RELOAD] {
+        node.channels.subscribe(&client, ChannelKind::Plain, &[prefix.as_bytes(), &group].concat());
+    }
+    let subscriber = Subscriber { node, client, _busy };
+    if timeout(ACKNOWLEDGE, subscriptions_known(&subscriber.node)).await.is_err() {
+        return text(StatusCode::SERVICE_UNAVAILABLE, "the other nodes cannot be reached; try again later\n");
+    }
+    let events = stream::iter([event("reload", &group)]).chain(stream::unfold(subscriber, Subscriber::next_events));
+    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
+    (headers, Body::from_stream(events.map(Ok::<_, Infallible>))).into_response()
+}
+
+/// The reason why no events would arrive. A frontend does not know the groups.
+fn refusal(node: &Node, group: &[u8]) -> Option<(StatusCode, &'static str)> {
+    if check_releases(node).is_err() {
+        return Some((StatusCode::SERVICE_UNAVAILABLE, "some nodes are too old to announce changes: upgrade them\n"));
+    }
+    let groups = node.origin.as_ref().map(|origin| origin.groups());
+    let exists = groups.is_some_and(|groups| groups.iter().any(|known| known.name.as_bytes() == group));
+    (!exists && !node.is_frontend()).then_some((StatusCode::NOT_FOUND, "no such group; FOREBAY.GROUPS lists them\n"))
+}
+
+struct Subscriber {
+    node: Arc<Node>,
+    client: Arc<Client>,
+    _busy: Busy,
+}
+
+impl Subscriber {
+    /// Waits for the next part of the response. `None` ends it.
+    async fn next_events(self) -> Option<(String, Subscriber)> {
+        let disturbed = std::future::poll_fn(|context| {
+            self.client.register_waker(context.waker());
+            if self.client.is_undisturbed() { Poll::Pending } else { Poll::Ready(()) }
+        });
+        let mut events = timeout(HEARTBEAT, disturbed).await.map_or(":\n\n", |()| "").to_owned();
+        if self.client.ordered() == Order::Kill || self.node.gates.is_draining() {
+            return None;
+        }
+        for frame in self.client.take_mail().1 {
+            let [_, channel, payload] = &bulks(frame)?[..] else { return None };
+            events += &event(if channel.starts_with(CHANGED.as_bytes()) { "changed" } else { "reload" }, payload);
+        }
+        Some((events, self))
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.node.channels.leave(&self.client);
+    }
+}
+
+/// The data is a JSON string, so that a key with line breaks cannot forge an event.
+fn event(name: &str, data: &[u8]) -> String {
+    format!("event: {name}\ndata: {}\n\n", serde_json::Value::from(String::from_utf8_lossy(data)))
+}

@@ -1,0 +1,35 @@
+//! The channels on which the feed leader announces the database's commits. It publishes after the
+//! old values have left all nodes, so a subscriber that reads the key gets the new value.
+
+use bytes::Bytes;
+
+use crate::client::channels::ChannelKind;
+use crate::node::Node;
+
+/// With a group's name: each message is a key that a commit has changed.
+pub const CHANGED: &str = "__forebay__:changed:";
+
+/// With a group's name: any key of the group may have changed. The message is the group's name.
+pub const RELOAD: &str = "__forebay__:reload:";
+
+/// Announces changed keys.
+pub async fn changed(node: &Node, group: &str, keys: &[Bytes]) {
+    announce(node, &[CHANGED, group].concat(), keys).await;
+}
+
+/// Announces a change whose keys are not all known.
+pub async fn reload(node: &Node, group: &str) {
+    announce(node, &[RELOAD, group].concat(), &[group]).await;
+}
+
+/// Waits for the listeners before the feed confirms the change. If this node crashes earlier, the
+/// next feed leader announces the change again.
+async fn announce(node: &Node, channel: &str, payloads: &[impl AsRef<[u8]>]) {
+    let mut is_forwarded = false;
+    for payload in payloads {
+        is_forwarded |= node.channels.publish(ChannelKind::Plain, channel.as_bytes(), payload.as_ref()).is_forwarded;
+    }
+    if is_forwarded {
+        node.channels.delivered().await;
+    }
+}
