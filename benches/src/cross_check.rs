@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
             let mut best = [f64::INFINITY; 2];
             for _ in 0..options.rounds {
                 for (best, server) in best.iter_mut().zip(&servers) {
-                    *best = best.min(round(server, command, pipeline, options.requests)?);
+                    *best = best.min(redis_benchmark(server, command, pipeline, options.requests)?);
                 }
             }
             let [redis, forebay] = best;
@@ -84,8 +84,13 @@ fn fill(server: &Contender) -> Result<(), Failure> {
     benchmark(server, "hset hash:__rand_int__ field VALUE", 64, 1_000_000)
 }
 
-/// The processor time of a request in microseconds.
-fn round(server: &Contender, command: &str, pipeline: usize, requests: u64) -> Result<f64, Failure> {
+/// Repeats a command, and returns the processor time of a request in microseconds.
+pub(crate) fn redis_benchmark(
+    server: &Contender,
+    command: &str,
+    pipeline: usize,
+    requests: u64,
+) -> Result<f64, Failure> {
     let before = server.cpu_time();
     benchmark(server, command, pipeline, requests)?;
     let spent = server.cpu_time() - before;

@@ -19,6 +19,7 @@ mod interrupt;
 mod large;
 mod load;
 mod memory;
+mod messaging;
 mod miss;
 mod nodes;
 mod option_values;
@@ -48,6 +49,7 @@ enum Measurement {
     Instructions(instructions::Options),
     Contention(contention::Options),
     Forwarded(forwarded::Options),
+    Messaging(messaging::Options),
     Miss(miss::Options),
     Large(large::Options),
     Endurance(endurance::Options),
@@ -69,6 +71,7 @@ const ALL: &[(&str, &str)] = &[
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
     ("Forwarded requests", "forwarded"),
+    ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
 ];
@@ -96,6 +99,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
         Measurement::Forwarded(options) => forwarded::run(options),
+        Measurement::Messaging(options) => messaging::run(options),
         Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Experiment(options) => experiment::run(options),

@@ -2,6 +2,7 @@
 
 use crate::connection::{Connection, encode};
 use crate::reply::Reply;
+use crate::text;
 
 impl Connection {
     /// Sends a command such as `PSUBSCRIBE news.*`, with one name, and waits for its confirmation.
@@ -20,7 +21,8 @@ impl Connection {
 
     /// Sends a command without waiting for its reply. Blanks separate the arguments.
     pub fn begin(&mut self, line: &str) {
-        self.send(&encode(&line.split(' ').collect::<Vec<_>>())).expect("the connection is open");
+        let args = text::split_arguments(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+        self.send(&encode(&args)).expect("the connection is open");
     }
 
     /// Waits for a reply or a message.

@@ -89,6 +89,8 @@ pub enum Flow {
     Unsettled,
     /// Forward the request, because this process is a frontend (`PUBLISH`).
     AtMember,
+    /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
+    Scripts,
     /// Reply OK when all nodes publish these keyspace events (`CONFIG SET`).
     ShareClasses(Classes),
 }

@@ -19,6 +19,7 @@ mod elements;
 mod forebay;
 pub mod pubsub;
 mod random;
+pub(crate) mod scripting;
 pub(crate) mod server;
 pub(crate) mod statistics;
 
@@ -38,7 +39,7 @@ pub(crate) static FAMILIES: &[&[Spec]] = &[
     server::debug::TABLE,
     key::expiry::TABLE,
     forebay::TABLE,
-    server::function::TABLE,
+    scripting::function::TABLE,
     hash::TABLE,
     server::info::TABLE,
     server::introspection::TABLE,
@@ -53,6 +54,8 @@ pub(crate) static FAMILIES: &[&[Spec]] = &[
     pubsub::TABLE,
     server::replicas::TABLE,
     key::scan::TABLE,
+    scripting::script::TABLE,
+    scripting::TABLE,
     server::TABLE,
     set::algebra::TABLE,
     set::TABLE,

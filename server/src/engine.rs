@@ -31,6 +31,7 @@ pub mod replica_host;
 mod route;
 mod run;
 mod scan;
+mod scripts;
 mod split;
 mod track;
 mod transaction;
@@ -148,7 +149,8 @@ impl Engine {
     /// Runs a request, unless a gate refuses or delays it.
     #[inline]
     fn admit(&self, session: &mut Session, request: &Request<'_>, reply: &mut Reply, clock: &mut Instant) -> Step {
-        match gates::pass(&self.node, session, request.command) {
+        let passed = gates::pass(&self.node, session, request.command);
+        match passed.map(|may_run| may_run || gates::spares_script(&self.node, session, request)) {
             Ok(true) if session.is_queueing => self.queue(session, request, reply, clock),
             Ok(true) => match gates::refusal_in_cluster(session, request.command, request.args) {
                 None => self.run(session, request, reply, &[], clock),

@@ -45,6 +45,9 @@ pub enum CommandError {
     /// An attempt to take an element has found none. Only nodes see this error: the client's node
     /// makes the next attempt.
     NoElement,
+    /// A script has changed nothing, and needs a key or its own source. Clients do not see this error:
+    /// the engine gets them, and runs the request again.
+    Restart,
     /// Any other error. The text begins with the error code.
     Other(Cow<'static, str>),
 }
@@ -84,11 +87,13 @@ impl CommandError {
         }
     }
 
-    /// The error code at the start of a line, by which `INFO errorstats` counts. Error codes are
-    /// UTF-8, because clients do not choose them.
+    /// The error code at the start of a line, by which `INFO errorstats` counts. A script chooses
+    /// its own codes, so any other word than a short name counts as `ERR`.
     pub fn code(line: &[u8]) -> &str {
         let word = line.split(|&byte| byte == b' ').next().unwrap_or(line);
-        std::str::from_utf8(word).unwrap_or_default()
+        let is_name =
+            (1..=32).contains(&word.len()) && word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+        std::str::from_utf8(word).ok().filter(|_| is_name).unwrap_or("ERR")
     }
 }
 
@@ -124,6 +129,12 @@ impl From<forebay_store::WrongType> for CommandError {
     }
 }
 
+impl From<forebay_script::ScriptError> for CommandError {
+    fn from(error: forebay_script::ScriptError) -> CommandError {
+        error.0.into()
+    }
+}
+
 impl From<String> for CommandError {
     fn from(text: String) -> CommandError {
         CommandError::Other(Cow::Owned(text))
@@ -156,6 +167,7 @@ impl fmt::Display for CommandError {
                 f.write_str("TRYAGAIN the keys of this request changed each time they were loaded")
             }
             CommandError::NotLoaded => write!(f, "TRYAGAIN {}", forebay_store::NotLoaded),
+            CommandError::Restart => f.write_str("TRYAGAIN the script must start again"),
             CommandError::NoElement => write!(f, "{} no key has an element", CommandError::NO_ELEMENT),
             CommandError::Other(text) => f.write_str(text),
         }

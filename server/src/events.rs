@@ -52,9 +52,19 @@ impl fmt::Display for Classes {
     }
 }
 
-/// The events of a run, in order. They are published when it commits.
+/// The events and messages of a run, in order. They are published when it commits.
 #[derive(Default)]
-pub struct RunEvents(pub Vec<KeyEvent>);
+pub struct RunEvents {
+    pub of_keys: Vec<KeyEvent>,
+    pub messages: Vec<HeldMessage>,
+}
+
+/// A message that a script has published.
+pub struct HeldMessage {
+    pub is_sharded: bool,
+    pub channel: Box<[u8]>,
+    pub payload: Box<[u8]>,
+}
 
 /// An event of a key, such as `lpush` or `expired`.
 pub struct KeyEvent {

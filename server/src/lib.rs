@@ -26,6 +26,7 @@ pub mod program;
 pub mod pubsub;
 pub mod replication;
 pub mod report;
+pub mod scripting;
 pub mod start;
 pub mod system;
 pub mod telemetry;

@@ -11,9 +11,11 @@ use std::time::{Duration, Instant};
 use crossbeam_utils::atomic::AtomicCell;
 use forebay_cluster::membership::{Lease, Membership, Watcher};
 use forebay_cluster::peer::Peers;
+use forebay_cluster::state::{Applied, StateChange};
 use forebay_cluster::{ClusterState, Release};
 use tokio::sync::watch;
 
+use crate::error::CommandError;
 use crate::hot::Hot;
 use crate::replication::Replication;
 use crate::system::thread::RuntimeThread;
@@ -102,6 +104,21 @@ impl LocalMember {
     #[inline]
     pub fn has_lease(&self) -> bool {
         self.lease.holds(Instant::now())
+    }
+
+    /// Proposes a change, and returns an epoch that has it. `None` if the cluster has refused it.
+    ///
+    /// # Errors
+    /// When it is unknown whether the cluster has made the change.
+    pub async fn agree(&self, change: StateChange) -> Result<Option<u64>, CommandError> {
+        match self.membership.propose(change).await {
+            Ok(Applied::Done { epoch } | Applied::Joined { epoch, .. }) => Ok(Some(epoch)),
+            Ok(Applied::Unchanged) => Ok(Some(self.membership.state().borrow().epoch())),
+            Ok(Applied::Refused(_)) => Ok(None),
+            Err(_) => Err(CommandError::text(
+                "UNSURE the cluster has not confirmed the change: it may or may not take effect",
+            )),
+        }
     }
 
     /// True if this process is a member of a formed cluster, and may serve.

@@ -7,6 +7,7 @@ pub mod gates;
 pub mod groups;
 pub mod identity;
 pub mod roles;
+pub mod scripts;
 pub mod settings;
 pub mod writes;
 
@@ -38,6 +39,7 @@ use evictions::Evictions;
 use freshness::Freshness;
 use gates::Gates;
 use groups::Agreement;
+use scripts::Scripts;
 use writes::Writes;
 
 /// The state of a node. Each field has its own locks, and there is no lock around all of them.
@@ -63,6 +65,7 @@ pub struct Node {
     pub arrivals: Arc<Arrivals>,
     pub clients: Clients,
     pub channels: Channels,
+    pub scripts: Scripts,
     pub gates: Gates,
     pub telemetry: Telemetry,
     pub tracking: Tracking,

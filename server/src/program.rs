@@ -129,6 +129,7 @@ fn prepare(config: &Config) -> Result<Runtime, Box<dyn Error>> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(BACKGROUND_THREADS)
         .thread_name("background")
+        .thread_stack_size(forebay_script::STACK_BYTES)
         .enable_all()
         .build()?;
     Ok(runtime)

@@ -8,4 +8,5 @@ pub mod memory;
 pub mod process;
 pub mod reclaim;
 pub mod size;
+pub mod stall;
 pub(crate) mod thread;

@@ -24,6 +24,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
@@ -32,6 +33,10 @@ use parking_lot::Mutex;
 /// The most polls in one round of a worker. Sending a change takes about four for each replica, and
 /// a slot has six replicas at most.
 const POLLS_PER_ROUND: usize = 32;
+
+/// The longest time that a task's home blocks its runtime while a worker polls the task. The worker
+/// may be waiting for a long script.
+const PATIENCE: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The polls that this thread may still make in its round. Always 0 unless it is a worker.
@@ -181,7 +186,10 @@ impl Future for Home {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         self.task.home.register(context.waker());
-        let mut place = self.task.future.lock();
+        let Some(mut place) = self.task.future.try_lock_for(PATIENCE) else {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        };
         let Some(future) = place.as_mut() else { return Poll::Ready(()) };
         let polled = future.as_mut().poll(&mut Context::from_waker(&self.waker));
         if polled.is_ready() {

@@ -30,7 +30,7 @@ use super::batch::Calls;
 use super::connection::Connection;
 use super::counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 use super::feed::{self, FRAMES, FeedError, PeerFeed};
-use super::hello::Hello;
+use super::hello::{CallerRefusal, Hello};
 use super::queue::{Batches, Queue};
 use super::worker::{self, WorkerThread};
 use super::{MAX_CALL, MAX_MESSAGE, WINDOW};
@@ -332,7 +332,9 @@ impl Link {
             call.fail(error, failures);
         }
         drop(calls);
-        match is_refused {
+        // A node that is starting refuses all callers for a moment.
+        let is_starting = ended.is_err_and(|status| status.message() == CallerRefusal::NotYet.to_string());
+        match is_refused && !is_starting {
             true => warn!(peer = self.address, "{reason}"),
             false => debug!(peer = self.address, reason, "the stream of requests to the node has ended"),
         }

@@ -191,8 +191,9 @@ impl LocalNode {
     async fn restore(&self, raft_node: &RaftNode) {
         let groups = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref());
         let groups = groups.map(|groups| StateChange::SetGroups { text: groups.text.clone(), over: Some(0) });
-        let checkpoints = self.succession.as_ref().map(|succession| succession.checkpoints.clone());
-        let checkpoints = checkpoints.map(|memories| StateChange::CallIn { groups: Vec::new(), memories });
+        // One change for each, because a change holds only a few.
+        let checkpoints = self.succession.iter().flat_map(|succession| succession.checkpoints.clone());
+        let checkpoints = checkpoints.map(|one| StateChange::CallIn { groups: Vec::new(), memories: vec![one] });
         for change in groups.into_iter().chain(checkpoints) {
             let command = Command::Change { id: rand::random(), change };
             while !matches!(

@@ -7,6 +7,7 @@ mod frontend;
 mod hot_keys;
 mod large_values;
 mod pubsub;
+mod scripts;
 mod streams;
 mod transactions;
 mod undeclared_keys;

@@ -9,4 +9,5 @@ mod info_format;
 mod large_requests;
 mod one_database;
 mod pubsub;
+mod scripts;
 mod tracking;

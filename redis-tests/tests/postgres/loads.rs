@@ -3,4 +3,5 @@
 mod collections;
 mod large;
 mod readthrough;
+mod scripts;
 pub(crate) mod warm;

@@ -94,11 +94,19 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     }
     let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
     assert!(refused.words().contains("needs release 0.5 on all nodes"), "{refused}");
-    for command in ["XADD new * a b", "PUBLISH news a", "SUBSCRIBE news", "CONFIG SET notify-keyspace-events KEA"] {
+    for command in [
+        "EVAL return 0",
+        "SCRIPT LOAD return",
+        "XADD new * a b",
+        "PUBLISH news a",
+        "SUBSCRIBE news",
+        "CONFIG SET notify-keyspace-events KEA",
+    ] {
         let refused = cluster.nodes[0].connect().command(command);
         assert!(refused.words().contains("needs release 0.6 on all nodes"), "{command}: {refused}");
     }
     assert_eq!(cluster.nodes[0].connect().command("CONFIG SET notify-keyspace-events ''"), Reply::ok());
+    assert_eq!(cluster.nodes[0].connect().command("FUNCTION FLUSH"), Reply::ok());
     cluster.nodes[0].connect().subscribed("SUBSCRIBE __redis__:invalidate");
     if old_release() < FIRST_WITH_COLLECTIONS {
         for command in ["RPUSH new a", "SADD new a", "ZADD new 1 a", "MULTI"] {

@@ -31,7 +31,7 @@ impl Call<'_> {
     #[inline]
     pub fn notify(&mut self, keyspace: &mut Keyspace<'_>, class: Classes, name: &'static str, key: &Key<'_>) {
         if let Some(events) = &mut self.session.events {
-            add(&mut events.0, keyspace, class, name, key);
+            add(&mut events.of_keys, keyspace, class, name, key);
         }
     }
 }
@@ -65,16 +65,17 @@ impl KeyedRequest<'_> {
     ) -> Result<(), CommandError> {
         let (flags, classes) = (self.command.spec.flags, node.channels.classes());
         let of_missing = if flags.contains(Flags::WRITE) { Classes::NEW } else { Classes::MISS };
-        // The commands inside a transaction have events of their own.
-        let is_wrapper = self.command.is_internal() && !flags.contains(Flags::BLOCKING);
+        // The commands inside a transaction or script have events of their own.
+        let is_wrapper =
+            self.command.is_internal() && !flags.contains(Flags::BLOCKING) || self.command.spec.code.is_some();
         if is_wrapper || of_missing == Classes::MISS && !classes.contains(Classes::MISS) {
             return self.run(node, session, keyspace, reply);
         }
         let is_missing = |key: &&Key<'_>| classes.contains(of_missing) && keyspace.peek(key).is_none();
         let missing: SmallVec<[_; 2]> = self.keys.iter().filter(is_missing).collect();
-        let (first, changes) = (session.events.get_or_insert_default().0.len(), keyspace.changes());
+        let (first, changes) = (session.events.get_or_insert_default().of_keys.len(), keyspace.changes());
         self.run(node, session, keyspace, reply)?;
-        let events = &mut session.events.get_or_insert_default().0;
+        let events = &mut session.events.get_or_insert_default().of_keys;
         if events.len() == first && keyspace.changes() > changes {
             self.add_usual_event(events, keyspace);
         }

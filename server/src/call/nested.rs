@@ -28,14 +28,23 @@ impl Call<'_> {
         if self.command.spec.flags.contains(Flags::OTHER_KEYS) {
             keys.iter().try_for_each(|key| self.check_key(key))?;
         }
+        self.run_admitted(keyspace, KeyedRequest { command, args, keys: &keys })
+    }
+
+    /// As [`Self::run_nested`], after the caller has checked the command and its keys.
+    ///
+    /// # Errors
+    /// When the command fails.
+    #[inline]
+    pub fn run_admitted(&mut self, keyspace: &mut Keyspace<'_>, request: KeyedRequest<'_>) -> Result<(), CommandError> {
+        let KeyedRequest { command, args, keys } = request;
         if keyspace.has_changed_others() {
             // These changes are the outer command's own.
             let keys = keyspace.take_changed_keys(None);
             self.session.changes.get_or_insert_default().end_command(self.command.full_name, keys, None);
         }
         let mark = self.reply.mark();
-        let result =
-            KeyedRequest { command, args, keys: &keys }.run_with_events(self.node, self.session, keyspace, self.reply);
+        let result = request.run_with_events(self.node, self.session, keyspace, self.reply);
         if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.changes.is_some()) {
             let repeatable = command.has_one_key.then(|| (args, &keys[0]));
             let changes = self.session.changes.get_or_insert_default();

@@ -22,10 +22,23 @@ pub fn check(node: &Node, session: &Session, command: &Command) -> Result<(), Co
     if command.spec.flags.intersects(RESTRICTED) {
         check_restricted(node, session, command)?;
     }
-    if node.identity.disabled_commands.get(command.id) == Some(&true) && !session.is_internal {
+    if is_disabled(node, command) && !session.is_internal {
         return Err(disabled(command));
     }
     Ok(())
+}
+
+/// Refuses a disabled command in any session. The client's node cannot check the commands of a script.
+///
+/// # Errors
+/// When the command is disabled.
+pub fn check_enabled(node: &Node, command: &Command) -> Result<(), CommandError> {
+    if is_disabled(node, command) { Err(disabled(command)) } else { Ok(()) }
+}
+
+#[inline(always)]
+fn is_disabled(node: &Node, command: &Command) -> bool {
+    node.identity.disabled_commands.get(command.id) == Some(&true)
 }
 
 /// Refuses commands that only other nodes may call, DEBUG unless it is enabled, and CLUSTER at the

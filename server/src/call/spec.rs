@@ -72,6 +72,16 @@ pub enum Run {
     Subcommand,
 }
 
+/// The form in which a command's first argument has the script that it runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Code {
+    Source,
+    /// The SHA-1 of a cached script.
+    Digest,
+    /// The name of a function.
+    Function,
+}
+
 /// A command or subcommand.
 #[derive(Clone, Copy)]
 pub struct Spec {
@@ -118,6 +128,8 @@ pub struct Spec {
     /// The class and the name of the command's keyspace event, if they do not follow from its
     /// categories and its name.
     pub event: Option<(Classes, &'static str)>,
+    /// For a command that runs a script: how the request names it.
+    pub code: Option<Code>,
     /// The feature level that a cluster needs for this command. `None` if every release has it.
     pub level: Option<Release>,
     /// For a command that Redis Cluster restricts: returns the error with which the cluster port
@@ -172,6 +184,7 @@ impl Spec {
             sets: no_arguments,
             waits: None,
             event: None,
+            code: None,
             level: None,
             refused_in_cluster: None,
             variable_use: read_and_write,
@@ -272,6 +285,43 @@ impl Spec {
         self
     }
 
+    /// Marks the command as one that runs a script.
+    pub const fn code(mut self, code: Code) -> Spec {
+        self.code = Some(code);
+        self
+    }
+
+    /// True if a script may call the command.
+    pub fn runs_in_scripts(&self) -> bool {
+        let can_nest = match self.run {
+            Run::Keys(_) => !self.flags.intersects(Flags::ADMIN | Flags::INVALIDATES),
+            _ if self.flags.contains(Flags::BLOCKING) => !self.keys.is_empty(),
+            _ => self.flags.intersects(Flags::IN_SCRIPTS | Flags::BORROWS_LOCKS),
+        };
+        can_nest && !self.flags.contains(Flags::NOSCRIPT)
+    }
+
+    /// The flags that clients see. The engine treats a script as a write, but Redis does not list it as one.
+    pub fn public_flags(&self) -> Flags {
+        if self.code.is_some() { self.flags - Flags::WRITE } else { self.flags }
+    }
+
+    /// True if a missing key is loaded for this request.
+    #[inline]
+    pub fn loads(&self, args: Args<'_>) -> bool {
+        match self.load {
+            Load::Never => false,
+            Load::OnMiss | Load::Before | Load::AllBefore => true,
+            Load::BeforeWhen(depends) => depends(args),
+        }
+    }
+
+    /// The lowest number of keys that a request may announce.
+    #[inline]
+    pub fn least_keys(&self) -> usize {
+        usize::from(!self.flags.contains(Flags::NO_MANDATORY_KEYS))
+    }
+
     /// Sets the feature level.
     pub const fn level(mut self, level: Release) -> Spec {
         self.level = Some(level);
@@ -326,7 +376,7 @@ impl Spec {
         let mut positions = Positions::new();
         for spec in self.keys {
             if !spec.uses.contains(KeyUse::NOT_KEY) {
-                spec.collect(args, &mut positions)?;
+                spec.collect(args, self.least_keys(), &mut positions)?;
             }
         }
         Ok(positions)
@@ -364,7 +414,7 @@ impl Spec {
         let mut found = Vec::new();
         for spec in self.keys.iter().filter(|spec| !spec.uses.contains(KeyUse::NOT_KEY)) {
             let mut positions = Positions::new();
-            spec.collect(args, &mut positions)?;
+            spec.collect(args, self.least_keys(), &mut positions)?;
             found.extend(positions.into_iter().map(|at| (at as usize, self.use_of(spec, args, at as usize))));
         }
         Ok(found)
@@ -387,7 +437,7 @@ impl Spec {
     /// flags.
     pub fn acl_categories(&self) -> Categories {
         let mut all = self.categories;
-        all.set(Categories::WRITE, self.flags.contains(Flags::WRITE));
+        all.set(Categories::WRITE, self.public_flags().contains(Flags::WRITE));
         let script = self.categories.contains(Categories::SCRIPTING);
         all.set(Categories::READ, self.flags.contains(Flags::READONLY) && !script);
         if self.flags.contains(Flags::ADMIN) {

@@ -6,12 +6,15 @@ mod commits;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
+use forebay_cluster::NodeNumber;
 use forebay_cluster::state::Incarnation;
 use forebay_store::{Key, UnixMillis};
 use smallvec::SmallVec;
 
 use crate::changes::RunChanges;
 use crate::client::clients::{Client, NOT_QUEUEING};
+use crate::client::scripting::ScriptRequest;
 use crate::client::tracking::{Mode, Tracks};
 use crate::client::transaction::Transaction;
 use crate::events::RunEvents;
@@ -45,6 +48,12 @@ pub struct Session {
     pub(crate) is_queueing: bool,
     /// True while EXEC runs a command without keys.
     pub(crate) is_in_exec: bool,
+    /// The member to which a frontend forwards the requests without keys.
+    pub(crate) member: Option<NodeNumber>,
+    /// True while a script calls commands.
+    pub(crate) is_in_script: bool,
+    /// The results of the earlier runs of a request about scripts. `None` between requests.
+    pub(crate) script: Option<Box<ScriptRequest>>,
     /// The commands since MULTI, and the watched keys. `None` if there are none.
     pub(crate) transaction: Option<Box<Transaction>>,
     /// The requests come from this node itself, or from another node.
@@ -164,6 +173,9 @@ impl Session {
             is_subscribed: false,
             is_queueing: false,
             is_in_exec: false,
+            member: None,
+            is_in_script: false,
+            script: None,
             transaction: None,
             replies: Replies::On,
             no_touch: false,
@@ -205,6 +217,23 @@ impl Session {
     pub(crate) fn await_revocation(&mut self, member: &LocalMember, key: &Key<'_>) {
         if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
             self.wait_for(revocation);
+        }
+    }
+
+    /// Makes the next replies wait for earlier changes of these keys. If too few replicas held a value,
+    /// it could be lost with its owner after a client has read it. But a slot that lacks replicas accepts
+    /// no writes, so reads need not wait until a new replica is filled.
+    #[inline]
+    pub(crate) fn await_earlier_changes(&mut self, member: &LocalMember, keys: &[Key<'_>], by_all: bool) {
+        if member.min_acks > 1 || by_all {
+            let unacknowledged = &mut self.replicated.get_or_insert_default().unacknowledged;
+            unacknowledged.by_all |= by_all;
+            for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
+                member.replication.seen(key.slot(), &mut unacknowledged.recorded);
+            }
+        }
+        for key in keys {
+            self.await_revocation(member, key);
         }
     }
 
@@ -258,6 +287,16 @@ impl Session {
     /// connection's thread. Only a listed client has an id.
     pub(crate) fn is_own_part(&self) -> bool {
         self.entry_port == EntryPort::Peer && self.client.id != 0
+    }
+
+    /// True if this thread counts the commands that the session's scripts call.
+    pub(crate) fn is_counted(&self) -> bool {
+        !self.is_internal || self.is_own_part()
+    }
+
+    /// The undeclared keys that a script needs.
+    pub(crate) fn further_keys(&self) -> Vec<Bytes> {
+        self.script.as_ref().map(|request| request.further_keys.clone()).unwrap_or_default()
     }
 
     /// Ends the effect of READONLY.

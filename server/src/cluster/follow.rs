@@ -19,6 +19,7 @@ use crate::node::Node;
 use crate::node::roles::Role;
 use crate::pubsub;
 use crate::replication::{Duty, Host, Replication};
+use crate::scripting;
 use crate::tracking;
 use crate::writes::behind;
 
@@ -42,6 +43,7 @@ pub async fn follow(node: Arc<Node>, membership: Arc<Membership>, replication: A
         }
         node.writes.behind.follow(&state);
         pubsub::follow(&node, &state);
+        scripting::follow(&node, &state);
         if let Some(member) = node.member() {
             member.follow_level(&state);
             let needed = usize::from(member.min_acks).min(state.wanted_copies());

@@ -40,9 +40,8 @@ impl Survivor {
     }
 
     pub fn succession(&self) -> Succession {
-        let kept = self.state.invalidations().checkpoints().filter(|(name, _)| !behind::is_journal_report(name));
-        let checkpoints = kept.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
-        Succession { former: Arc::clone(&self.state), checkpoints }
+        let kept = self.state.invalidations().for_successor().filter(|(name, _)| !behind::is_journal_report(name));
+        Succession { former: Arc::clone(&self.state), checkpoints: kept.collect() }
     }
 
     /// Moves the run-time settings and the entries of all complete slots to `heir`, which must not

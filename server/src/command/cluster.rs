@@ -82,7 +82,7 @@ pub(super) const TABLE: &[Spec] = &[
                 "Returns the state of the cluster.",
                 "",
             ),
-            Spec::new("keyslot", 3, STALE, Categories::empty()).on_node(keyslot).docs(
+            Spec::new("keyslot", 3, STALE.union(Flags::IN_SCRIPTS), Categories::empty()).on_node(keyslot).docs(
                 "cluster",
                 "3.0.0",
                 "O(N) where N is the number of bytes in the key",

@@ -21,7 +21,8 @@ const ALWAYS: Flags = Flags::NOSCRIPT
     .union(Flags::NO_AUTH)
     .union(Flags::ALLOW_BUSY);
 
-const SELECT: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::FAST).union(Flags::SPLITS_TRANSACTION);
+const SELECT: Flags =
+    Flags::IN_SCRIPTS.union(Flags::LOADING).union(Flags::STALE).union(Flags::FAST).union(Flags::SPLITS_TRANSACTION);
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("auth", -2, ALWAYS, Categories::CONNECTION)
@@ -35,7 +36,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Authenticates the connection.",
             "[username] password",
         ),
-    Spec::new("echo", 2, Flags::LOADING.union(Flags::STALE).union(Flags::FAST), Categories::CONNECTION)
+    Spec::new("echo", 2, Flags::IN_SCRIPTS.union(Flags::LOADING).union(Flags::STALE).union(Flags::FAST), Categories::CONNECTION)
         .on_node(echo)
         .docs("connection", "1.0.0", "O(1)", "Returns its argument.", "message"),
     Spec::new("hello", -1, ALWAYS.union(Flags::SPLITS_TRANSACTION), Categories::CONNECTION)
@@ -49,7 +50,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Selects the protocol version, and returns facts about the server.",
             "[protover [AUTH username password] [SETNAME clientname]]",
         ),
-    Spec::new("ping", -1, Flags::FAST.union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
+    Spec::new("ping", -1, Flags::FAST.union(Flags::IN_SCRIPTS).union(Flags::WHILE_SUBSCRIBED), Categories::CONNECTION)
         .on_node(ping)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs("connection", "1.0.0", "O(1)", "Returns PONG, or its argument.", "[message]"),

@@ -11,10 +11,11 @@ use crate::client::channels::ChannelKind::{self, Pattern, Plain, Sharded};
 use crate::client::channels::{Reach, is_shared};
 use crate::client::session::{EntryPort, Replies};
 use crate::error::CommandError;
+use crate::events::HeldMessage;
 use crate::glob;
 use crate::member::level::MESSAGING;
 
-const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE);
+const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE).union(Flags::IN_SCRIPTS);
 const SUBSCRIBES: Flags = ANY_TIME.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED);
 const PUBLISHES: Flags = ANY_TIME.union(Flags::FAST).union(Flags::MAY_REPLICATE).union(Flags::CONTINUES_BATCH);
 const SHARDED: &[KeySpec] = &[KeySpec::range(KeyUse::NOT_KEY, 1, -1, 1)];
@@ -153,6 +154,13 @@ fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError>
     }
     if !call.node.has_lease() {
         return Ok(Flow::Unsettled);
+    }
+    if call.session.is_in_script {
+        let message =
+            HeldMessage { is_sharded: kind == Sharded, channel: call.arg(1).into(), payload: call.arg(2).into() };
+        call.session.events.get_or_insert_default().messages.push(message);
+        call.reply.integer(call.node.channels.receivers(kind, call.arg(1)) as i64);
+        return Ok(Flow::Continue);
     }
     let published = call.node.channels.publish(kind, call.arg(1), call.arg(2));
     if published.is_forwarded {

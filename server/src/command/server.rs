@@ -2,7 +2,6 @@
 
 pub(crate) mod config;
 pub(crate) mod debug;
-pub(crate) mod function;
 pub(crate) mod info;
 pub(crate) mod introspection;
 pub(crate) mod latency;
@@ -16,11 +15,12 @@ use super::cluster::Role;
 use crate::call::spec::{Categories, Flags, Spec};
 use crate::call::{Call, Flow};
 use crate::error::CommandError;
+use crate::system::stall;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
 
 pub(super) const TABLE: &[Spec] = &[
-    Spec::new("lolwut", -1, Flags::READONLY.union(Flags::FAST), Categories::empty())
+    Spec::new("lolwut", -1, Flags::IN_SCRIPTS.union(Flags::READONLY).union(Flags::FAST), Categories::empty())
         .on_node(lolwut::lolwut)
         .differs("Ignores `VERSION`.")
         .docs("server", "5.0.0", "", "Draws the pool that this server is named after.", "[VERSION version]"),
@@ -54,7 +54,7 @@ pub(super) const TABLE: &[Spec] = &[
         "Shuts the server down cleanly.",
         "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
     ),
-    Spec::new("time", 1, ANY_TIME.union(Flags::FAST), Categories::empty())
+    Spec::new("time", 1, ANY_TIME.union(Flags::FAST).union(Flags::IN_SCRIPTS), Categories::empty())
         .on_node(time)
         .tips(&["nondeterministic_output"])
         .docs("server", "2.6.0", "O(1)", "Returns the server's time.", ""),
@@ -132,6 +132,14 @@ impl ShutdownOptions {
 /// because there are no Redis replicas to wait for.
 fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let options = ShutdownOptions::parse(call)?;
+    if stall::is_on() && options.does_not_save {
+        // An orderly shutdown would wait for the script's locks. Replicas have none of its changes.
+        tracing::warn!("SHUTDOWN NOSAVE ends the process at once, because a script is running");
+        std::process::exit(0);
+    }
+    if stall::is_overdue() {
+        return Err(call.node.scripts.long.refusal());
+    }
     if options.abort {
         return Err(CommandError::text(match call.node.gates.is_draining() {
             true => "ERR The shutdown has begun and cannot be aborted.",

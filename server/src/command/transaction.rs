@@ -15,6 +15,7 @@ const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).
 const FAST: Flags = ALWAYS.union(Flags::FAST);
 const MULTI: Flags = FAST.union(Flags::IN_TRANSACTION).union(Flags::CONTINUES_BATCH);
 const EXEC: Flags = ALWAYS
+    .difference(Flags::ALLOW_BUSY)
     .union(Flags::SKIP_SLOWLOG)
     .union(Flags::IN_TRANSACTION)
     .union(Flags::CONTINUES_BATCH)

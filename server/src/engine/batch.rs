@@ -239,12 +239,12 @@ impl<'b> Batch<'_, 'b> {
         (0..at).any(|at| ahead.is_sent(at) && has_shared(at))
     }
 
-    /// `None` if the command is unknown, waits or does not run on keys, or if its keys were not hashed.
+    /// `None` if the command is unknown, waits or names no keys, or if its keys were not hashed.
     fn keys_of(&self, prepared: &Prepared<'b>) -> Option<&[Key<'b>]> {
         let place = prepared.keys.ok().filter(|place| !matches!(place, KeysAt::Skipped))?;
         let keys = self.keys_at(place);
         let spec = prepared.command?.spec;
-        (matches!(spec.run, Run::Keys(_)) && !spec.is_waiting(prepared.args)).then_some(keys)
+        (matches!(spec.run, Run::Keys(_)) && !spec.is_waiting(prepared.args) && !keys.is_empty()).then_some(keys)
     }
 
     #[inline]

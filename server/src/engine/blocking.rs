@@ -22,7 +22,7 @@ use super::transaction::content_of;
 use super::{Engine, forward};
 use crate::client::clients::{Client, Order, Unblocked};
 use crate::client::session::Session;
-use crate::client::waiting::{Ticket, WaitingRequest};
+use crate::client::waiting::{Awaited, Ticket, WaitingRequest};
 use crate::command::blocking::{BlockingRequest, Phase};
 use crate::error::CommandError;
 
@@ -125,7 +125,10 @@ impl Engine {
         ended: &mut (impl Future<Output = Ended> + Unpin),
         reply: &Reply,
     ) -> Result<Option<Bytes>, CommandError> {
-        let mut own = self.internal_session(session);
+        let mut own = match request.awaits {
+            Awaited::Entries => self.session_for_reads(session),
+            _ => self.internal_session(session),
+        };
         let args = request.attempt(Some(ticket), phase);
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let attempt = self.run_part(&mut own, Args::from(&args[..]), reply.protocol());

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | requests that wait for an element | a wake-up |
 //! | replicas | one record with all changes, which also revokes the leases of hot keys |
-//! | subscribers | the keyspace events |
+//! | subscribers | the keyspace events, and the messages of a script |
 //! | the session | the acknowledgements and revocations that its reply must wait for |
 //!
 //! Tracking clients and WATCH also need the changes that no run makes, such as evictions. So the
@@ -36,8 +36,8 @@ impl Engine {
         if keyspace.lists_changes() {
             self.commit_listed(session, request, keyspace);
         }
-        if let Some(events) = session.events.take() {
-            self.node.channels.notify_all(&events);
+        if session.events.take().is_some_and(|events| self.node.channels.notify_all(&events)) {
+            session.replicated.get_or_insert_default().unacknowledged.messages = true;
         }
     }
 
@@ -88,21 +88,8 @@ impl Engine {
     }
 }
 
-/// Makes the reply wait for earlier changes of the request's keys. If too few replicas held a value,
-/// it could be lost with its owner after a client has read it. But a slot that lacks replicas accepts
-/// no writes, so reads need not wait until a new replica is filled.
 #[inline]
 fn await_declared_keys(member: &LocalMember, session: &mut Session, request: &Request<'_>) {
-    let keys = request.keys.unwrap_or_default();
     let by_all = request.command.spec.flags.contains(Flags::ON_ALL_REPLICAS);
-    if member.min_acks > 1 || by_all {
-        let unacknowledged = &mut session.replicated.get_or_insert_default().unacknowledged;
-        unacknowledged.by_all |= by_all;
-        for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
-            member.replication.seen(key.slot(), &mut unacknowledged.recorded);
-        }
-    }
-    for key in keys {
-        session.await_revocation(member, key);
-    }
+    session.await_earlier_changes(member, request.keys.unwrap_or_default(), by_all);
 }

@@ -58,7 +58,8 @@ impl Engine {
     /// When the feed is down, and the entries cannot be dropped either.
     pub(super) async fn await_commits(&self, session: &mut Session, args: Args<'_>) -> Result<(), CommandError> {
         let Some(origin) = &self.node.origin else { return Ok(()) };
-        let (groups, keys) = (origin.groups(), self.keys(session.db, self.resolved(args), args).unwrap_or_default());
+        let further = session.further_keys();
+        let (groups, keys) = (origin.groups(), self.keys_with(session.db, args, &further).unwrap_or_default());
         let mut doubtful: Vec<&[u8]> = Vec::new();
         for feed in [Feed::Wal, Feed::Notify] {
             let of_feed = current_keys(&groups, &keys, feed);

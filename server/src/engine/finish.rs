@@ -18,6 +18,7 @@ use crate::call::spec::{Flags, Merge};
 use crate::client::session::ahead::Sent;
 use crate::client::session::{EntryPort, Session};
 use crate::client::waiting::WaitingRequest;
+use crate::command::server::monitor;
 use crate::error::CommandError;
 use crate::events::Classes;
 use crate::freshness::fill::{self, LoadResult};
@@ -31,7 +32,7 @@ const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer t
 pub enum Wait {
     /// Loads of its keys.
     Loads(Loads),
-    /// The end of `CLIENT PAUSE`, or the cluster's consent to new formats ([`gates`]). The request
+    /// The end of `CLIENT PAUSE` or of a long script, or the cluster's consent to new formats ([`gates`]). The request
     /// then starts over.
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
@@ -64,6 +65,8 @@ pub enum Wait {
     TrackingReady,
     /// The reply of a member, to which a frontend forwards a request without keys.
     Member,
+    /// The session's task about scripts, if it has one. A request that runs a script then runs again.
+    Scripts,
     /// All nodes, which must publish these keyspace events (`CONFIG SET`).
     SharedClasses(Classes),
     /// A change in the cluster. For example, a slot is moving, its owner cannot be reached, or
@@ -99,6 +102,7 @@ impl Engine {
     pub async fn finish(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, wait: Wait) -> Step {
         let step = self.finish_waits(session, args, reply, wait).await;
         session.commits.are_awaited = false;
+        session.script = None;
         step
     }
 
@@ -228,6 +232,16 @@ impl Engine {
                 let done = Box::pin(self.ask_a_member(session, args, reply, patience)).await;
                 self.end(session, command, args, reply, done, &mut clock)
             }
+            Wait::Scripts => match Box::pin(self.do_script_task(session, reply, patience)).await {
+                Ok(true) => {
+                    // A further key needs its own wait for commits, and its own loads.
+                    session.commits.are_awaited = false;
+                    patience.reset_runs();
+                    session.now = self.node.clock.unix_millis();
+                    self.run_again(session, args, reply, load_results)
+                }
+                done => self.end(session, command, args, reply, done.map(drop), &mut clock),
+            },
             Wait::SharedClasses(classes) => {
                 let done = Box::pin(self.share_classes(session, classes, reply, patience)).await;
                 self.end(session, command, args, reply, done, &mut clock)
@@ -300,6 +314,9 @@ impl Engine {
             session.wrote_at(writer);
         }
         session.end_caching();
+        if command.spec.code.is_some() && !session.is_internal {
+            monitor::show_script(&self.node, session, command, args);
+        }
         self.account(session, command, args, clock, failed);
     }
 
@@ -403,7 +420,8 @@ impl Engine {
     /// Runs a request again after it has waited.
     fn run_again(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, load_results: &[LoadResult]) -> Step {
         let command = self.resolved(args);
-        let keys = self.keys(session.db, command, args);
+        let further = session.further_keys();
+        let keys = self.keys_with(session.db, args, &further);
         let topology = self.node.topology.load();
         let keys = keys.as_deref().map_err(|error| *error);
         let request = Request { command, args, keys, topology: &topology };

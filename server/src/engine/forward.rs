@@ -158,7 +158,7 @@ impl PackedRequests {
         let cluster = node.cluster.as_ref()?;
         if self.packed[0] & TRACKS != 0 {
             let token = node.tracking.subscriptions.token(owner).unwrap_or_default();
-            self.packed[REQUESTS_HEADER..].as_mut().put_u64_le(token);
+            (&mut self.packed[REQUESTS_HEADER..]).put_u64_le(token);
         }
         cluster.forwarded.fetch_add(u64::from(self.requests), Relaxed);
         if let Some(large) = self.large {

@@ -1,21 +1,28 @@
 //! Checks that can stop a request before it runs, in Redis' order: permission for the command,
-//! authentication, feature level, memory, pause.
+//! authentication, long scripts, feature level, memory, pause.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use forebay_cluster::membership::has_member_without_proofs;
 use forebay_origin::Value;
 use forebay_resp::Args;
 
+use super::Request;
 use crate::call::command::Command;
 use crate::call::permission;
 use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::command::pubsub::check_while_subscribed;
+use crate::command::scripting;
 use crate::error::CommandError;
 use crate::member::level::COLLECTIONS;
 use crate::node::Node;
+use crate::system::stall;
 use crate::upkeep::room::make_room;
+
+/// The time between two checks of a request that waits for a long script.
+const STALL_CHECK: Duration = Duration::from_millis(10);
 
 /// Decides whether a request may run now. False if it must wait ([`wait`]), and then ask again.
 ///
@@ -28,6 +35,9 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     if !session.authenticated || session.is_subscribed {
         check_session(node, session, command)?;
     }
+    if stall::is_on() {
+        return pass_during_stall(node, command);
+    }
     if command.spec.level.is_some_and(|level| !node.has_level(level)) {
         return Ok(false);
     }
@@ -35,6 +45,29 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
         return Err(CommandError::OutOfMemory);
     }
     Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
+}
+
+/// Admits only commands that take no lock of the store ([`stall`]).
+#[cold]
+fn pass_during_stall(node: &Node, command: &Command) -> Result<bool, CommandError> {
+    if command.spec.flags.contains(Flags::ALLOW_BUSY) {
+        return Ok(command.spec.level.is_none_or(|level| node.has_level(level)));
+    }
+    if is_refused_as_busy(command) { Err(node.scripts.long.refusal()) } else { Ok(false) }
+}
+
+/// Invalidations and other requests of nodes wait for as long as the script runs.
+fn is_refused_as_busy(command: &Command) -> bool {
+    stall::is_overdue() && !command.spec.flags.intersects(Flags::INTERNAL | Flags::INVALIDATES)
+}
+
+/// True if only `CLIENT PAUSE … WRITE` holds back the request, and its script has the flag `no-writes`.
+#[cold]
+pub(super) fn spares_script(node: &Node, session: &Session, Request { command, args, .. }: &Request<'_>) -> bool {
+    !stall::is_on()
+        && command.spec.level.is_none_or(|level| node.has_level(level))
+        && !node.gates.holds(false, session.now)
+        && scripting::only_reads(node, command, *args)
 }
 
 /// The error for a request that the cluster port refuses, because Redis Cluster does. The node of
@@ -57,7 +90,12 @@ pub(super) async fn wait(node: &Node, command: &Command) -> Result<(), CommandEr
     {
         member.raise_level(level, command.full_name).await?;
     }
-    node.gates.unpaused(&node.clock).await;
+    while stall::is_on() && !is_refused_as_busy(command) {
+        tokio::time::sleep(STALL_CHECK).await;
+    }
+    if !stall::is_on() && node.gates.holds(writes(command.spec.flags), node.clock.unix_millis()) {
+        node.gates.unpaused(&node.clock).await;
+    }
     Ok(())
 }
 

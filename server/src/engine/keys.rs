@@ -1,12 +1,13 @@
 //! The keys of a request: their locks, and the loads of those that the store lacks.
 
+use bytes::Bytes;
 use forebay_resp::Args;
 use forebay_store::{Key, Keyspace, Presence, ReadOptions};
 use smallvec::SmallVec;
 
 use super::{Engine, Request};
 use crate::call::command::Command;
-use crate::call::spec::{InvalidKeyCount, Load};
+use crate::call::spec::InvalidKeyCount;
 use crate::client::session::Session;
 
 /// The keys of one request; most have one.
@@ -15,13 +16,8 @@ pub(super) type Keys<'a> = SmallVec<[Key<'a>; 8]>;
 impl Engine {
     /// True if a miss of this command is loaded from the origin.
     pub(super) fn loads(&self, session: &Session, command: &Command, args: Args<'_>) -> bool {
-        let wanted = match command.spec.load {
-            Load::Never => false,
-            Load::OnMiss | Load::Before | Load::AllBefore => true,
-            Load::BeforeWhen(depends) => depends(args),
-        };
         // Groups apply to database 0 alone.
-        wanted && session.db == 0 && self.node.reads_through()
+        command.spec.loads(args) && session.db == 0 && self.node.reads_through()
     }
 
     /// The keys that must be loaded before the request can run.
@@ -55,6 +51,18 @@ impl Engine {
         Ok(positions.iter().filter_map(|&at| args.get(at as usize)).map(|bytes| self.key(db, bytes)).collect())
     }
 
+    /// The declared keys of a request, and those that its script has needed in earlier runs.
+    pub(super) fn keys_with<'a>(
+        &self,
+        db: u16,
+        args: Args<'a>,
+        further: &'a [Bytes],
+    ) -> Result<Keys<'a>, InvalidKeyCount> {
+        let mut keys = self.keys(db, self.resolved(args), args)?;
+        keys.extend(further.iter().map(|key| self.key(db, key)));
+        Ok(keys)
+    }
+
     /// A key with its slot and hash.
     #[inline]
     pub fn key<'a>(&self, db: u16, bytes: &'a [u8]) -> Key<'a> {
@@ -63,13 +71,23 @@ impl Engine {
 
     #[inline]
     pub(super) fn lock(&self, keys: &[Key<'_>], session: &Session) -> Keyspace<'_> {
-        let mut keyspace = match keys {
+        let keyspace = match keys {
             [key] => self.node.store.lock(key.slot(), session.now),
             keys => self.node.store.lock_slots(keys.iter().map(Key::slot), session.now),
         };
-        if session.no_touch {
-            keyspace.set_access(ReadOptions { no_touch: true, ..ReadOptions::default() });
-        }
-        keyspace
+        with_access_of(session, keyspace)
     }
+
+    #[inline(never)]
+    pub(super) fn lock_all(&self, session: &Session) -> Keyspace<'_> {
+        with_access_of(session, self.node.store.lock_all(session.now))
+    }
+}
+
+#[inline(always)]
+fn with_access_of<'s>(session: &Session, mut keyspace: Keyspace<'s>) -> Keyspace<'s> {
+    if session.no_touch {
+        keyspace.set_access(ReadOptions { no_touch: true, ..ReadOptions::default() });
+    }
+    keyspace
 }

@@ -1,11 +1,11 @@
 //! Requests without keys that only a member of the cluster can run.
 
-use forebay_cluster::state::Applied;
+use forebay_cluster::{Standing, Topology, TopologyNode};
 use forebay_resp::{Args, Reply};
 
 use super::everywhere::{Parts, may_own};
 use super::patience::Patience;
-use super::{Engine, forward};
+use super::{Engine, forward, unsure};
 use crate::client::session::{EntryPort, Session};
 use crate::error::CommandError;
 use crate::events::Classes;
@@ -13,8 +13,7 @@ use crate::member::level::MESSAGING;
 use crate::pubsub;
 
 impl Engine {
-    /// Forwards a frontend's request to a member. A connection keeps its member while the set of
-    /// members stays the same.
+    /// Forwards a frontend's request to a member.
     pub(super) async fn ask_a_member(
         &self,
         session: &mut Session,
@@ -24,10 +23,9 @@ impl Engine {
     ) -> Result<(), CommandError> {
         loop {
             let topology = self.node.topology.load_full();
-            let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
             let mut next = topology.epoch() + 1;
-            if let Some(at) = (session.client.id as usize).checked_rem(members.len()) {
-                match self.run_on_members(session, args, reply.protocol(), &topology, &members[at..=at]).await? {
+            if let Some(member) = member_for(session, &topology) {
+                match self.run_on_members(session, args, reply.protocol(), &topology, &[member]).await? {
                     Parts::Again { epoch, .. } => next = next.max(epoch),
                     Parts::Answered(mut parts) => {
                         return forward::error_in(&parts[0]).map(|()| forward::conclude(reply, parts.remove(0)));
@@ -56,18 +54,40 @@ impl Engine {
         if !member.has_level(MESSAGING) {
             member.raise_level(MESSAGING, "notify-keyspace-events").await?;
         }
-        let epoch = match member.membership.propose(pubsub::agree_on(classes)).await {
-            Ok(Applied::Done { epoch } | Applied::Joined { epoch, .. }) => epoch,
-            Ok(Applied::Unchanged) => member.membership.state().borrow().epoch(),
-            Ok(Applied::Refused(_)) | Err(_) => return Err(CommandError::Down),
-        };
+        let epoch = member.agree(pubsub::agree_on(classes)).await?.ok_or(CommandError::Down)?;
+        self.await_epoch_everywhere(session, epoch, reply, patience).await?;
+        reply.ok();
+        Ok(())
+    }
+
+    /// Waits until all nodes use the cluster's state of this epoch.
+    pub(super) async fn await_epoch_everywhere(
+        &self,
+        session: &mut Session,
+        epoch: u64,
+        reply: &Reply,
+        patience: &mut Patience,
+    ) -> Result<(), CommandError> {
         // Only requests at the open port run on all nodes.
         let (mut own, epoch) = (session.for_a_part(EntryPort::Open, session.now), epoch.to_string());
         while self.run_for_transaction(&mut own, &[b"forebay.reached", epoch.as_bytes()], reply).await.is_err() {
             let next = self.node.topology.load().epoch() + 1;
-            self.wait_for_epoch_or_fail(next, patience).await?;
+            let unsure = |_| CommandError::text(unsure::SOME_NODES);
+            self.wait_for_epoch_or_fail(next, patience).await.map_err(unsure)?;
         }
-        reply.ok();
         Ok(())
     }
+}
+
+/// A connection keeps its member, so that its messages stay in order even if a listener lags. It
+/// changes when that member begins to shut down, so that no request is under way at the member's end.
+fn member_for<'t>(session: &mut Session, topology: &'t Topology) -> Option<&'t TopologyNode> {
+    let mut members: Vec<_> = topology.nodes().iter().filter(|member| member.standing == Standing::Up).collect();
+    if members.is_empty() {
+        members.extend(topology.nodes().iter().filter(|member| may_own(member)));
+    }
+    let kept = members.iter().find(|member| Some(member.number) == session.member);
+    let member = *kept.or_else(|| members.get((session.client.id as usize).checked_rem(members.len())?))?;
+    session.member = Some(member.number);
+    Some(member)
 }

@@ -56,6 +56,11 @@ impl Patience {
         self.runs <= MAX_RUNS
     }
 
+    /// Counts the runs from the start, because the request has got a further key.
+    pub(super) fn reset_runs(&mut self) {
+        self.runs = 1;
+    }
+
     /// The end of the request's wait. `out_of_touch_for`: the time since this node has lost contact
     /// with the cluster.
     fn deadline(&mut self, now: Instant, out_of_touch_for: Option<Duration>) -> Instant {

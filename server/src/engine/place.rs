@@ -1,6 +1,6 @@
 //! Locks the keys of a request, and decides whether it runs on this node's entries now.
 
-use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode};
+use forebay_cluster::{Topology, TopologyNode};
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace};
 
@@ -17,14 +17,17 @@ use crate::member::LocalMember;
 
 impl Engine {
     /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but only
-    /// on the node that runs it.
+    /// on a node that owns them all.
     #[inline]
     pub(super) fn lock_for(&self, request: &Request<'_>, session: &Session) -> Keyspace<'_> {
+        if request.command.spec.flags.contains(Flags::OTHER_KEYS)
+            && has_one_owner(request.topology)
+            && self.node.roles.serves_all()
+        {
+            return self.lock_all(session);
+        }
         // If the number of keys is invalid, the handler returns the error.
-        let keys = request.keys.unwrap_or_default();
-        let is_served = |key: &Key<'_>| self.node.roles.get(key.slot()).serves();
-        let needs_all = request.command.spec.flags.contains(Flags::OTHER_KEYS) && keys.iter().all(is_served);
-        if needs_all { self.node.store.lock_all(session.now) } else { self.lock(keys, session) }
+        self.lock(request.keys.unwrap_or_default(), session)
     }
 
     /// Returns `None` if the request may run here now. Call it under the locks of [`Self::lock_for`],
@@ -44,19 +47,32 @@ impl Engine {
         if !is_plain && let Some(step) = self.check_place(session, request, keys, keyspace, reply)? {
             return Ok(Some(step));
         }
-        if flags.contains(Flags::OTHER_KEYS) && !self.holds_other_keys(request.topology, keyspace) {
-            // All slots are about to have the same owner, or this node has just become the owner.
-            return Ok(Some(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })));
+        if flags.contains(Flags::OTHER_KEYS) {
+            return self.place_other_keys(session, request, keyspace, reply);
         }
         Ok(None)
     }
 
-    /// True if a command may use keys that it does not declare. With the placement `spread`, the
-    /// command itself refuses those of other nodes.
-    #[cold]
-    fn holds_other_keys(&self, topology: &Topology, keyspace: &Keyspace<'_>) -> bool {
-        let serves_all = || (0..SLOT_COUNT).all(|slot| self.node.roles.get(slot).serves());
-        keyspace.holds_all() && (!topology.is_together() || serves_all())
+    /// As [`Self::place`], for the keys that a command does not declare. With the placement `spread`,
+    /// the command itself refuses those of other slots.
+    #[inline(never)]
+    fn place_other_keys(
+        &self,
+        session: &mut Session,
+        request: &Request<'_>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply,
+    ) -> Result<Option<Step>, CommandError> {
+        let needs_all = has_one_owner(request.topology);
+        if request.keys.unwrap_or_default().is_empty() && (needs_all || self.node.is_frontend()) {
+            // Any slot leads to the owner of all slots.
+            if let Some(step) = self.route_request(session, request, &[self.key(session.db, b"")], keyspace, reply)? {
+                return Ok(Some(step));
+            }
+        }
+        // Otherwise all slots are about to have the same owner, or this node has just become the owner.
+        let may_run = !needs_all || keyspace.holds_all() && self.node.roles.serves_all();
+        Ok((!may_run).then(|| Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })))
     }
 
     /// Decides whether a request may run on this node's entries now. Returns `None` if it may.
@@ -158,4 +174,8 @@ impl Engine {
         let call = requests.send(&self.node, topology, &owner.peer_address).ok_or(CommandError::Down)?;
         Ok(Step::Wait(Wait::Forward { call, sent }))
     }
+}
+
+fn has_one_owner(topology: &Topology) -> bool {
+    topology.is_alone() || topology.is_together()
 }

@@ -29,6 +29,8 @@ enum Ran<'r> {
     Missed(Box<Keys<'r>>),
     /// The request waits for an element.
     Waits(Box<WaitingRequest>),
+    /// A script needs its source or a further key.
+    Restarts,
 }
 
 impl Engine {
@@ -105,6 +107,7 @@ impl Engine {
             Flow::Sync(limit) => Ok(Step::Wait(Wait::Sync(limit))),
             Flow::TrackingReady => Ok(Step::Wait(Wait::TrackingReady)),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
+            Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
             Flow::AtMember => Ok(Step::Wait(Wait::Member)),
             Flow::ShareClasses(classes) => Ok(Step::Wait(Wait::SharedClasses(classes))),
             Flow::Element => Ok(Step::Wait(Wait::Element)),
@@ -172,6 +175,7 @@ impl Engine {
             Ran::Answered => Ok(Step::Done),
             Ran::Failed(error) => Err(error),
             Ran::Waits(waiting) => Ok(Step::Wait(Wait::Attempt(waiting))),
+            Ran::Restarts => Ok(Step::Wait(Wait::Scripts)),
             Ran::Missed(missing) => {
                 let flights = self.flights.join(&missing, load_results, session.now)?;
                 Ok(Step::Wait(Wait::Loads(Loads { flights })))
@@ -192,7 +196,7 @@ impl Engine {
         let keys = request.keys.unwrap_or_default();
         let used_once = (!load_results.is_empty()).then(|| self.use_once(keyspace, request, keys, load_results));
         let ran = self.call_handler(session, request, keyspace, reply);
-        if session.tracks.is_some() && !matches!(ran, Ran::Missed(_)) {
+        if session.tracks.is_some() && !matches!(ran, Ran::Missed(_) | Ran::Restarts) {
             self.remember(session, request.command, keys);
         }
         // After `remember`, so that a client that has just read the value is sent an invalidation.
@@ -229,13 +233,17 @@ impl Engine {
         }
         match result {
             Ok(()) => Ran::Answered,
-            Err(error) => self.after_error(error, request),
+            Err(error) => self.after_error(error, session, request),
         }
     }
 
     /// An attempt that has found no element gets its places in the queues, while its keys are locked.
     #[cold]
-    fn after_error<'r>(&self, error: CommandError, request: &Request<'r>) -> Ran<'r> {
+    fn after_error<'r>(&self, error: CommandError, session: &mut Session, request: &Request<'r>) -> Ran<'r> {
+        if matches!(error, CommandError::Restart) {
+            session.events = None;
+            return Ran::Restarts;
+        }
         let attempt = matches!(error, CommandError::NoElement).then(|| ticket_of(request.args)).flatten();
         let Some((ticket, sources)) = attempt else { return Ran::Failed(error) };
         Ran::Waits(Box::new(self.node.waiting.enter(ticket, &request.keys.unwrap_or_default()[..sources])))

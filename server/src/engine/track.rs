@@ -16,7 +16,10 @@ impl Engine {
     /// still locked. Not called if a key must be loaded first, because the command then runs again.
     #[cold]
     pub(super) fn remember(&self, session: &mut Session, command: &Command, keys: &[Key<'_>]) {
-        if let Some(tracks) = session.tracks().filter(|tracks| is_remembered(tracks, command)) {
+        // A script remembers the keys itself, if it reads.
+        if let Some(tracks) =
+            session.tracks().filter(|tracks| is_remembered(tracks, command) && command.spec.code.is_none())
+        {
             for key in keys {
                 tracking::remember(&self.node, key.slot(), key.bytes(), tracks.reader);
             }

@@ -22,6 +22,7 @@ use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::blocking::{BlockingRequest, Phase};
+use crate::command::scripting;
 use crate::command::server::monitor;
 use crate::command::statistics;
 use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
@@ -143,7 +144,10 @@ impl Engine {
 
     /// True if `CLIENT PAUSE` holds back one of the commands.
     fn is_paused(&self, queued: &[QueuedCommand<'_>], session: &Session) -> bool {
-        let writes = queued.iter().any(|queued| gates::writes(queued.command.spec.flags));
+        let only_reads = |queued: &QueuedCommand<'_>| {
+            queued.is_script() && scripting::only_reads(&self.node, queued.command, queued.args())
+        };
+        let writes = queued.iter().any(|queued| gates::writes(queued.command.spec.flags) && !only_reads(queued));
         self.node.gates.holds(writes, session.now)
     }
 
@@ -291,7 +295,7 @@ impl Engine {
         reply: &Reply,
     ) -> Result<Option<Vec<Bytes>>, CommandError> {
         let mut packed = PackedTransaction::new(commands, watched.iter().copied());
-        if packed.keys().is_empty() {
+        if packed.keys().is_empty() && commands.is_empty() {
             return Ok(Some(Vec::new()));
         }
         check_slots(&self.node.topology.load(), packed.keys())?;
@@ -325,15 +329,20 @@ impl Engine {
         request: &[&[u8]],
         reply: &Reply,
     ) -> Result<Bytes, CommandError> {
-        let mut own = self.internal_session(session);
-        if session.readonly && own.entry_port == EntryPort::Direct {
-            // A replica has accepted the transaction's reads when it queued them. So it forwards
-            // them, and does not redirect the client.
-            own.entry_port = EntryPort::Open;
-        }
+        let mut own = self.session_for_reads(session);
         let outcome = self.run_part(&mut own, Args::from(request), reply.protocol()).await;
         self.absorb(session, own);
         content_of(outcome)
+    }
+
+    /// After READONLY, a replica has accepted the client's reads. So it forwards them, and does not
+    /// redirect the client.
+    pub(super) fn session_for_reads(&self, session: &Session) -> Session {
+        let mut own = self.internal_session(session);
+        if session.readonly && own.entry_port == EntryPort::Direct {
+            own.entry_port = EntryPort::Open;
+        }
+        own
     }
 
     /// A session for one internal request.

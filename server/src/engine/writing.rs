@@ -61,7 +61,8 @@ impl Engine {
     ) -> Result<Option<Wait>, CommandError> {
         let Request { command, args, .. } = *request;
         let Some(origin) = self.node.origin.as_ref().filter(|_| session.db == 0) else { return Ok(None) };
-        if command.spec.flags.contains(Flags::CACHE_ONLY) {
+        // A script may only read its keys, so it checks each write itself.
+        if command.spec.flags.contains(Flags::CACHE_ONLY) || command.spec.code.is_some() {
             return Ok(None);
         }
         let has_origin_writes = |key: &Key<'_>| origin.writes_of(key.bytes()).is_some();
@@ -73,7 +74,7 @@ impl Engine {
             return Ok(has_origin_writes(key).then_some(Wait::Origin));
         }
         let uses = command.spec.key_uses(args).map_err(|_| CommandError::Syntax)?;
-        let is_written = |at: usize| !uses.get(at).is_some_and(|(_, uses)| uses.contains(KeyUse::RO));
+        let is_written = |at: usize| uses.get(at).is_some_and(|(_, uses)| !uses.contains(KeyUse::RO));
         match keys.iter().enumerate().find(|(at, key)| is_written(*at) && has_origin_writes(key)) {
             None => Ok(None),
             Some((_, key)) => match command.spec.split {

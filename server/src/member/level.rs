@@ -17,7 +17,7 @@ use crate::error::CommandError;
 /// record.
 pub const COLLECTIONS: Release = Release::new(0, 3);
 
-/// The level of streams and of pub/sub.
+/// The level of streams, pub/sub, scripts and functions.
 pub const MESSAGING: Release = Release::new(0, 6);
 
 /// The longest wait until this node has received the state with the new level.

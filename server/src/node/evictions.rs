@@ -1,5 +1,7 @@
 //! The state of evictions ([`crate::upkeep::eviction`]).
 
+use std::sync::atomic::AtomicBool;
+
 use forebay_cluster::NodeNumber;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
@@ -15,6 +17,8 @@ pub struct Evictions {
     pub(crate) needed: Notify,
     /// Lock order: this lock, then a shard's.
     pub(crate) shares: Mutex<Shares>,
+    /// True if the last request that has evicted could not make room.
+    pub(crate) has_failed: AtomicBool,
     pub(crate) losses: LogLimit<1>,
 }
 

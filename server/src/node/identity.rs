@@ -6,7 +6,7 @@ use forebay_cluster::NodeId;
 use forebay_store::UnixMillis;
 
 /// The Redis version that commands and replies follow. Clients choose features by it.
-pub const REDIS_VERSION: &str = "7.2.5";
+pub const REDIS_VERSION: &str = forebay_script::REDIS_VERSION;
 
 /// Facts about the process.
 #[derive(Debug, Clone)]

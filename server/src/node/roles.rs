@@ -1,7 +1,7 @@
 //! This node's role in each slot, and the slots whose entries need revalidation, because the groups
 //! ([`crate::groups`]) have changed.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::Keyspace;
@@ -35,6 +35,8 @@ pub struct Roles {
     by_slot: Box<[AtomicU8]>,
     /// For each slot, see [`Self::was_searched`].
     searched: Box<[AtomicBool]>,
+    /// The number of slots that this node does not serve.
+    unserved: AtomicUsize,
     /// How often slots have been marked for revalidation.
     revalidations: AtomicU64,
 }
@@ -48,6 +50,7 @@ impl Roles {
         Roles {
             by_slot: (0..SLOT_COUNT).map(|_| AtomicU8::new(role as u8)).collect(),
             searched: (0..SLOT_COUNT).map(|_| AtomicBool::new(role.serves())).collect(),
+            unserved: AtomicUsize::new(if role.serves() { 0 } else { SLOT_COUNT.into() }),
             revalidations: AtomicU64::new(0),
         }
     }
@@ -72,11 +75,21 @@ impl Roles {
         self.by_slot[usize::from(slot)].load(Relaxed) == Role::Owned as u8
     }
 
+    /// True if this node serves every slot. That stays valid while all shards are locked.
+    pub fn serves_all(&self) -> bool {
+        self.unserved.load(Relaxed) == 0
+    }
+
     /// Sets the role. `_locked` holds the lock of the slot's shard.
     ///
     /// # Panics
     /// When there is no such slot.
     pub fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
+        match (self.get(slot).serves(), role.serves()) {
+            (true, false) => drop(self.unserved.fetch_add(1, Relaxed)),
+            (false, true) => drop(self.unserved.fetch_sub(1, Relaxed)),
+            _ => {}
+        }
         self.searched[usize::from(slot)].fetch_and(role.serves(), Relaxed);
         let byte = &self.by_slot[usize::from(slot)];
         byte.store(role as u8 | byte.load(Relaxed) & NEEDS_REVALIDATION, Relaxed);

@@ -40,6 +40,10 @@ pub struct Settings {
     /// Commands that take this many microseconds enter the slow log. Negative for none, 0 for all.
     pub slowlog_log_slower_than: AtomicI64,
     pub slowlog_max_len: AtomicUsize,
+    /// After a script has run for this many milliseconds, other clients get `BUSY`. 0 for never.
+    pub busy_reply_threshold: AtomicU64,
+    /// `DEBUG SET-DISABLE-DENY-SCRIPTS`.
+    pub scripts_may_debug: AtomicBool,
     /// Events that take this many milliseconds enter the latency history. 0 for none.
     pub latency_monitor_threshold: AtomicU64,
     /// True if `LATENCY HISTOGRAM` and `INFO latencystats` have data.
@@ -123,6 +127,7 @@ mod defaults {
     pub(super) const BULK: usize = 512 << 20;
     pub(super) const QUERY_BUFFER: usize = 1 << 30;
     pub(super) const SLOW_MICROS: i64 = 10_000;
+    pub(super) const BUSY_MILLIS: u64 = 5_000;
     pub(super) const SLOW_ENTRIES: usize = 128;
     pub(super) const TRACKED_KEYS: usize = 1_000_000;
     pub(super) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
@@ -203,6 +208,8 @@ impl Default for Settings {
             output_limits: Arc::default(),
             slowlog_log_slower_than: AtomicI64::new(defaults::SLOW_MICROS),
             slowlog_max_len: AtomicUsize::new(defaults::SLOW_ENTRIES),
+            busy_reply_threshold: AtomicU64::new(defaults::BUSY_MILLIS),
+            scripts_may_debug: AtomicBool::new(false),
             latency_monitor_threshold: AtomicU64::new(0),
             latency_tracking: AtomicBool::new(true),
             latency_percentiles: ArcSwap::from_pointee(defaults::PERCENTILES.to_vec()),

@@ -1,6 +1,8 @@
 //! The channels on which the feed leader announces the database's commits. It publishes after the
 //! old values have left all nodes, so a subscriber that reads the key gets the new value.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::client::channels::ChannelKind;
@@ -11,6 +13,9 @@ pub const CHANGED: &str = "__forebay__:changed:";
 
 /// With a group's name: any key of the group may have changed. The message is the group's name.
 pub const RELOAD: &str = "__forebay__:reload:";
+
+/// A slow listener delays the feed by at most this time. It still gets the messages later.
+const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
 /// Announces changed keys.
 pub async fn changed(node: &Node, group: &str, keys: &[Bytes]) {
@@ -30,6 +35,6 @@ async fn announce(node: &Node, channel: &str, payloads: &[impl AsRef<[u8]>]) {
         is_forwarded |= node.channels.publish(ChannelKind::Plain, channel.as_bytes(), payload.as_ref()).is_forwarded;
     }
     if is_forwarded {
-        node.channels.delivered().await;
+        let _is_late = tokio::time::timeout(LONGEST_WAIT, node.channels.delivered()).await;
     }
 }

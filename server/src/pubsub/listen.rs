@@ -33,6 +33,10 @@ pub async fn listen(node: Arc<Node>) -> Infallible {
     let (mut states, mut links) = (cluster.state(), FuturesUnordered::new());
     loop {
         let state = Arc::clone(&states.borrow_and_update());
+        // A node that was rolled back publishes no events.
+        if super::check_releases(&node).is_err() {
+            node.channels.cut_off_subscribers();
+        }
         for member in others(&node, &state) {
             let link = |source| Link { node: &node, cluster, member: member.clone(), source };
             links.extend(node.channels.add_source(member.number).map(|source| link(source).run()));

@@ -45,6 +45,7 @@ use crate::start::node_address::NodeAddress;
 use crate::start::{data_files, descriptors};
 use crate::system::clock::Clock;
 use crate::system::reclaim::Reclaimer;
+use crate::system::stall;
 use crate::telemetry::Telemetry;
 use crate::telemetry::logins::Logins;
 use crate::tracking;
@@ -118,6 +119,7 @@ impl App {
                 survivor.hand_over(&node);
             }
             tracking::watch(&node);
+            forebay_store::on_long_wait(stall::serve_others);
             node.channels.expect_listeners(std::time::Instant::now());
             let app =
                 App::open(node, listeners, (config.listeners.bind.main(), ports), tls, joining, background).await?;
@@ -290,6 +292,7 @@ fn build(
         compactions: Default::default(),
         expiry_due: Default::default(),
         evictions: Default::default(),
+        scripts: Default::default(),
         gates: Default::default(),
         tracking: Default::default(),
     })

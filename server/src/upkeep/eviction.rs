@@ -25,7 +25,7 @@ use crate::events::Classes;
 use crate::node::Node;
 use crate::node::evictions::Shares;
 use crate::replication::{Replication, Shortage};
-use crate::system::memory;
+use crate::system::{memory, stall};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
 
 /// Entries that are evicted between two checks of the clock.
@@ -143,7 +143,13 @@ fn scope(node: &Node) -> EvictionScope {
 /// The owners' recent shares of this node's memory. `None` if the node has no peers.
 fn shares(node: &Node, now: UnixMillis) -> Option<MutexGuard<'_, Shares>> {
     let member = node.member().filter(|_| !node.topology.load().is_alone())?;
-    let mut shares = node.evictions.shares.lock();
+    // Its holder may be waiting for the locks of a long script.
+    let mut shares = loop {
+        match node.evictions.shares.try_lock_for(TURN) {
+            Some(shares) => break shares,
+            None => stall::serve_others(),
+        }
+    };
     if shares::is_outdated(&shares, now) {
         *shares = shares::count(node, scope(node), node.clock.unix_millis());
         if !shares.peers.is_empty() {

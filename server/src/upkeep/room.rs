@@ -33,9 +33,22 @@ pub(crate) fn make_room(node: &Node, now: UnixMillis) -> bool {
     }
 }
 
-/// Evicts a little more than necessary, so that the next requests need not evict.
+/// True if the last call of [`make_room`] has failed, and memory is still short. A script asks this,
+/// because it cannot evict under its locks.
+pub(crate) fn is_full(node: &Node) -> bool {
+    node.evictions.has_failed.load(Relaxed)
+        && node.settings.memory_budget().is_some_and(|budget| memory::used() > budget)
+}
+
 #[cold]
 fn evict(node: &Node, budget: u64, now: UnixMillis) -> bool {
+    let has_room = evict_to_mark(node, budget, now);
+    node.evictions.has_failed.store(!has_room, Relaxed);
+    has_room
+}
+
+/// Evicts a little more than necessary, so that the next requests need not evict.
+fn evict_to_mark(node: &Node, budget: u64, now: UnixMillis) -> bool {
     let (mut evicted, before, mark) = (0, memory::used(), eviction::mark(node, budget, now));
     while memory::used() > mark && evicted < EVICTIONS_PER_REQUEST {
         let step = eviction::step(node, now, EVICTIONS_IN_A_ROW);

@@ -117,10 +117,21 @@ impl<'s> Keyspace<'s> {
         self.now
     }
 
-    /// True if all slots are locked.
+    /// True if [`Store::lock_all`] has made the view.
+    #[inline]
     pub fn holds_all(&self) -> bool {
-        (0..usize::from(crate::SLOTS) / self.store.placement().slots_per_shard())
-            .all(|number| self.shards.get(number).is_some())
+        self.shards.are_all()
+    }
+
+    /// Lets `work` call the store's methods for whole databases, such as [`Store::len`], under this
+    /// view's locks. It must not make another view. `None` unless the view [holds all](Self::holds_all).
+    pub fn lend<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
+        self.shards.lend(work)
+    }
+
+    /// Makes [`Self::has_changed`] true, after lent locks were used for a flush.
+    pub fn count_flush(&mut self) {
+        self.forgot = true;
     }
 
     /// The settings for reads through this view.

@@ -82,6 +82,7 @@ pub use keyspace::{
 };
 pub use list::{Elements, ListMut, ListRef};
 pub use loads::Fence;
+pub use locking::on_long_wait;
 pub use object_type::{Encoding, ObjectType};
 pub use placement::SLOTS;
 pub use prefetch::{MAX_PREFETCHED, prefetch_value};

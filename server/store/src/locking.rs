@@ -1,12 +1,14 @@
 //! The locks of shards: for one shard, or for several at once.
 
-use std::cell::UnsafeCell;
+use std::cell::{Cell, UnsafeCell};
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicI64, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use parking_lot::RawMutex;
-use parking_lot::lock_api::RawMutex as _;
+use parking_lot::lock_api::{RawMutex as _, RawMutexTimed as _};
 
 use crate::UnixMillis;
 use crate::database::NEVER;
@@ -16,11 +18,29 @@ use crate::shard::{Shard, ShardStats};
 /// Maximum number of shards in a store.
 pub(crate) const MAX_SHARDS: usize = 256;
 
+/// A thread that waits for a lock calls [`LONG_WAIT`] at this interval.
+const WAIT_INTERVAL: Duration = Duration::from_millis(5);
+
+static LONG_WAIT: OnceLock<fn()> = OnceLock::new();
+
+thread_local! {
+    /// The addresses of the cells whose locks this thread has lent to itself ([`LockedShards::lend`]).
+    static LENT: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+}
+
+/// Sets the function that a thread calls every few milliseconds while it waits for a lock. The
+/// function must not use a store. Only the first call has an effect.
+pub fn on_long_wait(function: fn()) {
+    LONG_WAIT.get_or_init(|| function);
+}
+
 /// A shard and its lock. They share no cache line with another shard. The first line has the lock
 /// and all fields that a read uses.
 #[repr(C, align(128))]
 pub(crate) struct ShardCell {
     lock: RawMutex,
+    /// True while a [`LockedShard`] has borrowed the lock from its own thread.
+    is_borrowed: AtomicBool,
     shard: UnsafeCell<Shard>,
     published: PublishedStats,
 }
@@ -46,13 +66,29 @@ struct PublishedStats {
 
 impl ShardCell {
     pub(crate) fn new(shard: Shard) -> Self {
-        ShardCell { lock: RawMutex::INIT, shard: UnsafeCell::new(shard), published: PublishedStats::new() }
+        ShardCell {
+            lock: RawMutex::INIT,
+            is_borrowed: AtomicBool::new(false),
+            shard: UnsafeCell::new(shard),
+            published: PublishedStats::new(),
+        }
     }
 
     #[inline]
     pub(crate) fn lock(&self) -> LockedShard<'_> {
-        self.acquire();
+        if !self.lock.try_lock() && !self.borrow() {
+            self.acquire_after_others();
+        }
         LockedShard { cell: self, unsendable: PhantomData }
+    }
+
+    /// Borrows the lock, if this thread has lent it.
+    #[cold]
+    fn borrow(&self) -> bool {
+        let (first, end) = LENT.get();
+        let is_lent = (first..end).contains(&std::ptr::from_ref(self).addr());
+        assert!(!is_lent || !self.is_borrowed.swap(true, Relaxed), "a lock is borrowed once at a time");
+        is_lent
     }
 
     /// `None` if the lock is taken, by another thread or by this one.
@@ -108,7 +144,9 @@ impl ShardCell {
     #[cold]
     fn acquire_after_others(&self) {
         self.published.conflicts.fetch_add(1, Relaxed);
-        self.lock.lock();
+        while !self.lock.try_lock_for(WAIT_INTERVAL) {
+            LONG_WAIT.get().inspect(|function| function());
+        }
     }
 
     /// # Safety
@@ -179,6 +217,9 @@ impl DerefMut for LockedShard<'_> {
 impl Drop for LockedShard<'_> {
     #[inline]
     fn drop(&mut self) {
+        if self.cell.is_borrowed.load(Relaxed) {
+            return self.cell.is_borrowed.store(false, Relaxed);
+        }
         // SAFETY: the guard holds the lock, and no reference to the shard exists any more.
         unsafe { self.cell.release() };
     }
@@ -194,6 +235,7 @@ pub(crate) struct LockedShards<'s> {
 enum Locked<'s> {
     One { number: usize, cell: &'s ShardCell },
     Several { numbers: ShardSet, cells: &'s [ShardCell] },
+    All(&'s [ShardCell]),
 }
 
 impl<'s> LockedShards<'s> {
@@ -208,6 +250,33 @@ impl<'s> LockedShards<'s> {
     pub(crate) fn several(cells: &'s [ShardCell], numbers: ShardSet) -> Self {
         numbers.for_each(|number| cells[number].acquire());
         LockedShards { locked: Locked::Several { numbers, cells }, unsendable: PhantomData }
+    }
+
+    /// As [`Self::several`], for all shards.
+    pub(crate) fn all(cells: &'s [ShardCell]) -> Self {
+        cells.iter().for_each(ShardCell::acquire);
+        LockedShards { locked: Locked::All(cells), unsendable: PhantomData }
+    }
+
+    /// True after [`Self::all`].
+    #[inline]
+    pub(crate) fn are_all(&self) -> bool {
+        matches!(self.locked, Locked::All(_))
+    }
+
+    /// Lets `work` use [`ShardCell::lock`] on this thread. `None` unless all shards are locked. `self` is
+    /// borrowed mutably meanwhile, so it gives no second reference to a shard.
+    pub(crate) fn lend<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
+        struct Loan;
+        impl Drop for Loan {
+            fn drop(&mut self) {
+                LENT.take();
+            }
+        }
+        let Locked::All(cells) = self.locked else { return None };
+        let (cells, _loan) = (cells.as_ptr_range(), Loan);
+        LENT.set((cells.start.addr(), cells.end.addr()));
+        Some(work())
     }
 
     /// The shard with this number. `None` if `self` does not hold its lock.
@@ -233,6 +302,7 @@ impl<'s> LockedShards<'s> {
         match &self.locked {
             Locked::One { number: only, cell } => (*only == number).then_some(*cell),
             Locked::Several { numbers, cells } => numbers.contains(number).then(|| &cells[number]),
+            Locked::All(cells) => cells.get(number),
         }
     }
 }
@@ -244,6 +314,7 @@ impl Drop for LockedShards<'_> {
             // SAFETY: `one` has locked this shard, and no reference to the shard exists any more.
             Locked::One { cell, .. } => unsafe { cell.release() },
             Locked::Several { numbers, cells } => release_all(numbers, cells),
+            Locked::All(cells) => release_all((0..cells.len()).collect(), cells),
         }
     }
 }
@@ -340,6 +411,18 @@ mod tests {
             drop(shards);
             prop_assert!(cells.iter().all(|cell| cell.try_lock().is_some()));
         }
+    }
+
+    #[test]
+    fn lent_locks_stay_closed_to_other_threads() {
+        let cells = cells();
+        assert!(LockedShards::one(&cells, 0).lend(|| ()).is_none());
+        let mut all = LockedShards::all(&cells);
+        all.lend(|| cells[3].lock().counters.hits = 7).unwrap();
+        assert_eq!(all.get(3).map(|shard| shard.counters.hits), Some(7));
+        assert!(cells[3].try_lock().is_none());
+        drop(all);
+        assert!(cells.iter().all(|cell| cell.try_lock().is_some()));
     }
 
     #[test]

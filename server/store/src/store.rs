@@ -112,7 +112,7 @@ impl Store {
 
     /// Locks all shards.
     pub fn lock_all(&self, now: UnixMillis) -> Keyspace<'_> {
-        Keyspace::new(self, LockedShards::several(&self.cells, (0..self.cells.len()).collect()), now)
+        Keyspace::new(self, LockedShards::all(&self.cells), now)
     }
 
     /// The number of keys in the database. Expired keys that have not been removed yet are

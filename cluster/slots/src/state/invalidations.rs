@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
+use super::{Refusal, StateChange};
 
 /// The largest number of groups with a counter.
 const MAX_GROUPS: usize = 4_096;
@@ -21,6 +21,10 @@ const MAX_CHECKPOINT: usize = 1 << 20;
 /// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with zero
 /// bytes between them. Nodes before release 0.5 would store it.
 const FORGOTTEN: &str = "forgotten groups";
+
+/// The prefix of checkpoints that begin with their version. Only the next version can replace one. They
+/// need the level 0.6.
+const VERSIONED: &str = "versioned/";
 
 /// How often each group was invalidated, and the checkpoints of the change feeds. The nodes'
 /// reports on their journals of pending writes are stored as checkpoints, too.
@@ -41,9 +45,22 @@ impl Invalidations {
         self.checkpoints.get(feed).map(String::as_str)
     }
 
+    /// The version and the text that [`StateChange::replace_versioned`] has stored. Version 0 is empty.
+    pub fn versioned(&self, name: &str) -> (u64, &str) {
+        split_version(self.checkpoint(&format!("{VERSIONED}{name}")).unwrap_or_default())
+    }
+
     /// All checkpoints, each with the name under which it is stored.
     pub fn checkpoints(&self) -> impl Iterator<Item = (&str, &str)> {
         self.checkpoints.iter().map(|(name, checkpoint)| (name.as_str(), checkpoint.as_str()))
+    }
+
+    /// The checkpoints for a cluster that succeeds this one. Versions begin again there.
+    pub fn for_successor(&self) -> impl Iterator<Item = (String, String)> {
+        self.checkpoints.iter().map(|(name, checkpoint)| match name.starts_with(VERSIONED) {
+            true => (name.clone(), format!("1 {}", split_version(checkpoint).1)),
+            false => (name.clone(), checkpoint.clone()),
+        })
     }
 
     /// If the counters of `groups` do not fit, returns a checkpoint that makes room for them. It
@@ -74,6 +91,12 @@ impl Invalidations {
                 "a change stores at most {MAX_FEEDS} checkpoints of change feeds, each of at most {MAX_CHECKPOINT} bytes"
             )));
         }
+        for (name, new) in checkpoints.iter().filter(|(name, _)| name.starts_with(VERSIONED)) {
+            let (stored, _) = split_version(self.checkpoint(name).unwrap_or_default());
+            if split_version(new).0 != stored + 1 {
+                return Err(Refusal::Other(format!("{name} was replaced meanwhile: its version is now {stored}")));
+            }
+        }
         self.generations.retain(|group, _| !forgotten.contains(group));
         for group in groups {
             *self.generations.entry(group).or_default() += 1;
@@ -83,9 +106,35 @@ impl Invalidations {
     }
 }
 
+impl StateChange {
+    /// Stores a text by name, if the stored text has the version before `version`.
+    pub fn replace_versioned(name: &str, version: u64, text: &str) -> StateChange {
+        let memories = vec![(format!("{VERSIONED}{name}"), format!("{version} {text}"))];
+        StateChange::CallIn { groups: Vec::new(), memories }
+    }
+}
+
+fn split_version(checkpoint: &str) -> (u64, &str) {
+    checkpoint.split_once(' ').and_then(|(version, text)| Some((version.parse().ok()?, text))).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_next_version_replaces_a_versioned_text() {
+        let mut invalidations = Invalidations::default();
+        for (version, text, is_stored) in
+            [(2, "early", false), (1, "first", true), (1, "rival", false), (2, "a b", true)]
+        {
+            let StateChange::CallIn { groups, memories } = StateChange::replace_versioned("x", version, text) else {
+                panic!("another change")
+            };
+            assert_eq!(invalidations.add(groups, memories).is_ok(), is_stored, "{text}");
+        }
+        assert_eq!([invalidations.versioned("x"), invalidations.versioned("y")], [(2, "a b"), (0, "")]);
+    }
 
     #[test]
     fn invalidations_are_counted_and_checkpoints_are_stored() {

@@ -80,6 +80,10 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
         assert_eq!(client.command(&format!("RPUSH jobs:{queue} a b")), Reply::Integer(2));
     }
     assert_eq!(client.command("SET session x EX 1000"), Reply::ok());
+    for name in ["one", "two"] {
+        let source = format!("#!lua name={name}\\nredis.register_function('{name}', function() return 1 end)");
+        assert_eq!(client.command(&format!("FUNCTION LOAD \"{source}\"")), Reply::bulk(name));
+    }
     assert_eq!(cluster.nodes[2].connect().command("CONFIG SET maxmemory 1gb maxmemory-policy noeviction"), Reply::ok());
     let refused = cluster.command(2, &["recover", "--yes"]).expect_err("the cluster works");
     assert!(refused.contains("nothing to recover"), "{refused}");
@@ -105,6 +109,7 @@ fn recover_keeps_the_keys_and_pending_writes_of_all_slots() {
         assert_eq!(client.command(&format!("LLEN jobs:{queue}")), Reply::Integer(2));
     }
     assert!(matches!(client.command("TTL session"), Reply::Integer(1..=1000)));
+    assert_eq!(client.command("FCALL two 0"), Reply::Integer(1));
     database.start_again();
     database.await_sql("SELECT count(*) FROM notes WHERE body = 'pending'", &NOTES.to_string());
     cluster.await_feed("wal");

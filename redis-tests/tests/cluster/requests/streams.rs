@@ -90,3 +90,18 @@ fn entry_reaches_every_reader_and_one_consumer_of_each_group_also_after_a_move()
         assert_eq!(replies(consumers), (2..6).map(entry).collect());
     }
 }
+
+#[test]
+fn replica_does_not_redirect_a_blocking_read_after_readonly() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    cluster.nodes[0].connect().command("XADD jobs 1 job old");
+    for replica in cluster.others(cluster.owner_of("jobs")) {
+        let mut client = Connection::open(cluster.nodes[replica].direct()).expect("a connection");
+        assert_eq!(client.command("READONLY"), Reply::ok());
+        let plain = client.command("XREAD STREAMS jobs 0");
+        if !plain.to_string().contains("MOVED") {
+            return assert!(client.command("XREAD BLOCK 10 STREAMS jobs $").is_nil());
+        }
+    }
+    panic!("no replica serves reads");
+}

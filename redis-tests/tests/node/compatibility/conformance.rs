@@ -54,6 +54,7 @@ case_files!(
     protocol,
     pubsub,
     scan,
+    scripts,
     server,
     sets,
     sort,

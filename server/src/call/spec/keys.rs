@@ -94,7 +94,13 @@ impl KeySpec {
         Some((first, if last >= 0 { first + last } else { last }, i64::from(step)))
     }
 
-    pub(super) fn collect(&self, args: Args<'_>, positions: &mut Positions) -> Result<(), InvalidKeyCount> {
+    /// Adds the positions of the keys. A number of keys must be at least `least`.
+    pub(super) fn collect(
+        &self,
+        args: Args<'_>,
+        least: usize,
+        positions: &mut Positions,
+    ) -> Result<(), InvalidKeyCount> {
         let Some(begin) = self.begin.resolve(args) else {
             return Ok(());
         };
@@ -117,7 +123,7 @@ impl KeySpec {
                     .get(begin + usize::from(at))
                     .and_then(forebay_store::parse_integer)
                     .and_then(|count| usize::try_from(count).ok())
-                    .filter(|&count| count > 0)
+                    .filter(|&count| count >= least)
                     .ok_or(InvalidKeyCount)?;
                 let first = begin + usize::from(first);
                 let available = args.len().saturating_sub(first).div_ceil(usize::from(step));

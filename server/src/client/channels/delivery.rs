@@ -10,7 +10,7 @@ use tracing::warn;
 use super::wire::Publication;
 use super::{Audience, ChannelKind, Channels, Reach, Registry};
 use crate::client::clients::Client;
-use crate::events::{Classes, KeyEvent, RunEvents};
+use crate::events::{Classes, HeldMessage, KeyEvent, RunEvents};
 use crate::glob;
 
 /// The result of [`Channels::publish`].
@@ -65,12 +65,21 @@ impl Channels {
         }
     }
 
-    /// Publishes the events of a run.
+    /// Publishes the events and messages of a run. True if another process gets one of the messages.
     #[cold]
-    pub fn notify_all(&self, events: &RunEvents) {
-        for KeyEvent { class, name, db, key } in &events.0 {
+    pub fn notify_all(&self, events: &RunEvents) -> bool {
+        for KeyEvent { class, name, db, key } in &events.of_keys {
             self.notify(*class, name, *db, key);
         }
+        let publish = |HeldMessage { is_sharded, channel, payload }: &HeldMessage| {
+            self.publish(if *is_sharded { ChannelKind::Sharded } else { ChannelKind::Plain }, channel, payload)
+        };
+        events.messages.iter().map(publish).filter(|published| published.is_forwarded).count() > 0
+    }
+
+    /// The number of subscriptions in the cluster that match a channel.
+    pub fn receivers(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        self.registry.read().audiences_of(kind, channel).map(|(_, audience)| audience.count(Reach::Cluster)).sum()
     }
 
     /// Sends an encoded status line to the clients that have called `MONITOR`.

@@ -11,13 +11,13 @@ const ALL_SHARDS_SUCCEED: &[&str] = &["request_policy:all_shards", "response_pol
 const NO_SWAP: &str = "ERR SWAPDB is not allowed in cluster mode";
 
 pub(crate) const TABLE: &[Spec] = &[
-    Spec::new("dbsize", 1, Flags::READONLY.union(Flags::FAST), Categories::KEYSPACE)
+    Spec::new("dbsize", 1, Flags::READONLY.union(Flags::BORROWS_LOCKS).union(Flags::FAST), Categories::KEYSPACE)
         .on_node(dbsize)
         .everywhere(Merge::Sum)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .differs("Counts only keys in the cache.")
         .docs("server", "1.0.0", "O(1)", "Returns the number of keys in the database.", ""),
-    Spec::new("flushall", -1, Flags::WRITE, DANGEROUS)
+    Spec::new("flushall", -1, Flags::WRITE.union(Flags::BORROWS_LOCKS), DANGEROUS)
         .on_node(flushall)
         .everywhere(Merge::AllOk)
         .tips(ALL_SHARDS_SUCCEED)
@@ -29,7 +29,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "Removes all keys of all databases.",
             "[ASYNC | SYNC]",
         ),
-    Spec::new("flushdb", -1, Flags::WRITE, DANGEROUS)
+    Spec::new("flushdb", -1, Flags::WRITE.union(Flags::BORROWS_LOCKS), DANGEROUS)
         .on_node(flushdb)
         .everywhere(Merge::AllOk)
         .tips(ALL_SHARDS_SUCCEED)
@@ -41,7 +41,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "Removes all keys of the database.",
             "[ASYNC | SYNC]",
         ),
-    Spec::new("randomkey", 1, Flags::READONLY, Categories::KEYSPACE)
+    Spec::new("randomkey", 1, Flags::READONLY.union(Flags::BORROWS_LOCKS), Categories::KEYSPACE)
         .on_node(randomkey)
         .everywhere(Merge::Any)
         .tips(&["request_policy:all_shards", "nondeterministic_output"])

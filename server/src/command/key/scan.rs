@@ -33,19 +33,24 @@ pub(crate) const TABLE: &[Spec] = &[
         "Lists keys of the node's own slots, as its part of a scan of the whole cluster.",
         "slot position life share [MATCH pattern] [COUNT count] [TYPE type]",
     ),
-    Spec::new("keys", 2, Flags::READONLY, Categories::KEYSPACE.union(Categories::DANGEROUS))
-        .on_node(keys)
-        .everywhere(Merge::Append)
-        .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
-        .differs("Lists only keys in the cache.")
-        .docs(
-            "generic",
-            "1.0.0",
-            "O(N), N being the number of keys in the database",
-            "Lists the keys of the database that match a pattern.",
-            "pattern",
-        ),
-    Spec::new("scan", -2, Flags::READONLY, Categories::KEYSPACE)
+    Spec::new(
+        "keys",
+        2,
+        Flags::READONLY.union(Flags::BORROWS_LOCKS),
+        Categories::KEYSPACE.union(Categories::DANGEROUS),
+    )
+    .on_node(keys)
+    .everywhere(Merge::Append)
+    .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+    .differs("Lists only keys in the cache.")
+    .docs(
+        "generic",
+        "1.0.0",
+        "O(N), N being the number of keys in the database",
+        "Lists the keys of the database that match a pattern.",
+        "pattern",
+    ),
+    Spec::new("scan", -2, Flags::READONLY.union(Flags::BORROWS_LOCKS), Categories::KEYSPACE)
         .on_node(scan)
         .everywhere(Merge::Scan)
         .tips(&["nondeterministic_output", "request_policy:special"])

@@ -98,7 +98,7 @@ struct Options<'c> {
 }
 
 impl<'c> Options<'c> {
-    fn parse(call: &Call<'c>, may_store: bool) -> Result<Options<'c>, CommandError> {
+    fn parse(call: &Call<'c>, keyspace: &Keyspace<'_>, may_store: bool) -> Result<Options<'c>, CommandError> {
         let mut options = Options {
             is_descending: false,
             is_alphabetic: false,
@@ -108,8 +108,7 @@ impl<'c> Options<'c> {
             get: Vec::new(),
             stores: false,
         };
-        let topology = call.node.topology.load();
-        let denied = |option: &str| match topology.is_alone() || topology.is_together() {
+        let denied = |option: &str| match keyspace.holds_all() {
             true => Ok(()),
             false => Err(CommandError::from(format!("ERR {option} option of SORT denied in cluster mode."))),
         };
@@ -142,7 +141,7 @@ impl<'c> Options<'c> {
 }
 
 fn sort(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let options = Options::parse(call, true)?;
+    let options = Options::parse(call, keyspace, true)?;
     let results = sorted(call, keyspace, &options)?;
     if !options.stores {
         write(call, &results);
@@ -158,7 +157,7 @@ fn sort(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 }
 
 fn sort_ro(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let options = Options::parse(call, false)?;
+    let options = Options::parse(call, keyspace, false)?;
     let results = sorted(call, keyspace, &options)?;
     write(call, &results);
     Ok(())
@@ -182,13 +181,14 @@ fn sorted(
     options: &Options<'_>,
 ) -> Result<Vec<Option<Vec<u8>>>, CommandError> {
     let (mut elements, is_set) = elements(call, keyspace)?;
-    if options.keeps_order && is_set && options.stores {
-        // The order of a set's members can differ between runs, but the stored list must not.
+    let is_fixed = options.stores || call.session.is_in_script;
+    if options.keeps_order && is_set && is_fixed {
+        // The order of a set's members can differ between runs, but a stored list and a script's result must not.
         elements.sort();
     }
     if !options.keeps_order {
         elements = sort_elements(call, keyspace, elements, options)?;
-    } else if options.is_descending && (!is_set || options.stores) {
+    } else if options.is_descending && (!is_set || is_fixed) {
         elements.reverse();
     }
     let skipped = usize::try_from(options.limit.0).unwrap_or(0);

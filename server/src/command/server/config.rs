@@ -17,6 +17,7 @@ use crate::command::table::help;
 use crate::error::CommandError;
 use crate::events::Classes;
 use crate::glob;
+use crate::member::level::MESSAGING;
 use crate::node::Node;
 use kind::Value;
 use parameter::{Access, Effect, Parameter};
@@ -117,7 +118,8 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let events = changes.iter().find(|(parameter, _)| matches!(parameter.effect, Effect::EventClasses));
     if let Some(classes) = events.and_then(|(_, letters)| Classes::parse(&letters.to_string())) {
         // Earlier releases accept the empty value, so it must not finish an upgrade.
-        if call.node.cluster.is_some() && !(classes | call.node.channels.classes()).is_empty() {
+        let is_new = !(classes | call.node.channels.classes()).is_empty();
+        if call.node.cluster.as_ref().is_some_and(|cluster| is_new || cluster.state().borrow().level() >= MESSAGING) {
             return Ok(Flow::ShareClasses(classes));
         }
         call.node.channels.set_classes(classes);

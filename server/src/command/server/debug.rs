@@ -77,7 +77,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     takes("replybuffer", 4, 4, reply_buffer),
     takes("sdslen", 3, 3, inspect::string_lengths),
     takes("set-active-expire", 3, 3, |call| set_switch(call, |settings| &settings.active_expire, false)),
-    takes("set-disable-deny-scripts", 3, 3, nothing_to_do),
+    takes("set-disable-deny-scripts", 3, 3, |call| set_switch(call, |settings| &settings.scripts_may_debug, false)),
     takes("set-skip-checksum-validation", 3, 3, nothing_to_do),
     takes("sleep", 3, 3, sleep),
 ];
@@ -122,7 +122,7 @@ fn explain(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             ),
             ("SDSLEN <key>", "Return the lengths of the key and its string, and their memory usage."),
             ("SET-ACTIVE-EXPIRE <0|1>", "Set whether expired keys are removed before a client reads them."),
-            ("SET-DISABLE-DENY-SCRIPTS <0|1>", "No effect: there are no scripts."),
+            ("SET-DISABLE-DENY-SCRIPTS <0|1>", "Set whether scripts may call DEBUG."),
             ("SET-SKIP-CHECKSUM-VALIDATION <0|1>", "No effect: there are no dumps to check."),
             ("SLEEP <seconds>", "Suspend this connection. Fractions are allowed."),
         ],

@@ -18,11 +18,12 @@ use crate::client::session::Session;
 use crate::error::CommandError;
 use crate::node::Node;
 
-pub(crate) const TABLE: &[Spec] = &[Spec::new("info", -1, Flags::LOADING.union(Flags::STALE), Categories::DANGEROUS)
-    .on_node(info)
-    .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-    .differs("Has the additional section `forebay`. Fields of features that Forebay does not have are 0.")
-    .docs("server", "1.0.0", "O(1)", "Returns facts and statistics about the server.", "[section [section ...]]")];
+pub(crate) const TABLE: &[Spec] =
+    &[Spec::new("info", -1, Flags::BORROWS_LOCKS.union(Flags::LOADING).union(Flags::STALE), Categories::DANGEROUS)
+        .on_node(info)
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .differs("Has the additional section `forebay`. Fields of features that Forebay does not have are 0.")
+        .docs("server", "1.0.0", "O(1)", "Returns facts and statistics about the server.", "[section [section ...]]")];
 
 /// A section of the reply.
 struct Section {

@@ -13,7 +13,7 @@ use crate::error::CommandError;
 use crate::glob;
 use describe::describe;
 
-const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
+const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::IN_SCRIPTS);
 const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 
 pub(crate) const TABLE: &[Spec] = &[Spec::new("command", -1, ANY_TIME, Categories::CONNECTION)

@@ -1,5 +1,6 @@
 //! MONITOR: shows the commands of this process' clients.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display, Write};
 
 use forebay_resp::Args;
@@ -35,13 +36,20 @@ pub(crate) fn show(node: &Node, session: &Session, command: &Command, args: Args
     }
 }
 
+/// Shows a request that runs a script. It comes before the script's commands.
+pub(crate) fn show_script(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
+    if node.channels.has_monitors() {
+        send(node, session, command, args);
+    }
+}
+
 #[cold]
 fn send(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    let (now, secrets) = (node.clock.unix(), (command.spec.secrets)(args));
+    let (now, secrets) = (node.clock.unix(), BTreeSet::from_iter((command.spec.secrets)(args)));
     let shown = (0..).zip(args.iter()).map(|(at, arg)| Quoted(if secrets.contains(&at) { b"(redacted)" } else { arg }));
     let shown = shown.map(|arg| arg.to_string()).collect::<Vec<_>>().join(" ");
-    let line =
-        format!("+{}.{:06} [{} {}] {shown}\r\n", now.as_secs(), now.subsec_micros(), session.db, session.client.peer);
+    let from = if session.is_in_script { "lua".to_owned() } else { session.client.peer.to_string() };
+    let line = format!("+{}.{:06} [{} {from}] {shown}\r\n", now.as_secs(), now.subsec_micros(), session.db);
     node.channels.send_to_monitors(&line.into());
 }
 

@@ -8,7 +8,7 @@ use crate::error::CommandError;
 
 /// The row of the command table for the subcommand HELP.
 pub(crate) const fn row(categories: Categories, group: &'static str, since: &'static str) -> Spec {
-    Spec::new("help", 2, Flags::LOADING.union(Flags::STALE), categories).on_node(help).docs(
+    Spec::new("help", 2, Flags::LOADING.union(Flags::STALE).union(Flags::IN_SCRIPTS), categories).on_node(help).docs(
         group,
         since,
         "O(1)",

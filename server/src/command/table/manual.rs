@@ -16,7 +16,7 @@ Any Redis client can call these commands. They behave like those of Redis 7.2, e
 column. `COMMAND DOCS` returns the same descriptions to clients. Commands with subcommands also have `HELP`, as in
 `CLIENT HELP`.
 
-There are no commands yet for scripts and ACL users.
+There are no commands yet for HyperLogLog, geo, snapshots and ACL users.
 
 **Syntax.** Words in capitals are typed as they are, and other words stand for values. `[…]` is optional, `|` separates
 alternatives, `<…>` encloses them, and `...` repeats the part before it.
@@ -77,7 +77,7 @@ const SECTIONS: &[Section] = &[
         introduction: "Cluster-aware clients use these commands to find the owner of each key.",
         group: Some("cluster"),
     },
-    Section { title: "Functions", introduction: "", group: Some("scripting") },
+    Section { title: "Scripting", introduction: "See [scripts and functions](scripts.md).", group: Some("scripting") },
 ];
 
 /// A row of a table.

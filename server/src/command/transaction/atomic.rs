@@ -9,14 +9,16 @@ use forebay_store::{Key, Keyspace, ReadOptions, parse_integer};
 use super::packed::WATCHED;
 use crate::call::Call;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::command::statistics;
 use crate::command::table::Table;
+use crate::command::{scripting, statistics};
 use crate::error::CommandError;
 use crate::guards::Guard;
-use crate::member::level::COLLECTIONS;
+use crate::member::level::{COLLECTIONS, MESSAGING};
+use crate::upkeep::room;
 
 const READ: Flags = Flags::READONLY.union(Flags::INTERNAL);
 const WRITE: Flags = Flags::WRITE.union(Flags::INTERNAL).union(Flags::READS).union(Flags::ONCE);
+const SCRIPTS: Flags = WRITE.union(Flags::OTHER_KEYS).union(Flags::NO_MANDATORY_KEYS);
 const NESTED: Flags = Flags::WRITE
     .union(Flags::DENYOOM)
     .union(Flags::OTHER_KEYS)
@@ -34,6 +36,9 @@ pub(crate) const TABLE: &[Spec] = &[
     row("forebay.exec_shrink", WRITE, "Runs the commands of a transaction that needs no further memory."),
     row("forebay.exec_ro", READ, "Runs the commands of a transaction that only reads.")
         .tips(&["nondeterministic_output"]),
+    row("forebay.exec_scripts", SCRIPTS, "Runs the commands of a transaction that has scripts.")
+        .level(MESSAGING)
+        .on_keys(exec_scripts),
     Spec::new("forebay.run", -4, Flags::WRITE.union(Flags::INTERNAL), Categories::empty())
         .keys(&[KeySpec::one(WRITE_USE)])
         .on_keys(run)
@@ -103,7 +108,7 @@ fn commands(mut args: Args<'_>) -> impl Iterator<Item = Args<'_>> {
 /// Runs the commands of a transaction, if no watched key has changed. The reply has the reply of
 /// each command. It is null if a watched key has changed.
 fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let after_keys = 2 + call.number_of_keys(1)?;
+    let after_keys = after_keys(call)?;
     for watched in call.args.get(after_keys + 1).ok_or(CommandError::Syntax)?.chunks_exact(WATCHED) {
         let number = |at: usize| u64::from_le_bytes(watched[at..at + 8].try_into().expect("eight bytes"));
         let key = call.keys.get(number(0) as usize).ok_or(CommandError::Syntax)?;
@@ -121,6 +126,9 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         let command = Table::get().resolve(args).map_err(|unresolved| unresolved.error);
         let counted = command.as_ref().ok().copied().filter(|command| is_counted && !command.is_internal());
         let result = command.and_then(|command| call.run_nested(keyspace, command, args));
+        if let Err(CommandError::Restart) = result {
+            return result;
+        }
         if let Err(error) = &result {
             statistics::answer_error(call.node, error, call.reply);
         }
@@ -129,6 +137,22 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
         }
     }
     Ok(())
+}
+
+/// Checks what can fail before the first command, because the transaction cannot start again later.
+fn exec_scripts(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
+    let queued = call.args.skip(after_keys(call)? + 2);
+    let resolved = || commands(queued).filter_map(|args| Some((Table::get().resolve(args).ok()?, args)));
+    if room::is_full(call.node) && resolved().any(|(command, _)| command.spec.flags.contains(Flags::DENYOOM)) {
+        return Err(CommandError::OutOfMemory);
+    }
+    scripting::require_scripts(call, resolved())?;
+    exec(call, keyspace)
+}
+
+/// The index of the argument behind the keys.
+fn after_keys(call: &Call<'_>) -> Result<usize, CommandError> {
+    Ok(2 + call.count_from(1, call.command.spec.least_keys() as i64, "ERR numkeys should be greater than 0")?)
 }
 
 fn run(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

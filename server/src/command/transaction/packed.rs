@@ -51,14 +51,20 @@ impl<'t> QueuedCommand<'t> {
     pub(crate) fn uses_keys(&self) -> bool {
         let Command { spec, has_one_key, .. } = self.command;
         let has_keys = || *has_one_key || spec.key_positions(self.args()).is_ok_and(|keys| !keys.is_empty());
-        matches!(spec.run, Run::Keys(_)) && has_keys()
+        matches!(spec.run, Run::Keys(_)) && (has_keys() || self.is_script())
+    }
+
+    /// True if the command runs a script, which may use keys without declaring any.
+    pub(crate) fn is_script(&self) -> bool {
+        self.command.spec.code.is_some()
     }
 
     /// True if the command uses keys that it does not declare, so it cannot run together with
     /// others.
     pub(crate) fn is_about_all_keys(&self) -> bool {
         let spec = self.command.spec;
-        spec.everywhere.is_some() || spec.flags.intersects(Flags::SPLITS_TRANSACTION.union(Flags::OTHER_KEYS))
+        let splits = spec.flags.intersects(Flags::SPLITS_TRANSACTION.union(Flags::OTHER_KEYS));
+        spec.everywhere.is_some() || splits && !self.is_script()
     }
 }
 
@@ -82,8 +88,9 @@ impl<'t> PackedTransaction<'t> {
             PackedTransaction { commands, keys, uses, places: None, versions: Vec::new(), digits: itoa::Buffer::new() };
         for queued in commands {
             let (spec, args) = (queued.command.spec, queued.args());
-            let mut add =
-                |(at, uses): (usize, KeyUse)| _ = packed.add_key(queued.counted[1 + at], !uses.contains(KeyUse::RO));
+            // A script checks its own writes.
+            let is_written = |uses: KeyUse| !uses.contains(KeyUse::RO) && !queued.is_script();
+            let mut add = |(at, uses): (usize, KeyUse)| _ = packed.add_key(queued.counted[1 + at], is_written(uses));
             match queued.command.has_one_key {
                 true => add((1, spec.use_of(&spec.keys[0], args, 1))),
                 // If the number of keys is invalid, the command returns the error itself.
@@ -102,10 +109,11 @@ impl<'t> PackedTransaction<'t> {
         &self.keys
     }
 
-    /// The request. The transaction must have keys.
+    /// The request. The transaction must have keys or scripts.
     pub(crate) fn args(&mut self) -> Vec<&[u8]> {
         let needs_memory = self.commands.iter().any(|queued| queued.command.spec.flags.contains(Flags::DENYOOM));
         let name: &[u8] = match (self.uses.contains(&b'w'), needs_memory) {
+            _ if self.commands.iter().any(QueuedCommand::is_script) => b"forebay.exec_scripts",
             (false, _) => b"forebay.exec_ro",
             (true, false) => b"forebay.exec_shrink",
             (true, true) => b"forebay.exec",

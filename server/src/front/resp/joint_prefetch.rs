@@ -40,6 +40,11 @@ pub(super) fn allow_pause(poll: impl FnOnce()) -> bool {
     STATE.replace(State::Closed) == State::Paused
 }
 
+/// Lets no further connection pause in the present call of [`allow_pause`].
+pub(super) fn forbid_pause() {
+    STATE.set(State::Closed);
+}
+
 /// True if the running connection may call [`pause`].
 #[inline]
 pub(super) fn may_pause() -> bool {

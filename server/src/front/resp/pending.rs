@@ -19,6 +19,7 @@ use super::send::{poll_write_reply, until_killed};
 use super::socket::ClientSocket;
 use crate::client::clients::{Client, Unblocked};
 use crate::engine::Engine;
+use crate::system::stall;
 
 /// The client, the engine, and the client's socket.
 pub(super) struct Pending<'p, S> {
@@ -38,6 +39,10 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
         messages.set_protocol(protocol);
         let mut request = pin!(request);
         let done = std::future::poll_fn(|context| {
+            if stall::is_nested() {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             if stream.has_ended() {
                 client.unblock(Unblocked::AsTimeout);
             }

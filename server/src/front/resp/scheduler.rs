@@ -13,8 +13,10 @@
 //! There are no timers here. The tasks use the timers of the tokio runtime that the thread has
 //! entered.
 
+mod nested;
+
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -30,6 +32,7 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use forebay_cluster::peer::{arrivals, inline};
+use mio::event::Event;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Registry, Token};
@@ -39,6 +42,7 @@ use slab::{Slab, VacantEntry};
 use super::joint_prefetch;
 use super::shared_socket::{SharedReadiness, SharedSocket};
 use super::socket::{Readiness, Socket};
+use nested::NestedRounds;
 
 /// The most events that one round takes from the system. The next round takes the others.
 const EVENTS: usize = 256;
@@ -75,6 +79,10 @@ pub(super) struct Spawner {
 pub(super) struct Tasks {
     registry: Registry,
     by_key: RefCell<Table>,
+    /// Events that a nested round has taken for the task beneath it.
+    postponed: RefCell<Vec<Event>>,
+    /// True if the present round has had a nested one.
+    has_nested: Cell<bool>,
 }
 
 /// The tasks by their keys. The table grows by blocks. If it were one piece, it would be moved when
@@ -143,12 +151,19 @@ impl Scheduler {
     /// # Errors
     /// If the system cannot report events.
     pub(super) fn run<F: Future<Output = ()>>(
-        mut self,
+        self,
         main: impl FnOnce(Spawner) -> F,
         end_round: impl Fn(),
     ) -> io::Result<()> {
-        let tasks = Rc::new(Tasks { registry: self.poll.registry().try_clone()?, by_key: RefCell::default() });
+        let tasks = Rc::new(Tasks {
+            registry: self.poll.registry().try_clone()?,
+            by_key: RefCell::default(),
+            postponed: RefCell::default(),
+            has_nested: Cell::new(false),
+        });
         let _watching = inline::watch_sockets(self.poll.registry().try_clone()?);
+        let poll = Rc::new(RefCell::new(self.poll));
+        let _nested = NestedRounds::allow(Rc::clone(&poll), Rc::clone(&tasks), Arc::clone(&self.woken));
         let _all = DropAllTasks(Rc::clone(&tasks));
         let mut main = pin!(main(Spawner { tasks: Rc::clone(&tasks), woken: Arc::clone(&self.woken) }));
         let waker = TaskWaker::waker(MAIN, &self.woken);
@@ -175,8 +190,11 @@ impl Scheduler {
             false
         };
         loop {
+            if tasks.has_nested.take() {
+                tasks.wake_for(&tasks.postponed.take());
+            }
             let timeout = if self.woken.sleep_unless_any() { None } else { Some(Duration::ZERO) };
-            match self.poll.poll(&mut events, timeout) {
+            match poll.borrow_mut().poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
                 outcome => outcome?,
             }
@@ -314,8 +332,8 @@ impl Table {
 impl Tasks {
     /// Updates the sockets of the events. `ready` gets the task of each socket that is not shared,
     /// and must poll it or put it back.
-    fn handle(&self, events: &Events, mut ready: impl FnMut(usize, Task)) {
-        for event in events.iter().filter(|event| event.token() != Token(MAIN)) {
+    fn handle<'e>(&self, events: impl IntoIterator<Item = &'e Event>, mut ready: impl FnMut(usize, Task)) {
+        for event in events.into_iter().filter(|event| event.token() != Token(MAIN)) {
             let key = event.token().0;
             match self.take(key) {
                 Some(Entry::Task(task)) => {
@@ -329,6 +347,15 @@ impl Tasks {
                 None => inline::report(event),
             }
         }
+    }
+
+    /// Updates the sockets of the events, and wakes their tasks.
+    #[cold]
+    fn wake_for<'e>(&self, events: impl IntoIterator<Item = &'e Event>) {
+        self.handle(events, |key, task| {
+            task.waker.wake_by_ref();
+            self.put(key, Entry::Task(task));
+        });
     }
 
     /// Polls the tasks of the events, and lets them pause until several have read their requests

@@ -33,6 +33,11 @@ pub(super) struct SharedReadiness {
 }
 
 impl SharedReadiness {
+    /// Makes the next read and the next write ask the system. The caller wakes the tasks.
+    pub(super) fn assume_ready(&self) {
+        self.state.assume_ready();
+    }
+
     /// Updates the state with an event, and wakes the tasks that waited for it.
     pub(super) fn update(&self, event: &Event) {
         self.state.note(event);

@@ -61,6 +61,12 @@ impl Readiness {
         self.writable.set(self.writable.get() || event.is_writable() || event.is_write_closed() || ended);
     }
 
+    /// Makes the next read and the next write ask the system.
+    pub(super) fn assume_ready(&self) {
+        self.readable.set(true);
+        self.writable.set(true);
+    }
+
     /// Notes that a read returned less than it had room for, or nothing. If the peer has closed the
     /// connection, the socket stays readable, so that the next read finds the end of the stream.
     #[inline]

@@ -82,7 +82,8 @@ impl Workers {
             let worker =
                 Worker { engine: Arc::clone(engine), number, tls: tls.cloned(), bulk: Arc::new(Semaphore::new(1)) };
             let (scheduler, timers) = (Scheduler::new()?, timers.clone());
-            let thread = std::thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
+            let builder = std::thread::Builder::new().name(format!("worker-{number}"));
+            let thread = builder.stack_size(forebay_script::STACK_BYTES).spawn(move || {
                 let _timers = timers.enter();
                 gather_on_this_thread();
                 let engine = Arc::clone(&worker.engine);
@@ -141,8 +142,15 @@ impl Threads {
 async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawner) {
     let worker = Arc::new(worker);
     let _entered = enter(worker.number, Rc::new(WorkerAccess(spawner.clone())));
+    // A task of its own, so that connections are accepted while the background work waits for a script.
+    let (serving, served) = tokio::sync::oneshot::channel::<Infallible>();
+    let (accepting, own_spawner) = (Arc::clone(&worker), spawner.clone());
+    spawner.spawn_task(Box::pin(async move {
+        serve_all(arrivals, &accepting, &own_spawner).await;
+        drop(serving);
+    }));
     tokio::select! {
-        () = serve_all(arrivals, &worker, &spawner) => {}
+        _ = served => {}
         never = run_background_work(&worker) => match never {},
     }
 }

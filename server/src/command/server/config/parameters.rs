@@ -157,6 +157,8 @@ static WITH_EFFECT: &[Parameter] = &[
     ),
     Parameter::new("proto-max-bulk-len", size(1 << 20, LONG_SIZE), Effect::Size(|s| &s.proto_max_bulk_len)),
     Parameter::new("requirepass", TEXT, Effect::Custom { read: password, write: set_password }).access(Access::Secret),
+    Parameter::new("busy-reply-threshold", integer(0, LONG), Effect::Unsigned(|s| &s.busy_reply_threshold))
+        .alias("lua-time-limit"),
     Parameter::new("slowlog-log-slower-than", integer(-1, LONG), Effect::Integer(|s| &s.slowlog_log_slower_than)),
     Parameter::new(
         "slowlog-max-len",
@@ -255,7 +257,6 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     redis_only("bgsave_cpulist", TEXT, ""),
     no_effect("bind-source-addr", TEXT, ""),
     redis_only("bio_cpulist", TEXT, ""),
-    no_effect("busy-reply-threshold", integer(0, LONG), "5000").alias("lua-time-limit"),
     no_effect("cluster-allow-pubsubshard-when-down", SWITCH, "yes"),
     no_effect("cluster-allow-reads-when-down", SWITCH, "no"),
     no_effect("cluster-allow-replica-migration", SWITCH, "yes"),

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Human, Report, ratio};
+use crate::node::Node;
 use crate::system::memory;
 
 pub(super) fn memory(report: &mut Report<'_>) {
@@ -23,7 +24,7 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.field("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * ratio(dataset, used - startup)));
     report.fields([("allocator_allocated", used), ("allocator_active", used), ("allocator_resident", resident)]);
     report.bytes("total_system_memory", memory::of_machine());
-    scripts(report);
+    scripts(report, node);
     report.bytes("maxmemory", limit);
     report.field("maxmemory_policy", node.reported_policy().as_str());
     fragmentation(report, used, resident);
@@ -41,20 +42,21 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.field("lazyfreed_objects", node.reclaimer.reclaimed());
 }
 
-/// All 0, because there are no scripts.
-fn scripts(report: &mut Report<'_>) {
-    report.zeros(&["used_memory_lua", "used_memory_vm_eval"]);
-    report.field("used_memory_lua_human", Human(0));
-    report.zeros(&[
-        "used_memory_scripts_eval",
-        "number_of_cached_scripts",
-        "number_of_functions",
-        "number_of_libraries",
-    ]);
+/// Scripts and functions share their interpreters, which count as those of scripts.
+fn scripts(report: &mut Report<'_>, node: &Node) {
+    let (cache, libraries) = (node.scripts.cache.read(), node.scripts.libraries.load());
+    let [heaps, cached, functions] =
+        [forebay_script::allocated(), cache.bytes(), libraries.bytes()].map(|bytes| bytes as u64);
+    report.fields([("used_memory_lua", heaps), ("used_memory_vm_eval", heaps)]);
+    report.field("used_memory_lua_human", Human(heaps));
+    report.field("used_memory_scripts_eval", cached);
+    report.field("number_of_cached_scripts", cache.count());
+    report.field("number_of_functions", libraries.functions());
+    report.field("number_of_libraries", libraries.all.len());
     report.field("used_memory_vm_functions", 0);
-    report.bytes("used_memory_vm_total", 0);
-    report.field("used_memory_functions", 0);
-    report.bytes("used_memory_scripts", 0);
+    report.bytes("used_memory_vm_total", heaps);
+    report.field("used_memory_functions", functions);
+    report.bytes("used_memory_scripts", cached + functions);
 }
 
 fn fragmentation(report: &mut Report<'_>, used: u64, resident: u64) {

@@ -78,7 +78,10 @@ pub(super) fn describe(reply: &mut Reply, command: &Command) {
     reply.array(10);
     reply.bulk(command.full_name.as_bytes());
     reply.integer(i64::from(spec.arity));
-    statuses(reply, FLAGS.iter().filter(|(flag, _)| spec.flags.contains(*flag)).map(|(_, word)| (*word).to_owned()));
+    statuses(
+        reply,
+        FLAGS.iter().filter(|(flag, _)| spec.public_flags().contains(*flag)).map(|(_, word)| (*word).to_owned()),
+    );
     [first, last, step].into_iter().for_each(|number| reply.integer(number));
     let categories = spec.acl_categories();
     statuses(

@@ -1,0 +1,114 @@
+//! Scripts on one node: atomicity, limits and messages. `cases/scripts.cases` has the commands.
+
+use std::thread;
+
+use forebay_redis_tests::cluster::node::TIMEOUT;
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::{Forebay, ForebayOptions, Target};
+
+fn start(args: &[&str]) -> Forebay {
+    let args = args.iter().map(ToString::to_string).collect();
+    Forebay::start(ForebayOptions { args, ..ForebayOptions::default() }).expect("the node starts")
+}
+
+#[test]
+fn undeclared_keys_change_atomically_also_in_a_transaction() {
+    let node = start(&["--threads", "4"]);
+    let increment = "EVAL \"for i = 1, 9 do redis.call('set', i, (redis.call('get', i) or 0) + 1) end\" 0";
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let mut client = node.connect();
+                for _ in 0..200 {
+                    for command in [increment, "MULTI", "GET 1", increment, "GET 9"] {
+                        client.command(command);
+                    }
+                    let replies = client.command("EXEC");
+                    let [before, _, after] = replies.items().expect("replies") else { panic!("{replies}") };
+                    assert_eq!(before.words().parse::<u32>().map(|before| before + 1), after.words().parse());
+                }
+            });
+        }
+    });
+    assert_eq!(node.connect().command("MGET 1 5 9").to_string(), r#"["1600", "1600", "1600"]"#);
+}
+
+#[test]
+fn busy_node_answers_old_and_new_clients_under_load() {
+    let node = start(&["--threads", "3"]);
+    let mut operator = node.connect();
+    operator.command("CONFIG SET busy-reply-threshold 10");
+    let mut waiting = node.connect();
+    waiting.begin("BLPOP jobs 0");
+    for _ in 0..5 {
+        let mut writers: Vec<_> = (0..12).map(|_| node.connect()).collect();
+        let mut script = node.connect();
+        operator.command("DEL n");
+        for (number, writer) in writers.iter_mut().enumerate() {
+            if number == 4 {
+                script.begin("EVAL 'while true do pcall(function() while true do end end) end' 0");
+            }
+            writer.begin("INCR n");
+        }
+        assert!(eventually(TIMEOUT, || operator.command("PING").is_error("BUSY")));
+        assert!((0..6).all(|_| node.connect().command("GET k").is_error("BUSY")));
+        assert!(operator.command("FUNCTION KILL").is_error("BUSY"));
+        assert_eq!(operator.command("SCRIPT KILL"), Reply::ok());
+        assert!(script.next_reply().words().contains("killed by user"));
+        let written =
+            writers.iter_mut().map(|writer| writer.next_reply()).filter(|reply| !reply.is_error("BUSY")).count();
+        assert_eq!(operator.command("INCRBY n 0"), Reply::Integer(written as i64), "a refused write has run");
+    }
+    operator.command("EVAL \"redis.call('rpush', 'jobs', 'one')\" 0");
+    assert_eq!(waiting.next_reply().to_string(), r#"["jobs", "one"]"#);
+}
+
+#[test]
+fn greedy_scripts_get_an_error_and_evict_no_key() {
+    let node = start(&["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = node.connect();
+    client.command("SET kept 1");
+    for greedy in [
+        "local t = {} while true do t[#t + 1] = string.rep('x', 1000) .. #t end",
+        "local s = string.rep('x', 1e5) while true do redis.call('publish', 'news', s) end",
+        "local t = {} t[1], t[2] = t, t return t",
+        "redis.call('setrange', 'big', 5e6, 'x') local t = {} for i = 1, 7000 do t[i] = 'big' end redis.call('mget', unpack(t))",
+    ] {
+        let reply = client.command(&format!("EVAL \"{greedy}\" 0"));
+        assert!(reply.words().contains("not enough memory"), "{greedy}: {reply}");
+        assert_eq!(client.command("GET kept"), Reply::bulk("1"));
+    }
+    let reply =
+        client.command("EVAL \"local s = string.rep('x', 1e5) while true do redis.call('rpush', 'l', s) end\" 0");
+    assert!(reply.words().contains("Its writes so far are kept"), "{reply}");
+}
+
+#[test]
+fn scripts_cannot_call_disabled_or_internal_commands() {
+    let node = start(&["--disable-commands", "keys"]);
+    for (command, words) in [
+        ("'keys', '*'", "--disable-commands"),
+        ("'forebay.exec', 1, 'k', 'r', ''", "Unknown Redis command"),
+        ("'forebay.sync'", "not allowed from script"),
+        ("'swapdb', 0, 1", "not allowed from script"),
+    ] {
+        let reply = node.connect().command(&format!("EVAL \"return redis.call({command})\" 0"));
+        assert!(reply.words().contains(words), "{command}: {reply}");
+    }
+}
+
+#[test]
+fn commands_of_a_script_have_their_own_events() {
+    for target in [Target::Redis, Target::Forebay] {
+        let server = target.start();
+        let (mut client, mut subscriber) = (server.connect(), server.connect().subscribed("PSUBSCRIBE *"));
+        client.command("CONFIG SET notify-keyspace-events EA");
+        client.command(
+            "EVAL \"redis.call('set', 'a', 1) redis.call('del', 'a') redis.call('publish', 'the', 'end')\" 1 b",
+        );
+        for message in ["__keyevent@0__:set a", "__keyevent@0__:del a", "the end"] {
+            assert_eq!(subscriber.next_message(), message);
+        }
+    }
+}

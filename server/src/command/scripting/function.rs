@@ -1,0 +1,203 @@
+//! FUNCTION: libraries of functions, on which the cluster agrees.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use forebay_resp::{Args, Reply};
+use forebay_script::{Host, Library, Stop};
+
+use super::host;
+use super::script::{ALL_SHARDS, ONE_SHARD, hand_over, has_flush_options, kill, row};
+use crate::call::spec::{Categories, Flags, Spec};
+use crate::call::{Call, Flow};
+use crate::client::scripting::{LibraryEdit, ScriptKind, ScriptTask};
+use crate::command::table::help;
+use crate::error::CommandError;
+use crate::glob;
+use crate::member::level::MESSAGING;
+use crate::node::Node;
+use crate::scripting::{memory_limit, with_vm};
+
+/// The longest time that a library may take to register its functions, as in Redis.
+const LOAD_TIME: Duration = Duration::from_millis(500);
+
+const PER_FUNCTION: &str = "O(N), N being the number of functions";
+
+pub(crate) const TABLE: &[Spec] = &[Spec::new("function", -2, Flags::empty(), Categories::empty())
+    .subcommands(FUNCTION)
+    .docs("scripting", "7.0.0", "Depends on subcommand.", "Manages functions that run on the server.", "")];
+
+const FUNCTION: &[Spec] = &[
+    row("delete", 3, Flags::WRITE)
+        .on_node(|call| Ok(edit(call, LibraryEdit::Delete(call.text(2)))))
+        .tips(ALL_SHARDS)
+        .docs("scripting", "7.0.0", "O(1)", "Removes a library and its functions.", "library-name"),
+    row("flush", -2, Flags::WRITE).on_node(flush).tips(ALL_SHARDS).docs(
+        "scripting",
+        "7.0.0",
+        PER_FUNCTION,
+        "Removes all libraries.",
+        "[ASYNC | SYNC]",
+    ),
+    help::row(Categories::SCRIPTING, "scripting", "7.0.0"),
+    row("kill", 2, Flags::ALLOW_BUSY).on_node(|call| kill(call, ScriptKind::Function)).tips(ONE_SHARD).docs(
+        "scripting",
+        "7.0.0",
+        "O(1)",
+        "Ends a long function that has not written, on any node.",
+        "",
+    ),
+    row("list", -2, Flags::empty()).on_node(list).tips(&["nondeterministic_output_order"]).docs(
+        "scripting",
+        "7.0.0",
+        PER_FUNCTION,
+        "Lists the libraries and their functions.",
+        "[LIBRARYNAME library-name-pattern] [WITHCODE]",
+    ),
+    row("load", -3, Flags::WRITE.union(Flags::DENYOOM))
+        .level(MESSAGING)
+        .on_node(load)
+        .tips(ALL_SHARDS)
+        .differs("One call reaches all nodes. A cluster client that calls each node needs `REPLACE`.")
+        .docs("scripting", "7.0.0", "O(1)", "Adds a library, and returns its name.", "[REPLACE] function-code"),
+    row("stats", 2, Flags::ALLOW_BUSY)
+        .on_node(stats)
+        .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
+        .docs("scripting", "7.0.0", "O(1)", "Returns the node's running function, and the number of functions.", ""),
+];
+
+/// The host of a library that registers its functions.
+struct LoadingHost<'l> {
+    node: &'l Node,
+    deadline: Instant,
+}
+
+fn edit(call: &mut Call<'_>, edit: LibraryEdit) -> Flow {
+    if call.node.is_frontend() { Flow::AtMember } else { hand_over(call, ScriptTask::Edit(edit)) }
+}
+
+fn flush(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    if call.args.len() > 3 {
+        return Err(call.subcommand_syntax());
+    }
+    if !has_flush_options(call) {
+        return Err(CommandError::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
+    }
+    if call.node.has_level(MESSAGING) {
+        return Ok(edit(call, LibraryEdit::Flush));
+    }
+    // There are no functions yet, and an upgrade must not end by this command.
+    call.reply.ok();
+    Ok(Flow::Continue)
+}
+
+fn load(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let last = call.args.len() - 1;
+    if let Some(at) = (2..last).find(|at| !call.is(*at, "REPLACE")) {
+        return Err(format!("ERR Unknown option given: {}", call.text(at)).into());
+    }
+    let (mut host, memory) =
+        (LoadingHost { node: call.node, deadline: Instant::now() + LOAD_TIME }, memory_limit(call.node));
+    let library = Arc::new(with_vm(|vm| Library::load(call.arg(last), vm, &mut host, memory))?);
+    Ok(edit(call, LibraryEdit::Load { library, replaces: last > 2 }))
+}
+
+fn list(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    if call.node.is_frontend() {
+        return Ok(Flow::AtMember);
+    }
+    let (mut with_code, mut pattern, mut rest) = (false, None, call.args.iter().skip(2));
+    while let Some(option) = rest.next() {
+        if !with_code && option.eq_ignore_ascii_case(b"WITHCODE") {
+            with_code = true;
+        } else if pattern.is_none() && option.eq_ignore_ascii_case(b"LIBRARYNAME") {
+            pattern = Some(rest.next().ok_or(CommandError::text("ERR library name argument was not given"))?);
+        } else {
+            return Err(format!("ERR Unknown argument {}", String::from_utf8_lossy(option)).into());
+        }
+    }
+    let (libraries, pattern) = (call.node.scripts.libraries.load(), pattern.unwrap_or(b"*").to_ascii_lowercase());
+    let is_listed = |library: &&Arc<Library>| glob::matches(&pattern, library.name.to_ascii_lowercase().as_bytes());
+    call.reply.array(libraries.all.iter().filter(is_listed).count());
+    for library in libraries.all.iter().filter(is_listed) {
+        describe(call.reply, library, with_code);
+    }
+    Ok(Flow::Continue)
+}
+
+fn describe(reply: &mut Reply, library: &Library, with_code: bool) {
+    reply.map(3 + usize::from(with_code));
+    bulks(reply, ["library_name", &library.name, "engine", "LUA", "functions"]);
+    reply.array(library.functions.len());
+    for function in &library.functions {
+        reply.map(3);
+        bulks(reply, ["name", &function.name, "description"]);
+        match &function.description {
+            Some(description) => reply.bulk(description),
+            None => reply.null(),
+        }
+        reply.bulk(b"flags");
+        reply.set(function.flags.names().count());
+        for name in function.flags.names() {
+            reply.simple(name);
+        }
+    }
+    if with_code {
+        bulks(reply, [&b"library_code"[..], &library.source]);
+    }
+}
+
+fn stats(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    if call.node.is_frontend() {
+        return Ok(Flow::AtMember);
+    }
+    let (scripts, reply) = (&call.node.scripts, &mut *call.reply);
+    reply.map(2);
+    reply.bulk(b"running_script");
+    match scripts.long.first() {
+        None => reply.null(),
+        Some(script) if script.kind == ScriptKind::Script => return Err(scripts.long.refusal()),
+        Some(function) => {
+            reply.map(3);
+            bulks(reply, [&b"name"[..], &function.request[1], b"command"]);
+            reply.array(function.request.len());
+            bulks(reply, &function.request);
+            reply.bulk(b"duration_ms");
+            reply.integer(function.began.elapsed().as_millis() as i64);
+        }
+    }
+    let libraries = scripts.libraries.load();
+    reply.bulk(b"engines");
+    reply.map(1);
+    reply.bulk(b"LUA");
+    reply.map(2);
+    for (name, count) in [("libraries_count", libraries.all.len()), ("functions_count", libraries.functions())] {
+        reply.bulk(name.as_bytes());
+        reply.integer(count as i64);
+    }
+    Ok(Flow::Continue)
+}
+
+fn bulks(reply: &mut Reply, strings: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+    for string in strings {
+        reply.bulk(string.as_ref());
+    }
+}
+
+impl Host for LoadingHost<'_> {
+    fn call(&mut self, _: Args<'_>, _: &mut Reply) -> Result<(), Stop> {
+        Err(Stop("ERR a library cannot call commands while it is loaded".to_owned()))
+    }
+
+    fn may_call(&self, _: Args<'_>) -> Option<bool> {
+        Some(false)
+    }
+
+    fn tick(&mut self) -> Result<(), Stop> {
+        if Instant::now() < self.deadline { Ok(()) } else { Err(Stop("ERR FUNCTION LOAD timeout".to_owned())) }
+    }
+
+    fn log(&mut self, level: u8, message: &str) {
+        host::log(self.node, level, message);
+    }
+}
