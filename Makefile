@@ -13,7 +13,7 @@ help:
 	@echo
 	@echo "Compatibility:"
 	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
-	@echo "  make test-applications  run Python, Go and Java programs with default settings while nodes are killed"
+	@echo "  make test-applications  run job queues, locks and other frameworks in five languages while nodes are killed"
 	@echo "  make test-clients       run the client libraries of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
 	@echo "  make test-upgrade       upgrade and downgrade clusters of earlier releases under load (FROM=COMMIT for one)"
 	@echo "  make test-upstream      run Redis' own test suite (UNIT=type/string for one unit)"

@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime/debug"
 )
 
 func main() {
 	name, address, directory := os.Args[1], net.JoinHostPort(os.Args[2], os.Args[3]), os.Args[4]
 	applications := map[string]func(string, *rounds){
 		"go-redis":  runTransactions,
+		"asynq":     runAsynq,
+		"redsync":   runRedsync,
 		"rueidis":   func(address string, rounds *rounds) { runClientCache(name, newRueidis, address, rounds) },
 		"valkey-go": func(address string, rounds *rounds) { runClientCache(name, newValkey, address, rounds) },
 	}
@@ -33,4 +36,16 @@ func failOn(err error) {
 	if err != nil {
 		fail("%v", err)
 	}
+}
+
+// moduleVersion returns the version of a library that is linked into this binary.
+func moduleVersion(path string) string {
+	if build, exists := debug.ReadBuildInfo(); exists {
+		for _, module := range build.Deps {
+			if module.Path == path {
+				return module.Version
+			}
+		}
+	}
+	return "of an unknown version"
 }

@@ -60,7 +60,7 @@ func isFailureOfTheServer(err error) bool {
 	// DoCache returns these if it loses the connection.
 	isAborted := errors.Is(err, rueidis.ErrDoCacheAborted) || errors.Is(err, valkey.ErrDoCacheAborted)
 	return errors.Is(err, io.EOF) || errors.As(err, &network) || isAborted ||
-		slices.ContainsFunc([]string{"CLUSTERDOWN", "TRYAGAIN", "UNSURE"}, isReply)
+		slices.ContainsFunc([]string{"CLUSTERDOWN", "TRYAGAIN", "UNSURE", "NOREPLICAS"}, isReply)
 }
 
 // check compares the outcomes with the number of times that the server has carried out each step.

@@ -79,7 +79,8 @@ def is_failure_of_the_server(error: redis.RedisError) -> bool:
     """False for errors that no failure of a server explains, such as a wrong type."""
     without_reply = (redis.ConnectionError, redis.TimeoutError)
     of_a_cluster = (redis.exceptions.ClusterDownError, redis.exceptions.TryAgainError)
-    return isinstance(error, without_reply + of_a_cluster) or "UNSURE" in str(error)
+    codes = ("UNSURE", "NOREPLICAS")
+    return isinstance(error, without_reply + of_a_cluster) or any(code in str(error) for code in codes)
 
 
 class Steps:

@@ -56,6 +56,17 @@ applications!(
     valkey_go: super::go("valkey-go"),
     jedis: super::java("jedis"),
     lettuce: super::java("lettuce").with_lasting_connections(),
+    bullmq: super::node(10, "bullmq.mjs"),
+    socket_io: super::node(100, "socket_io.mjs"),
+    rate_limiter_flexible: super::node(100, "rate_limiter.mjs"),
+    redis_py_lock: super::python("locks.py"),
+    rq: super::python_queue("applications", "rq_jobs.py"),
+    celery: super::python_queue("celery", "celery_tasks.py"),
+    redisson: super::java_program(50, "RedissonObjects"),
+    spring_session: super::java_program(8, "SpringSessions"),
+    asynq: super::go("asynq").with_rounds(3),
+    redsync: super::go("redsync").with_rounds(100),
+    sidekiq: super::sidekiq(),
 );
 
 /// All keys have the same owner, and an acknowledged write survives its death.
@@ -167,6 +178,10 @@ fn arq() -> Application {
     Application::new(10, &installed("arq/bin/python"), [program("arq_jobs.py")])
 }
 
+fn python_queue(environment: &str, script: &str) -> Application {
+    Application::new(5, &installed(environment).join("bin/python"), [program(script)])
+}
+
 fn program(script: &str) -> String {
     script_path("applications/python").join(script).display().to_string()
 }
@@ -176,8 +191,24 @@ fn go(library: &str) -> Application {
 }
 
 fn java(library: &str) -> Application {
+    let mut application = java_program(1000, "Transactions");
+    application.command.arg(library);
+    application
+}
+
+fn java_program(rounds: u64, class: &str) -> Application {
     let classes = format!("{}:{}/*", installed("java/classes").display(), installed("java/libraries").display());
-    Application::new(1000, Path::new("java"), ["-cp", &classes, "applications.Transactions", library])
+    Application::new(rounds, Path::new("java"), ["-cp".to_owned(), classes, format!("applications.{class}")])
+}
+
+fn node(rounds: u64, script: &str) -> Application {
+    let mut application = Application::new(rounds, Path::new("node"), [script_path("applications/node").join(script)]);
+    application.command.env("NODE_CLIENTS", installed("applications-node"));
+    application
+}
+
+fn sidekiq() -> Application {
+    Application::new(50, Path::new("ruby"), [script_path("applications/ruby/sidekiq_jobs.rb")])
 }
 
 impl Application {
@@ -189,6 +220,11 @@ impl Application {
 
     fn with(mut self, argument: &str) -> Self {
         self.further.push(argument.to_owned());
+        self
+    }
+
+    fn with_rounds(mut self, rounds: u64) -> Self {
+        self.rounds = rounds;
         self
     }
 
