@@ -9,7 +9,7 @@ use mlua::{Function, Lua, Table};
 use crate::error::{self, ScriptError};
 use crate::libraries::cjson::JsonSettings;
 use crate::library::LibraryFunction;
-use crate::{Host, Stop};
+use crate::{LuaHost, Stop};
 
 /// The host gets a tick after this many calls, loop iterations or converted values. The host reads a
 /// clock then, which takes longer than most of these steps.
@@ -19,7 +19,7 @@ const STEPS_PER_TICK: u8 = 32;
 #[derive(Default)]
 pub(crate) struct Context {
     /// `None` between runs, and while the host is being called.
-    host: Cell<Option<NonNull<dyn Host>>>,
+    host: Cell<Option<NonNull<dyn LuaHost>>>,
     steps: Cell<u8>,
     /// Why the run must end.
     pub(crate) stop: RefCell<Option<Stop>>,
@@ -41,21 +41,22 @@ struct Loan<'c>(&'c Context);
 
 impl Context {
     /// Resets the state, and lets the libraries use `host` during `run`.
-    pub(crate) fn lend<T>(&self, host: &mut dyn Host, max_output: usize, run: impl FnOnce() -> T) -> T {
+    pub(crate) fn lend<T>(&self, host: &mut dyn LuaHost, max_output: usize, run: impl FnOnce() -> T) -> T {
         self.stop.take();
         self.failed_at.take();
         self.json.take();
         self.max_output.set(max_output);
         self.reply.borrow_mut().set_protocol(Protocol::Resp2);
         // SAFETY: this only erases the lifetime. The loan removes the pointer before the borrow ends.
-        let host = unsafe { std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host>>(NonNull::from(host)) };
+        let host =
+            unsafe { std::mem::transmute::<NonNull<dyn LuaHost + '_>, NonNull<dyn LuaHost>>(NonNull::from(host)) };
         self.host.set(Some(host));
         let _loan = Loan(self);
         run()
     }
 
     /// Calls the host, unless the run has been stopped.
-    pub(crate) fn with_host<T>(&self, call: impl FnOnce(&mut dyn Host) -> Result<T, Stop>) -> mlua::Result<T> {
+    pub(crate) fn with_host<T>(&self, call: impl FnOnce(&mut dyn LuaHost) -> Result<T, Stop>) -> mlua::Result<T> {
         // Without a host, a call has panicked, and the script has caught the panic.
         let Some(mut host) = self.host.take() else {
             let stop = self.stop.borrow_mut().get_or_insert_with(|| Stop("ERR internal error".to_owned())).clone();

@@ -1,7 +1,7 @@
 //! Runs Redis' Lua scripts and functions in a sandbox, on Luau.
 //!
 //! A [`Script`] or a [`Library`] is compiled once, and shared by all threads. Each thread has its own
-//! [`Vm`], which runs them for a [`Host`]. This crate knows no commands, clocks or locks.
+//! [`Vm`], which runs them for a [`LuaHost`]. This crate knows no commands, clocks or locks.
 //!
 //! **Invariant.** *A script cannot affect a later one, and cannot outlast a [`Stop`].*
 //!
@@ -37,7 +37,7 @@ pub const STACK_BYTES: usize = 16 << 20;
 pub const REDIS_VERSION: &str = "7.2.5";
 
 /// The server, as a running script sees it.
-pub trait Host {
+pub trait LuaHost {
     /// Runs a command, and writes its reply or its error.
     ///
     /// # Errors

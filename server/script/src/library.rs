@@ -4,7 +4,7 @@ use mlua::{Function, Lua, MultiValue, Table, Value};
 
 use crate::error::{ScriptError, refuse};
 use crate::script::{Bytecode, ScriptFlags, shebang};
-use crate::{Host, Vm};
+use crate::{LuaHost, Vm};
 
 const NAME_RULE: &str =
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
@@ -31,7 +31,7 @@ impl Library {
     ///
     /// # Errors
     /// When the source is invalid, fails, or registers no function.
-    pub fn load(source: &[u8], vm: &mut Vm, host: &mut dyn Host, memory: usize) -> Result<Library, ScriptError> {
+    pub fn load(source: &[u8], vm: &mut Vm, host: &mut dyn LuaHost, memory: usize) -> Result<Library, ScriptError> {
         let mut library = Library::compile(source, Vec::new())?;
         library.functions = vm.register(&library.code, host, memory)?;
         if library.functions.is_empty() {

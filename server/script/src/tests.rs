@@ -15,7 +15,7 @@ struct CountingHost {
     ticks_left: usize,
 }
 
-impl Host for CountingHost {
+impl LuaHost for CountingHost {
     fn call(&mut self, _: Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
         self.calls += 1;
         reply.ok();

@@ -16,7 +16,7 @@ use crate::error::ScriptError;
 use crate::library::{Library, LibraryFunction};
 use crate::replies::ReplyWriter;
 use crate::script::{Bytecode, Script};
-use crate::{Host, Stop};
+use crate::{LuaHost, Stop};
 use sandbox::Sandbox;
 
 /// An interpreter forgets all loaded scripts and libraries when it has this many, or this much bytecode.
@@ -84,7 +84,7 @@ impl Vm {
         &mut self,
         script: &Script,
         input: Input<'_>,
-        host: &mut dyn Host,
+        host: &mut dyn LuaHost,
         reply: &mut Reply,
     ) -> Result<(), ScriptError> {
         self.drop_leaks(input.memory)?;
@@ -106,7 +106,7 @@ impl Vm {
         &mut self,
         (library, index): (&Library, usize),
         input: Input<'_>,
-        host: &mut dyn Host,
+        host: &mut dyn LuaHost,
         reply: &mut Reply,
     ) -> Result<(), ScriptError> {
         self.drop_leaks(input.memory)?;
@@ -124,7 +124,7 @@ impl Vm {
     pub(crate) fn register(
         &mut self,
         code: &Bytecode,
-        host: &mut dyn Host,
+        host: &mut dyn LuaHost,
         memory: usize,
     ) -> Result<Vec<LibraryFunction>, ScriptError> {
         let registered = self.session(host, memory, |vm| {
@@ -145,7 +145,7 @@ impl Vm {
     /// Does `work` with the host and the memory limit in place. A stop overrides its result.
     fn session<T>(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn LuaHost,
         memory: usize,
         work: impl FnOnce(&mut Vm) -> Result<T, ScriptError>,
     ) -> Result<T, ScriptError> {

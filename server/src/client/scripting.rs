@@ -20,7 +20,7 @@ pub struct ScriptRequest {
 /// Work that involves other nodes, or must not happen under locks.
 pub enum ScriptTask {
     /// Compile or fetch these scripts, and run the request again.
-    Obtain(Vec<Wanted>),
+    Obtain(Vec<MissingScript>),
     /// Give the script to all nodes, and reply with its name (`SCRIPT LOAD`).
     Share(Arc<Script>),
     /// Reply which of these scripts some node has. `None` stands for an invalid name.
@@ -34,7 +34,7 @@ pub enum ScriptTask {
 }
 
 /// A script that this node's cache lacks.
-pub enum Wanted {
+pub enum MissingScript {
     Source(Vec<u8>),
     Named(Sha),
 }

@@ -7,14 +7,14 @@ pub(crate) mod script;
 use std::sync::Arc;
 
 use forebay_resp::{Args, Reply};
-use forebay_script::{Host, Input, Script, ScriptError, ScriptFlags, Sha, Vm};
+use forebay_script::{Input, LuaHost, Script, ScriptError, ScriptFlags, Sha, Vm};
 use forebay_store::{Keyspace, parse_integer};
 
 use super::server::monitor;
 use crate::call::Call;
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::client::scripting::{ScriptKind, ScriptTask, Wanted};
+use crate::client::scripting::{MissingScript, ScriptKind, ScriptTask};
 use crate::error::CommandError;
 use crate::member::level::MESSAGING;
 use crate::node::Node;
@@ -80,10 +80,10 @@ pub(super) fn require_scripts<'a>(
 ) -> Result<(), CommandError> {
     let lacks = |(command, args): (&Command, Args<'_>)| match command.spec.code? {
         code if code == Code::Function || cached(call.node, code, &args[1]).is_some() => None,
-        Code::Source => Some(Wanted::Source(args[1].to_vec())),
-        _ => Sha::parse(&args[1]).map(Wanted::Named),
+        Code::Source => Some(MissingScript::Source(args[1].to_vec())),
+        _ => Sha::parse(&args[1]).map(MissingScript::Named),
     };
-    let wanted: Vec<Wanted> = requests.into_iter().filter_map(lacks).collect();
+    let wanted: Vec<MissingScript> = requests.into_iter().filter_map(lacks).collect();
     if wanted.is_empty() || call.session.script.as_ref().is_some_and(|request| request.has_sought) {
         return Ok(());
     }
@@ -142,7 +142,7 @@ fn run(
     call: &mut Call<'_>,
     keyspace: &mut Keyspace<'_>,
     (kind, declared): (ScriptKind, Option<ScriptFlags>),
-    script: impl FnOnce(&mut Vm, &mut dyn Host, &mut Reply) -> Result<(), ScriptError>,
+    script: impl FnOnce(&mut Vm, &mut dyn LuaHost, &mut Reply) -> Result<(), ScriptError>,
 ) -> Result<(), CommandError> {
     let flags = admit(call, keyspace, declared)?;
     if call.session.is_counted() {

@@ -17,7 +17,7 @@ use super::everywhere::may_own;
 use super::forward::{self, ForwardOutcome, PackedRequests};
 use super::merge::number;
 use super::patience::Patience;
-use crate::client::scripting::{LibraryEdit, ScriptKind, ScriptTask, Wanted};
+use crate::client::scripting::{LibraryEdit, MissingScript, ScriptKind, ScriptTask};
 use crate::client::session::Session;
 use crate::error::CommandError;
 use crate::node::scripts::cache::ScriptOrigin;
@@ -74,10 +74,10 @@ impl Engine {
     }
 
     /// If this fails, the next run finds the same error, and reports it.
-    async fn obtain(&self, session: &Session, wanted: Wanted) {
+    async fn obtain(&self, session: &Session, wanted: MissingScript) {
         match wanted {
-            Wanted::Named(name) => drop(self.fetch(session, name).await),
-            Wanted::Source(source) => {
+            MissingScript::Named(name) => drop(self.fetch(session, name).await),
+            MissingScript::Source(source) => {
                 if let Ok(script) = Script::compile(&source) {
                     let _cached_here = self.share(session, &Arc::new(script), ScriptOrigin::Eval).await;
                 }

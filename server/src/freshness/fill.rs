@@ -212,7 +212,8 @@ pub(crate) fn unsettled(load_results: &[LoadResult]) -> CommandError {
         |result: &LoadResult| matches!(&result.outcome, LoadOutcome::Loaded { loaded, .. } if loaded.is_other_spelling);
     if load_results.iter().any(is_other_spelling) {
         CommandError::text(
-            "ERR this spelling of the key is not cached, so it can only be read: spell the key as its row does",
+            "ERR this spelling of the key is not cached, so it can only be read: spell the key as its row does, or \
+             mark a script as read-only",
         )
     } else {
         CommandError::Unsettled

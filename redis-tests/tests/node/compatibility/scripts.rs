@@ -53,6 +53,7 @@ fn busy_node_answers_old_and_new_clients_under_load() {
         }
         assert!(eventually(TIMEOUT, || operator.command("PING").is_error("BUSY")));
         assert!((0..6).all(|_| node.connect().command("GET k").is_error("BUSY")));
+        assert_eq!(node.http_status("/api?key=k"), Some(503));
         assert!(operator.command("FUNCTION KILL").is_error("BUSY"));
         assert_eq!(operator.command("SCRIPT KILL"), Reply::ok());
         assert!(script.next_reply().words().contains("killed by user"));

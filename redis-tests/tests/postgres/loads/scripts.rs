@@ -41,6 +41,10 @@ fn keys_are_loaded_before_the_first_write_and_never_after_it() {
         client.command(command);
     }
     assert_eq!(client.command("EXEC").to_string(), r#"["5", "product 3", :6]"#);
+
+    client.command("SELECT 1");
+    let refused = client.command("EVAL \"redis.call('select', 0) return redis.call('get', KEYS[1])\" 1 product:5");
+    assert!(refused.words().contains("call the script in database 0"), "{refused}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use forebay_resp::{Args, Reply};
-use forebay_script::{Host, Library, Stop};
+use forebay_script::{Library, LuaHost, Stop};
 
 use super::host;
 use super::script::{ALL_SHARDS, ONE_SHARD, hand_over, has_flush_options, kill, row};
@@ -184,7 +184,7 @@ fn bulks(reply: &mut Reply, strings: impl IntoIterator<Item = impl AsRef<[u8]>>)
     }
 }
 
-impl Host for LoadingHost<'_> {
+impl LuaHost for LoadingHost<'_> {
     fn call(&mut self, _: Args<'_>, _: &mut Reply) -> Result<(), Stop> {
         Err(Stop("ERR a library cannot call commands while it is loaded".to_owned()))
     }

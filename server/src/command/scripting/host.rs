@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use forebay_resp::{Args, Reply};
-use forebay_script::{Host, ScriptFlags, Stop};
+use forebay_script::{LuaHost, ScriptFlags, Stop};
 use forebay_store::{Key, Keyspace};
 use tracing::{debug, info, warn};
 
@@ -218,7 +218,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
     }
 }
 
-impl Host for ScriptHost<'_, '_> {
+impl LuaHost for ScriptHost<'_, '_> {
     fn call(&mut self, args: Args<'_>, reply: &mut Reply) -> Result<(), Stop> {
         let command = self.resolve(args);
         let flags = command.as_ref().map_or(Flags::empty(), |command| command.spec.flags);

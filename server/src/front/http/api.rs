@@ -223,7 +223,8 @@ fn unexpected(answer: ParsedReply) -> Response {
     };
     let status = match line.split(' ').next() {
         Some(
-            "ORIGINDOWN" | "ORIGINERR" | "CLUSTERDOWN" | "UNSURE" | "TRYAGAIN" | "OOM" | "NOREPLICAS" | "ORIGINBEHIND",
+            "ORIGINDOWN" | "ORIGINERR" | "CLUSTERDOWN" | "UNSURE" | "TRYAGAIN" | "OOM" | "NOREPLICAS" | "ORIGINBEHIND"
+            | "BUSY",
         ) => StatusCode::SERVICE_UNAVAILABLE,
         Some("WRONGTYPE") => StatusCode::CONFLICT,
         Some("ERR") if line.ends_with(DISABLED) => StatusCode::FORBIDDEN,

@@ -109,10 +109,14 @@ impl ScriptHost<'_, '_> {
 
     fn restart_with(&mut self, key: &Key<'_>) -> CommandError {
         let further = &mut self.session.script.get_or_insert_default().further_keys;
-        let reason = if self.keyspace.has_changed() {
+        let reason = if self.db != 0 {
+            let key = shown_key(key.bytes());
+            return format!(
+                "ERR the key {key} of a group cannot be loaded after SELECT: call the script in database 0"
+            )
+            .into();
+        } else if self.keyspace.has_changed() {
             "it cannot be loaded after a write".to_owned()
-        } else if self.db != 0 {
-            "it cannot be loaded after SELECT".to_owned()
         } else if further.len() == MAX_FURTHER_KEYS {
             format!("at most {MAX_FURTHER_KEYS} undeclared keys are loaded")
         } else {
