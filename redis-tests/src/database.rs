@@ -57,11 +57,9 @@ impl Database {
         self.runtime.block_on(self.postgres.catch_up(&standby.postgres));
     }
 
-    /// Resumes a standby's replay. The replay can cancel this very statement, so it is repeated.
+    /// Resumes a standby's replay.
     pub fn resume_replay(&self) {
-        if self.try_sql("SELECT pg_wal_replay_resume()").is_err() {
-            self.sql("SELECT pg_wal_replay_resume()");
-        }
+        self.sql("SELECT pg_wal_replay_resume()");
     }
 
     /// Starts a PgBouncer in front of this instance.

@@ -89,9 +89,13 @@ impl TestPostgres {
 
     /// Runs SQL and returns the rows as text, with columns separated by `|`.
     pub async fn sql(&self, database: &str, text: &str) -> String {
-        match self.try_sql(database, text).await {
-            Ok(rows) => rows,
-            Err(words) => panic!("{words}\nin: {text}"),
+        loop {
+            match self.try_sql(database, text).await {
+                Ok(rows) => return rows,
+                // The replay of a standby can cancel any statement.
+                Err(words) if words.contains("conflict with recovery") => {}
+                Err(words) => panic!("{words}\nin: {text}"),
+            }
         }
     }
 
