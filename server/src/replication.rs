@@ -225,6 +225,13 @@ impl Replication {
         self.log(slot).lock().position != Position::default()
     }
 
+    /// Prefetches the logs that changes of these keys are recorded in.
+    pub fn prefetch_logs(&self, keys: &[forebay_store::Key<'_>]) {
+        for key in keys {
+            forebay_store::prefetch_value(self.log(key.slot()));
+        }
+    }
+
     fn log(&self, slot: u16) -> &Mutex<SlotLog> {
         &self.slots[usize::from(slot)]
     }

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::ptr::NonNull;
 
 use forebay_resp::{Protocol, Reply};
-use mlua::{Function, Lua, Table};
+use mlua::{Function, Lua};
 
 use crate::error::{self, ScriptError};
 use crate::libraries::cjson::JsonSettings;
@@ -30,8 +30,6 @@ pub(crate) struct Context {
     /// Takes the replies of commands. Its protocol is that of `redis.setresp`.
     pub(crate) reply: RefCell<Reply>,
     pub(crate) json: Cell<JsonSettings>,
-    /// `KEYS` and `ARGV`, for code from `loadstring`.
-    pub(crate) parameters: RefCell<Option<(Table, Table)>>,
     /// The functions that a library has registered so far. `None` unless one is being loaded.
     pub(crate) registered: RefCell<Option<Vec<(LibraryFunction, Function)>>>,
 }
@@ -103,7 +101,6 @@ impl Context {
 impl Drop for Loan<'_> {
     fn drop(&mut self) {
         self.0.host.set(None);
-        self.0.parameters.take();
         self.0.registered.take();
     }
 }

@@ -2,7 +2,10 @@
 
 use std::fmt::{self, Display};
 
-use mlua::{Error, Lua, Value};
+use mlua::{Error, Lua, LuaString, Value};
+
+/// The most bytes of an error, a status or a name. Their copies are outside of Lua's memory limit.
+const MAX_LINE: usize = 1 << 20;
 
 /// An error reply. The line begins with the error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,12 +22,17 @@ impl ScriptError {
         match value {
             Value::Error(error) => ScriptError::from((**error).clone()),
             Value::Table(table) => match table.raw_get("err") {
-                Ok(Value::String(line)) => ScriptError(line.to_string_lossy()),
+                Ok(Value::String(line)) => ScriptError(line_of(&line)),
                 _ => ScriptError::new("unknown error"),
             },
-            Value::String(text) => ScriptError::new(in_words_of_redis(&text.to_string_lossy())),
+            Value::String(text) => ScriptError::new(in_words_of_redis(&line_of(text))),
             other => ScriptError::new(other.to_string().unwrap_or_default()),
         }
+    }
+
+    /// The value that Lua code gets for this error.
+    pub(crate) fn to_table(&self, lua: &Lua) -> mlua::Result<Value> {
+        lua.create_table_from([("err", self.0.as_str())]).map(Value::Table)
     }
 }
 
@@ -46,6 +54,12 @@ impl From<Error> for ScriptError {
     fn from(error: Error) -> ScriptError {
         error.downcast_ref().cloned().unwrap_or_else(|| ScriptError::new(message_of(&error)))
     }
+}
+
+/// The text of an error, a status or a name.
+pub(crate) fn line_of(text: &LuaString) -> String {
+    let bytes = text.as_bytes();
+    String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_LINE)]).into_owned()
 }
 
 /// Throws an error reply with the code `ERR`.
@@ -76,7 +90,7 @@ fn position_at(lua: &Lua, level: usize) -> Option<Option<(String, usize)>> {
 pub(crate) fn for_lua(lua: &Lua, thrown: Value) -> mlua::Result<Value> {
     let Value::Error(error) = &thrown else { return Ok(thrown) };
     match error.downcast_ref::<ScriptError>() {
-        Some(ScriptError(line)) => lua.create_table_from([("err", line.as_str())]).map(Value::Table),
+        Some(reply) => reply.to_table(lua),
         None => lua.create_string(message_of(error)).map(Value::String),
     }
 }

@@ -18,6 +18,7 @@ mod library;
 mod number;
 mod replies;
 mod script;
+mod stack;
 #[cfg(test)]
 mod tests;
 mod vm;
@@ -29,8 +30,11 @@ pub use library::{Library, LibraryFunction};
 pub use script::{Script, ScriptFlags, Sha};
 pub use vm::{Input, Vm, allocated};
 
-/// The stack that a thread needs to compile and run scripts, in bytes. The compiler and the codecs
-/// recurse up to 1,000 levels deep.
+/// The deepest nesting in replies and codecs, which recurse. A cyclic table reaches it.
+const MAX_DEPTH: usize = 1000;
+
+/// The stack that a thread needs to compile and run scripts, in bytes. The compiler recurses as deep
+/// as the codecs.
 pub const STACK_BYTES: usize = 16 << 20;
 
 /// The version in `redis.REDIS_VERSION`.

@@ -14,6 +14,9 @@ use crate::context::Context;
 use crate::error::at_caller;
 use crate::number;
 
+/// The most values that one call returns, because they must fit on Lua's stack.
+const MAX_VALUES: usize = 8000;
+
 /// One call of a library function.
 pub(crate) struct LibraryCall<'c> {
     lua: &'c Lua,

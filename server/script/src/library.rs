@@ -2,7 +2,7 @@
 
 use mlua::{Function, Lua, MultiValue, Table, Value};
 
-use crate::error::{ScriptError, refuse};
+use crate::error::{ScriptError, line_of, refuse};
 use crate::script::{Bytecode, ScriptFlags, shebang};
 use crate::{LuaHost, Vm};
 
@@ -94,7 +94,7 @@ pub(crate) fn registration(lua: &Lua, args: MultiValue) -> mlua::Result<(Library
         [name, callback] => match (lua.coerce_string(name.clone())?, callback) {
             (None, _) => refuse("first argument to redis.register_function must be a string")?,
             (Some(name), Value::Function(callback)) => {
-                let name = name.to_string_lossy();
+                let name = line_of(&name);
                 (LibraryFunction { name, description: None, flags: ScriptFlags::empty() }, callback.clone())
             }
             _ => refuse("second argument to redis.register_function must be a function")?,
@@ -111,8 +111,8 @@ fn by_names(fields: &Table) -> mlua::Result<(LibraryFunction, Function)> {
         let (Value::String(key), value) = field? else {
             return refuse("named argument key given to redis.register_function is not a string");
         };
-        match (key.to_string_lossy().to_lowercase().as_str(), value) {
-            ("function_name", Value::String(text)) => name = Some(text.to_string_lossy()),
+        match (line_of(&key).to_lowercase().as_str(), value) {
+            ("function_name", Value::String(text)) => name = Some(line_of(&text)),
             ("description", Value::String(text)) => description = Some(text.as_bytes().to_vec()),
             ("callback", Value::Function(function)) => callback = Some(function),
             ("flags", Value::Table(names)) => flags = read_flags(&names)?,
@@ -135,7 +135,7 @@ fn by_names(fields: &Table) -> mlua::Result<(LibraryFunction, Function)> {
 
 fn read_flags(names: &Table) -> mlua::Result<ScriptFlags> {
     let read = |name: mlua::Result<Value>| {
-        let flag = name?.as_string().and_then(|name| ScriptFlags::named(&name.to_string_lossy().to_lowercase()));
+        let flag = name?.as_string().and_then(|name| ScriptFlags::named(&line_of(name).to_lowercase()));
         flag.map_or_else(|| refuse("unknown flag given"), Ok)
     };
     names.sequence_values().map(read).collect()

@@ -6,11 +6,8 @@ use forebay_resp::{Protocol, Reply};
 use mlua::{Lua, LuaString, Table, Value};
 
 use crate::context::Context;
-use crate::error::ScriptError;
-use crate::number;
-
-/// The deepest nesting of tables in a reply. A cyclic table reaches it.
-const MAX_DEPTH: usize = 1000;
+use crate::error::{ScriptError, line_of};
+use crate::{MAX_DEPTH, number};
 
 /// The fields that make a table another reply than an array.
 #[derive(Clone, Copy)]
@@ -80,20 +77,29 @@ impl Output<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        for (field, name) in &self.writer.fields {
-            let value: Value = table.raw_get(name)?;
-            if !value.is_nil() && self.field(*field, &value, depth)? {
-                return Ok(());
+        let (mut length, mut is_sequence) = (0, true);
+        table.for_each(|key: Value, _: Value| {
+            length += 1;
+            is_sequence &= matches!(key, Value::Integer(index) if index == length as i64);
+            self.writer.context.step()
+        })?;
+        if !is_sequence {
+            for (field, name) in &self.writer.fields {
+                let value: Value = table.raw_get(name)?;
+                if !value.is_nil() && self.field(*field, &value, depth)? {
+                    return Ok(());
+                }
             }
+            length = table.sequence_values::<Value>().count();
         }
-        self.reply.array(table.sequence_values::<Value>().count());
-        table.sequence_values().try_for_each(|element| self.value(&element?, depth + 1))
+        self.reply.array(length);
+        table.for_each_value(|element| self.value(&element, depth + 1))
     }
 
     /// Writes the reply that a field stands for. False if its value has the wrong type.
     fn field(&mut self, field: Field, value: &Value, depth: usize) -> mlua::Result<bool> {
         match (field, value) {
-            (Field::Err, Value::String(line)) if depth == 0 => return Err(ScriptError(line.to_string_lossy()).into()),
+            (Field::Err, Value::String(line)) if depth == 0 => return Err(ScriptError(line_of(line)).into()),
             (Field::Err, Value::String(line)) => self.reply.error(&*line.as_bytes()),
             (Field::Ok, Value::String(line)) => self.reply.simple(&one_line(line)),
             (Field::Double, Value::Integer(integer)) => self.reply.double(*integer as f64),
@@ -126,7 +132,7 @@ pub(crate) fn count_pairs(table: &Table) -> mlua::Result<usize> {
 }
 
 fn one_line(text: &LuaString) -> String {
-    text.to_string_lossy().replace(['\r', '\n'], " ")
+    line_of(text).replace(['\r', '\n'], " ")
 }
 
 /// Takes a command's reply from the start of `bytes`. The server has written it, so it is complete.

@@ -117,6 +117,8 @@ fn memory_has_a_limit_and_returns() {
         for greedy in [
             "local s = 'x' while true do s = s .. s end",
             "local t = {} while true do t[#t + 1] = {} end",
+            "local t = table.create(5e5) for i = 1, 5e5 do t[i] = redis.call('ping') end",
+            "return #cjson.encode(string.rep('\\0', 5e6))",
             "local t = {} t[1], t[2] = t, t return t",
             "local t = {string.rep('x', 1e5)} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
             "local t = {string.rep('x', 1e5)} for i = 1, 15 do t = {t, t} end return cmsgpack.pack(t)",
@@ -127,6 +129,17 @@ fn memory_has_a_limit_and_returns() {
             assert!(allocated() < MEMORY / 4, "{greedy}: {}", allocated());
         }
     });
+}
+
+#[test]
+fn arguments_count_towards_the_memory_limit() {
+    assert!(run("return 1", &[&vec![0; 2 * MEMORY]]).starts_with("-ERR not enough memory"));
+    assert_eq!(run("return {#ARGV[1], collectgarbage()}", &[&vec![0; MEMORY / 2]]), "*2\r\n:8388608\r\n:0\r\n");
+}
+
+#[test]
+fn long_errors_are_cut() {
+    assert_eq!(run("return {err = string.rep('x', 5e6)}", &[]).len(), "-".len() + (1 << 20));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::error::ScriptError;
 use crate::library::{Library, LibraryFunction};
 use crate::replies::ReplyWriter;
 use crate::script::{Bytecode, Script};
-use crate::{LuaHost, Stop};
+use crate::{LuaHost, Stop, stack};
 use sandbox::Sandbox;
 
 /// An interpreter forgets all loaded scripts and libraries when it has this many, or this much bytecode.
@@ -130,7 +130,7 @@ impl Vm {
         let registered = self.session(host, memory, |vm| {
             let globals = vm.sandbox.globals_for_loading(&vm.lua)?;
             vm.context.registered.replace(Some(Vec::new()));
-            vm.protected(&vm.load(code, "@user_function", globals.clone())?, None)?;
+            vm.protected(&vm.load(code, "@user_function", globals.clone())?, &[])?;
             vm.sandbox.end_loading(&globals)?;
             let (functions, callbacks) = vm.context.registered.take().unwrap_or_default().into_iter().unzip();
             vm.keep(code, callbacks);
@@ -191,20 +191,24 @@ impl Vm {
     }
 
     fn call(&self, function: &Function, input: Input<'_>, reply: &mut Reply) -> Result<(), ScriptError> {
-        let list = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(mlua::LuaString::wrap));
-        let parameters = (list(input.keys)?, list(input.args)?);
-        self.context.parameters.replace(Some(parameters.clone()));
-        self.writer.write(&self.protected(function, Some(parameters))?, reply)
+        self.writer.write(&self.protected(function, &[input.keys, input.args])?, reply)
     }
 
-    /// Calls a function by `xpcall`, because mlua's own calls would turn a thrown table into text.
-    fn protected(&self, function: &Function, parameters: Option<(Table, Table)>) -> Result<Value, ScriptError> {
-        let Sandbox { xpcall, note_failure, .. } = &self.sandbox;
-        let (has_returned, value): (bool, Value) = match parameters {
-            Some((keys, args)) => xpcall.call((function, note_failure, keys, args))?,
-            None => xpcall.call((function, note_failure))?,
-        };
-        if has_returned { Ok(value) } else { Err(ScriptError::thrown(&value)) }
+    /// Calls a function. mlua's own calls would turn a thrown table into text.
+    fn protected(&self, function: &Function, lists: &[Args<'_>]) -> Result<Value, ScriptError> {
+        let Sandbox { parameters, note_failure, .. } = &self.sandbox;
+        let (has_returned, value) = stack::call(&self.lua, (parameters, note_failure, function), lists)?;
+        if has_returned {
+            return Ok(value);
+        }
+        let error = ScriptError::thrown(&value);
+        // The handler needs memory, too.
+        let is_full = self.lua.used_memory() > self.live + self.context.max_output.get() / 2;
+        Err(if is_full && error.0 == "ERR error in error handling" {
+            ScriptError::new("not enough memory")
+        } else {
+            error
+        })
     }
 
     /// Adds the script's name and the line to an error that was thrown.

@@ -162,6 +162,10 @@ impl<'b> Batch<'_, 'b> {
             if self.categories.intersects(Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET)) {
                 self.engine.node.store.prefetch_collections(keys);
             }
+            if let Some(member) = self.engine.node.member().filter(|_| self.categories.contains(Categories::SCRIPTING))
+            {
+                member.replication.prefetch_logs(keys);
+            }
         }
     }
 

@@ -9,10 +9,8 @@ use mlua::{Lua, Table, Value};
 
 use super::{Builder, LibraryCall};
 use crate::context::Context;
-use crate::number;
-
-/// The deepest nesting of arrays and objects. A script can only lower it, because both directions recurse.
-const MAX_DEPTH: usize = 1000;
+use crate::error::line_of;
+use crate::{MAX_DEPTH, number};
 
 /// The settings that a script has chosen.
 #[derive(Clone, Copy)]
@@ -112,7 +110,7 @@ fn on_or_off(call: &LibraryCall<'_>) -> mlua::Result<Option<bool>> {
     match call.args.front() {
         None | Some(Value::Nil) => Ok(None),
         Some(Value::Boolean(is_on)) => Ok(Some(*is_on)),
-        Some(_) => match call.string(1)?.to_string_lossy().as_str() {
+        Some(_) => match line_of(&call.string(1)?).as_str() {
             word @ ("on" | "off") => Ok(Some(word == "on")),
             word => Err(call.bad_argument(1, &format!("invalid option '{word}'"))),
         },

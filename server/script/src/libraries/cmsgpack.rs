@@ -4,18 +4,12 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::{Builder, LibraryCall};
+use super::{Builder, LibraryCall, MAX_VALUES};
 use crate::context::Context;
-use crate::number;
+use crate::{MAX_DEPTH, number};
 
 /// Tables that are nested more deeply are packed as nil, as in Redis.
 const MAX_PACKED_DEPTH: usize = 16;
-
-/// The deepest nesting that is unpacked, because the decoder recurses.
-const MAX_DEPTH: usize = 1000;
-
-/// The most values of one call, which must fit on Lua's stack.
-const MAX_VALUES: usize = 8000;
 
 struct Packer<'p> {
     context: &'p Context,

@@ -3,12 +3,13 @@
 use std::rc::Rc;
 
 use forebay_resp::{Args, FormattedDouble, Protocol, format_double};
-use mlua::{BorrowedBytes, Lua, Table, Value};
+use mlua::{Lua, Table, Value};
 use smallvec::SmallVec;
 
 use super::{Builder, LibraryCall};
 use crate::context::Context;
-use crate::error::{ScriptError, refuse};
+use crate::error::{ScriptError, line_of, refuse};
+use crate::stack::{self, StackArgs, StackValue};
 use crate::{REDIS_VERSION, Sha, library, number, replies};
 
 const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
@@ -19,8 +20,8 @@ const REPLICATION: [(&str, u8); 5] =
 const KEPT_REPLY: usize = 64 << 10;
 
 /// An argument of a command.
-enum Argument {
-    Text(BorrowedBytes),
+enum Argument<'a> {
+    Text(&'a [u8]),
     Integer(SmallVec<[u8; 24]>),
     Double(FormattedDouble),
 }
@@ -28,9 +29,12 @@ enum Argument {
 /// The library of running scripts.
 pub(crate) fn library(lua: &Lua, context: &Rc<Context>) -> mlua::Result<Table> {
     let library = common(lua, context)?;
-    library.add("call", |call| command(&call))?;
-    library.add("pcall", |call| command(&call).or_else(|error| as_table(call.lua, error)))?;
-    library.add("acl_check_cmd", may_call)?;
+    type TakesCommand = fn(&Lua, &Context, &StackArgs) -> mlua::Result<Value>;
+    let functions: [(&str, TakesCommand); 3] = [("call", call), ("pcall", pcall), ("acl_check_cmd", may_call)];
+    for (name, run) in functions {
+        let context = Rc::clone(context);
+        library.table.raw_set(name, stack::function(lua, move |lua, args| run(lua, &context, args))?)?;
+    }
     library.add("error_reply", |call| one_field(&call, "err", with_code))?;
     library.add("status_reply", |call| one_field(&call, "ok", str::to_owned))?;
     library.add("setresp", set_protocol)?;
@@ -66,18 +70,19 @@ fn common<'b>(lua: &'b Lua, context: &'b Rc<Context>) -> mlua::Result<Builder<'b
 }
 
 /// Runs a command. An error reply is thrown.
-fn command(call: &LibraryCall<'_>) -> mlua::Result<Value> {
-    let mut reply = call.context.reply.borrow_mut();
+fn call(lua: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value> {
+    let mut reply = context.reply.borrow_mut();
     reply.clear();
-    with_args(call, |args| call.context.with_host(|host| host.call(args, &mut reply)))?;
-    let read = |mut bytes: &[u8]| match bytes.strip_prefix(b"-") {
-        Some(line) => Err(ScriptError(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()).into()),
-        None => replies::read(call.lua, &mut bytes),
+    with_args(context, args, |args| context.with_host(|host| host.call(args, &mut reply)))?;
+    let read = |mut bytes: &[u8]| match bytes {
+        [b'-', line @ ..] => Err(ScriptError(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()).into()),
+        [b':', ..] => replies::read(lua, &mut bytes),
+        _ => stack::converting(lua, bytes.len(), || replies::read(lua, &mut bytes)),
     };
     let value = match reply.chunks().next().unwrap_or_default() {
         whole if whole.len() == reply.len() => read(whole),
         // A reply can refer to one large value many times.
-        _ => call.context.step_of_output(reply.len()).and_then(|()| read(&reply.chunks().collect::<Vec<_>>().concat())),
+        _ => context.step_of_output(reply.len()).and_then(|()| read(&reply.chunks().collect::<Vec<_>>().concat())),
     };
     reply.clear();
     if reply.allocated() > KEPT_REPLY {
@@ -86,29 +91,45 @@ fn command(call: &LibraryCall<'_>) -> mlua::Result<Value> {
     value
 }
 
-fn with_args<T>(call: &LibraryCall<'_>, run: impl FnOnce(Args<'_>) -> mlua::Result<T>) -> mlua::Result<T> {
-    if call.args.is_empty() {
+/// As [`call`], but an error reply is returned as a value.
+fn pcall(lua: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value> {
+    call(lua, context, args).or_else(|error| match error.downcast_ref::<ScriptError>() {
+        Some(reply) => reply.to_table(lua),
+        None => Err(error),
+    })
+}
+
+fn may_call(_: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value> {
+    match with_args(context, args, |args| context.with_host(|host| Ok(host.may_call(args))))? {
+        Some(is_allowed) => Ok(Value::Boolean(is_allowed)),
+        None => refuse("Invalid command passed to redis.acl_check_cmd()"),
+    }
+}
+
+fn with_args<T>(context: &Context, args: &StackArgs, run: impl FnOnce(Args<'_>) -> mlua::Result<T>) -> mlua::Result<T> {
+    let mut arguments = SmallVec::<[_; 8]>::new();
+    for value in args.iter() {
+        arguments.push(match value {
+            StackValue::Text(text) => Argument::Text(text),
+            StackValue::Number(number) => Argument::of_number(number),
+            StackValue::Other => return refuse("Lua redis lib command arguments must be strings or integers"),
+        });
+    }
+    if arguments.is_empty() {
         return refuse("Please specify at least one argument for this redis lib call");
     }
-    let Some(arguments) = call.args.iter().map(Argument::of).collect::<Option<SmallVec<[_; 8]>>>() else {
-        return refuse("Lua redis lib command arguments must be strings or integers");
-    };
     let slices: SmallVec<[&[u8]; 8]> = arguments.iter().map(Argument::as_bytes).collect();
     // One string can be passed many times.
-    call.context.step_of_output(slices.iter().map(|slice| slice.len()).sum())?;
+    context.step_of_output(slices.iter().map(|slice| slice.len()).sum())?;
     run(Args::from(&slices[..]))
 }
 
-impl Argument {
-    fn of(value: &Value) -> Option<Argument> {
-        if let Value::String(text) = value {
-            return Some(Argument::Text(text.as_bytes()));
-        }
-        let number = number::of(value)?;
-        Some(match number::whole(number) {
-            Some(integer) => Argument::Integer(itoa::Buffer::new().format(integer).as_bytes().into()),
+impl Argument<'_> {
+    fn of_number(number: f64) -> Self {
+        match number::whole(number) {
+            Some(integer) => Argument::Integer(SmallVec::from_slice(itoa::Buffer::new().format(integer).as_bytes())),
             None => Argument::Double(format_double(number)),
-        })
+        }
     }
 
     fn as_bytes(&self) -> &[u8] {
@@ -120,20 +141,9 @@ impl Argument {
     }
 }
 
-/// Returns an error reply as a value.
-fn as_table(lua: &Lua, error: mlua::Error) -> mlua::Result<Value> {
-    let Some(ScriptError(line)) = error.downcast_ref() else { return Err(error) };
-    lua.create_table_from([("err", line.as_str())]).map(Value::Table)
-}
-
-fn may_call(call: LibraryCall<'_>) -> mlua::Result<bool> {
-    let allowed = with_args(&call, |args| call.context.with_host(|host| Ok(host.may_call(args))))?;
-    allowed.map_or_else(|| refuse("Invalid command passed to redis.acl_check_cmd()"), Ok)
-}
-
 fn one_field(call: &LibraryCall<'_>, name: &str, line: fn(&str) -> String) -> mlua::Result<Table> {
     match call.args.front().and_then(Value::as_string).filter(|_| call.args.len() == 1) {
-        Some(text) => call.lua.create_table_from([(name, line(&text.to_string_lossy()))]),
+        Some(text) => call.lua.create_table_from([(name, line(&line_of(text)))]),
         None => call.lua.create_table_from([("err", "ERR wrong number or type of arguments")]),
     }
 }

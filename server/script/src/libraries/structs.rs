@@ -5,15 +5,12 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::{Builder, LibraryCall};
+use super::{Builder, LibraryCall, MAX_VALUES};
 use crate::context::Context;
 use crate::number;
 
 /// The widest integer in bytes.
 const MAX_INTEGER: usize = 32;
-
-/// The most values of one call, which must fit on Lua's stack.
-const MAX_VALUES: usize = 8000;
 
 /// A format that is being read.
 struct Format<'f> {

@@ -6,7 +6,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use crate::context::Context;
-use crate::error::{at_caller, for_lua};
+use crate::error::{at_caller, for_lua, line_of};
 use crate::libraries::{bit, cjson, cmsgpack, redis, structs};
 use crate::number;
 use crate::script::Bytecode;
@@ -22,8 +22,9 @@ pub(super) struct Sandbox {
     for_loading: Table,
     /// The metatable that makes unknown names an error.
     strict: Table,
-    /// Luau's own `xpcall`, and a handler for it that notes the line of the error.
-    pub(super) xpcall: Function,
+    /// `KEYS` and `ARGV` during a run, for code from `loadstring`.
+    pub(super) parameters: Table,
+    /// A handler of errors that notes their line.
     pub(super) note_failure: Function,
 }
 
@@ -45,7 +46,8 @@ impl Sandbox {
         globals.raw_set("redis", redis::library(lua, context)?)?;
         globals.raw_set("struct", structs::library(lua, context)?)?;
         globals.raw_set("_G", &globals)?;
-        let (strict, for_loading) = (strict(lua, context)?, redis::library_for_loading(lua, context)?);
+        let parameters = lua.create_table_with_capacity(2, 0)?;
+        let (strict, for_loading) = (strict(lua, parameters.clone())?, redis::library_for_loading(lua, context)?);
         for table in [&globals, &for_loading] {
             table.set_metatable(Some(strict.clone()))?;
         }
@@ -59,7 +61,7 @@ impl Sandbox {
             context.note_failure(lua);
             Ok(error)
         })?;
-        Ok(Sandbox { globals, for_loading, strict, xpcall: own.raw_get("xpcall")?, note_failure })
+        Ok(Sandbox { globals, for_loading, strict, parameters, note_failure })
     }
 
     /// The globals of one library while it is being loaded.
@@ -86,12 +88,12 @@ fn freeze(table: &Table) -> mlua::Result<()> {
         .for_each(|_: Value, value: Value| value.as_table().filter(|inner| !inner.is_readonly()).map_or(Ok(()), freeze))
 }
 
-fn strict(lua: &Lua, context: &Rc<Context>) -> mlua::Result<Table> {
-    let context = Rc::clone(context);
+fn strict(lua: &Lua, parameters: Table) -> mlua::Result<Table> {
     let index = lua.create_function(move |lua, (_, name): (Value, Value)| {
-        let name = lua.coerce_string(name)?.map(|name| name.to_string_lossy()).unwrap_or_default();
-        match (name.as_str(), context.parameters.borrow().clone()) {
-            ("KEYS", Some((list, _))) | ("ARGV", Some((_, list))) => Ok(list),
+        let name = lua.coerce_string(name)?.map(|name| line_of(&name)).unwrap_or_default();
+        match name.as_str() {
+            "KEYS" if !parameters.is_empty() => parameters.raw_get::<Table>(1),
+            "ARGV" if !parameters.is_empty() => parameters.raw_get(2),
             _ => Err(at_caller(lua, format!("Script attempted to access nonexistent global variable '{name:.128}'"))),
         }
     })?;
@@ -141,9 +143,10 @@ fn tostring(lua: &Lua, own: &Function, args: MultiValue) -> mlua::Result<MultiVa
 
 /// Ignores the options that would change the collector for later scripts.
 fn collect_garbage(lua: &Lua, own: &Function, args: MultiValue) -> mlua::Result<MultiValue> {
-    let option = args.front().and_then(Value::as_string).map(LuaString::to_string_lossy);
+    let option = args.front().and_then(Value::as_string).map(line_of);
     match option.as_deref() {
         Some("stop" | "restart" | "setpause" | "setstepmul") => lua.pack_multi(0),
+        None | Some("collect") => own.call::<()>(args).and_then(|()| lua.pack_multi(0)),
         _ => own.call(args),
     }
 }

@@ -24,7 +24,7 @@ impl Encoder<'_> {
         match (value, number::of(value)) {
             (_, Some(number)) => return self.number(number),
             (Value::Table(table), _) => return self.table(table, depth),
-            (Value::String(text), _) => self.string(&text.as_bytes()),
+            (Value::String(text), _) => self.string(&text.as_bytes())?,
             (Value::Boolean(flag), _) => self.put(if *flag { "true" } else { "false" }),
             _ if value.is_nil() || value.is_null() => self.put("null"),
             _ => return Err(self.refusal(type_of(value), "type not supported")),
@@ -43,8 +43,19 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
+    fn string(&mut self, text: &[u8]) -> mlua::Result<()> {
+        /// Escapes can make a string six times as long, so the limits are checked after each piece.
+        const PIECE: usize = 4096;
         self.put("\"");
+        for piece in text.chunks(PIECE) {
+            self.escaped(piece);
+            self.call.context.step_of_output(self.json.len())?;
+        }
+        self.put("\"");
+        Ok(())
+    }
+
+    fn escaped(&mut self, text: &[u8]) {
         for byte in text {
             match byte {
                 b'"' | b'\\' | b'/' => self.json.extend([b'\\', *byte]),
@@ -57,7 +68,6 @@ impl Encoder<'_> {
                 _ => self.json.push(*byte),
             }
         }
-        self.put("\"");
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
@@ -80,7 +90,7 @@ impl Encoder<'_> {
 
     fn member(&mut self, key: &Value, value: &Value, depth: usize) -> mlua::Result<()> {
         match (key, number::of(key)) {
-            (Value::String(name), _) => self.string(&name.as_bytes()),
+            (Value::String(name), _) => self.string(&name.as_bytes())?,
             (_, Some(number)) => {
                 self.put("\"");
                 self.number(number)?;
