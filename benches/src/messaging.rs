@@ -3,9 +3,11 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::thread;
 
 use clap::Args;
+use forebay_redis_tests::programs::installed;
 
 use crate::contender::{Contender, Kind};
 use crate::cross_check::redis_benchmark;
@@ -13,7 +15,7 @@ use crate::failure::Failure;
 use crate::option_values::count;
 use crate::{compare, forebay_binary, processor, wire};
 
-/// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, and the memory of a stream's entry.
+/// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, the memory of a stream's entry, and BullMQ.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Options {
     /// Rounds of each server; the median counts.
@@ -30,6 +32,9 @@ pub(crate) struct Options {
 const PIPELINE: usize = 16;
 const SUBSCRIBERS: usize = 10;
 
+/// A job of BullMQ takes about as long as this many plain requests.
+const REQUESTS_PER_JOB: u64 = 40;
+
 /// A fixed window, as in rate-limiter-flexible and Laravel.
 const LIMITER: &str = "local n = redis.call('incrby', KEYS[1], ARGV[1]) local ttl = redis.call('pttl', KEYS[1]) \
                        if ttl == -1 then redis.call('expire', KEYS[1], ARGV[2]) ttl = 1000 * ARGV[2] end return {n, ttl}";
@@ -43,12 +48,14 @@ struct Case {
     measure: fn(&Contender, u64) -> Result<f64, Failure>,
 }
 
-const CASES: [Case; 5] = [
+const CASES: [Case; 7] = [
     Case { name: "PUBLISH to 10 subscribers", unit: "CPU µs", measure: publish },
     Case { name: "XADD", unit: "CPU µs", measure: |server, requests| cpu_each(server, XADD, requests) },
     Case { name: "XREADGROUP of one entry", unit: "CPU µs", measure: read_group },
     Case { name: "EVALSHA of a rate limiter", unit: "CPU µs", measure: limit_rate },
     Case { name: "an entry of a stream", unit: "bytes", measure: entry_bytes },
+    Case { name: "BullMQ", unit: "jobs a second", measure: jobs_a_second },
+    Case { name: "BullMQ, for one job", unit: "CPU µs", measure: cpu_of_a_job },
 ];
 
 /// Prints the table.
@@ -120,6 +127,23 @@ fn entry_bytes(server: &Contender, requests: u64) -> Result<f64, Failure> {
     cpu_each(server, XADD, requests)?;
     let entries: f64 = ask(server, "XLEN jobs")?[1..].parse().unwrap_or(f64::NAN);
     Ok((server.memory_field("used_memory")? as f64 - before as f64) / entries)
+}
+
+fn jobs_a_second(server: &Contender, requests: u64) -> Result<f64, Failure> {
+    let (address, jobs) = (server.address(), requests.div_ceil(REQUESTS_PER_JOB));
+    let mut node = Command::new("node");
+    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/bullmq.mjs")).env("NODE_CLIENTS", installed("applications-node"));
+    node.args([address.ip().to_string(), address.port().to_string(), jobs.to_string()]).stderr(Stdio::inherit());
+    let printed = node.output().map_err(Failure::Client)?.stdout;
+    let failed = |_| Failure::Client(io::Error::other("BullMQ has failed for the reason above"));
+    String::from_utf8_lossy(&printed).trim().parse().map_err(failed)
+}
+
+/// The program runs its jobs twice.
+fn cpu_of_a_job(server: &Contender, requests: u64) -> Result<f64, Failure> {
+    let before = server.cpu_time();
+    jobs_a_second(server, requests)?;
+    Ok((server.cpu_time() - before).total.as_secs_f64() * 1e6 / (2 * requests.div_ceil(REQUESTS_PER_JOB)) as f64)
 }
 
 fn cpu_each(server: &Contender, command: &str, requests: u64) -> Result<f64, Failure> {
