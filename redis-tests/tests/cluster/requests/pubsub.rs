@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::cluster::network::socket;
 use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::connection::{Connection, ReplyError, encode};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;
 use forebay_redis_tests::{http, products, sizes};
@@ -85,8 +86,8 @@ fn frontend_that_hangs_catches_up_or_disconnects_its_subscribers() {
 
     publish_during_pause(&"x".repeat(1 << 20));
     frontend.await_words(&["subscribers are disconnected"]);
-    while subscriber.read_raw().is_ok() {}
-    assert!(subscriber.is_closed());
+    let end = std::iter::repeat_with(|| subscriber.read_raw()).find_map(Result::err);
+    assert!(matches!(end, Some(ReplyError::Closed)), "{end:?}");
     let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
     publisher.command("PUBLISH news again");
     assert_eq!(subscriber.next_message(), "news again");
@@ -101,10 +102,48 @@ fn node_that_was_declared_down_repeats_no_message() {
     let _other = cluster.nodes[0].connect().subscribed("SUBSCRIBE other");
     cluster.nodes[1].resume();
     cluster.await_settled();
-    let mut publisher = cluster.nodes[1].connect();
+    let mut publisher = publisher_with_audience(&cluster.nodes[1], 1);
     for number in 0..20 {
         assert_eq!(publisher.command(&format!("PUBLISH news {number}")), Reply::Integer(1));
         assert_eq!(subscriber.next_message(), format!("news {number}"));
+    }
+}
+
+/// Connects to a node, and waits until it counts this many subscribers of `news`.
+fn publisher_with_audience(node: &NodeProcess, subscribers: usize) -> Connection {
+    let (mut publisher, count) = (node.connect(), format!(r#"["news", :{subscribers}]"#));
+    assert!(eventually(TIMEOUT, || publisher.command("PUBSUB NUMSUB news").to_string() == count));
+    publisher
+}
+
+/// A message is confirmed when its PUBLISH has a reply.
+#[test]
+fn killed_node_loses_only_unconfirmed_messages() {
+    const PIPELINE: usize = 100;
+    let mut cluster = with_frontend(ClusterOptions::default());
+    let staying = [&cluster.nodes[0], &cluster.frontends[0]];
+    let mut subscribers = staying.map(|process| process.connect().subscribed("SUBSCRIBE news"));
+    let mut publisher = publisher_with_audience(&cluster.nodes[1], 2);
+    for round in 0..sizes::rounds() {
+        let pipeline = |numbers: std::ops::Range<usize>| {
+            numbers.flat_map(|number| encode(&["PUBLISH", "news", &number.to_string()])).collect::<Vec<_>>()
+        };
+        publisher.send(&pipeline(0..PIPELINE)).expect("the node is up");
+        assert!((0..PIPELINE).all(|_| publisher.next_reply() == Reply::Integer(2)));
+        publisher.send(&pipeline(PIPELINE..2 * PIPELINE)).expect("the node is up");
+        cluster.nodes[1].kill();
+        let confirmed = PIPELINE + std::iter::from_fn(|| publisher.read_raw().ok()).count();
+        cluster.nodes[1].restart();
+        cluster.await_settled();
+        publisher = publisher_with_audience(&cluster.nodes[1], 2);
+        assert_eq!(publisher.command("PUBLISH news end"), Reply::Integer(2));
+        for subscriber in &mut subscribers {
+            let messages = std::iter::repeat_with(|| subscriber.next_message()).take_while(|text| text != "news end");
+            let arrived =
+                messages.zip(0..).inspect(|(text, number)| assert_eq!(*text, format!("news {number}"))).count();
+            assert!(arrived >= confirmed, "{arrived} of {confirmed} confirmed messages have arrived");
+            println!("kill {round}: {} messages sent, {confirmed} confirmed, {arrived} arrived", 2 * PIPELINE);
+        }
     }
 }
 
