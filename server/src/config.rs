@@ -30,7 +30,7 @@ use forebay_origin::{Fault, GroupConfig, OriginConfig, TableSelection, TextFileE
 use forebay_store::EvictionPolicy;
 
 use crate::events::Classes;
-use crate::node::identity::DebugCommands;
+use crate::node::identity::{DebugCommands, OnUnsure};
 use crate::system::ecs;
 use access::{read_peer_tls, read_secrets, read_tls};
 use command_line::CommandLine;
@@ -105,6 +105,7 @@ pub struct Config {
     /// The network is trusted: listeners beyond loopback need neither a password nor TLS.
     pub insecure: bool,
     pub debug_commands: DebugCommands,
+    pub on_unsure: OnUnsure,
     /// The full names of the commands that clients may not call.
     pub disabled_commands: Vec<&'static str>,
     /// The host names of `--http-host`.
@@ -250,6 +251,7 @@ impl Config {
             tls,
             insecure,
             debug_commands: reader.value("enable-debug-command", parse::debug_commands),
+            on_unsure: reader.value("on-unsure", parse::on_unsure),
             disabled_commands: reader.all("disable-commands", disabled::commands).concat(),
             http_hosts: reader.all("http-host", parse::host),
             grace: reader.value("grace", parse::time),

@@ -366,6 +366,7 @@ class FromCloudFormation:
         # Parameters of the template whose defaults are those of the product.
         for name, default in [
             ("FOREBAY_PLACEMENT", "spread"),
+            ("FOREBAY_ON_UNSURE", "error"),
             ("FOREBAY_MIN_ACKS", "1"),
         ]:
             if container["environment"].get(name) == default:

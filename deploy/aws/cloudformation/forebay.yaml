@@ -51,6 +51,11 @@ Parameters:
     Description: For a new cluster. With together, one node owns all keys, as a single Redis server does.
     Default: spread
     AllowedValues: [spread, together]
+  OnUnsure:
+    Type: String
+    Description: If a failure leaves a command's result unknown. Job queues need disconnect.
+    Default: error
+    AllowedValues: [error, disconnect]
   MinAcks:
     Type: String
     Description: The replicas that must have a write before it is acknowledged.
@@ -1260,6 +1265,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -1413,6 +1419,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -1544,6 +1551,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -1678,6 +1686,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -1813,6 +1822,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -1948,6 +1958,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2083,6 +2094,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2218,6 +2230,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2353,6 +2366,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2488,6 +2502,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2623,6 +2638,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2758,6 +2774,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -2849,6 +2866,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - Name: FOREBAY_ORIGIN
               Value: !If
@@ -3003,6 +3021,7 @@ Resources:
             - {Name: FOREBAY_DISCOVER, Value: !Sub "cloudmap:${Name}.internal/nodes"}
             - {Name: FOREBAY_GRACE, Value: 20s}
             - {Name: FOREBAY_LOG_FORMAT, Value: json}
+            - {Name: FOREBAY_ON_UNSURE, Value: !Ref OnUnsure}
             - {Name: FOREBAY_REQUIRE_CLUSTER_SECRET, Value: !Ref RequireClusterSecret}
             - {Name: FOREBAY_ANNOUNCE_ADDRESS, Value: !If [HasRespName, !Sub "${RespName}:6379", ""]}
           Command: [frontend]

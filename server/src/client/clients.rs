@@ -63,6 +63,8 @@ pub struct Client {
     pub is_waiting: AtomicBool,
     /// True while a request waits for an element of a list, or for the end of `CLIENT PAUSE`.
     pub blocked: AtomicBool,
+    /// True while a long script holds back a request. It resumes even in a nested round, to get `BUSY`.
+    pub awaits_script: AtomicBool,
     /// As [`Unblocked`], while the client waits for an element. 0 if it does not wait.
     unblocked: AtomicU8,
     /// True if the client has given the password, or has connected while there was none.
@@ -238,6 +240,7 @@ impl Client {
             unsent: Unsent::default(),
             is_waiting: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
+            awaits_script: AtomicBool::new(false),
             unblocked: AtomicU8::new(0),
             has_logged_in: AtomicBool::new(false),
             has_loaded: AtomicBool::new(false),

@@ -58,6 +58,8 @@ pub struct Session {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// The requests come from this node itself, or from another node.
     pub(crate) is_internal: bool,
+    /// True for a session from [`Self::for_a_part`].
+    pub(crate) is_part: bool,
     /// Requests of a pipeline that were sent to the owners of their keys before their turn. `None`
     /// if there are none.
     pub(crate) ahead: Option<Box<Ahead>>,
@@ -81,6 +83,8 @@ pub struct Session {
     /// True once the connection has received messages of channels or of client tracking. Such a
     /// message uses up the registered waker, so the task must register it again before each wait.
     pub(crate) had_pushes: bool,
+    /// True if an unsent reply is `UNSURE`. `--on-unsure` can reset the connection instead.
+    pub(crate) is_unsure: bool,
     pub(crate) commits: AwaitedCommits,
 }
 
@@ -193,6 +197,8 @@ impl Session {
             lease_millis: None,
             tracks: None,
             had_pushes: false,
+            is_unsure: false,
+            is_part: false,
             commits: AwaitedCommits::default(),
         }
     }
@@ -272,7 +278,8 @@ impl Session {
     pub fn for_a_part(&self, entry_port: EntryPort, now: UnixMillis) -> Session {
         let part = Session::new(Arc::clone(&self.client), self.worker, true, entry_port);
         let is_internal = self.is_internal || part.is_internal;
-        Session { db: self.db, no_touch: self.no_touch, is_internal, now, tracks: self.tracks.clone(), ..part }
+        let tracks = self.tracks.clone();
+        Session { db: self.db, no_touch: self.no_touch, is_internal, is_part: true, now, tracks, ..part }
     }
 
     /// Lets EXEC fail, because a command could not be queued.
@@ -303,6 +310,11 @@ impl Session {
     pub(crate) fn end_readonly(&mut self) {
         self.readonly = false;
         *self.client.reader.lock() = None;
+    }
+
+    /// Notes an error reply to the client.
+    pub(crate) fn note_error(&mut self, line: &[u8]) {
+        self.is_unsure |= line.starts_with(b"UNSURE ");
     }
 
     /// Selects a database.

@@ -10,6 +10,7 @@ use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
 use crate::call::{Call, Flow};
 use crate::error::CommandError;
 use crate::member::level::COLLECTIONS;
+use crate::system::stall;
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 const FAST: Flags = ALWAYS.union(Flags::FAST);
@@ -99,10 +100,11 @@ fn exec(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn watch(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    match call.session.is_queueing {
-        true => Err(CommandError::text("ERR WATCH inside MULTI is not allowed")),
-        false => Ok(Flow::Transaction),
+    if call.session.is_queueing {
+        return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
     }
+    // Redis allows it, but the versions of the keys are behind the script's locks.
+    if stall::is_overdue() { Err(call.node.scripts.long.refusal()) } else { Ok(Flow::Transaction) }
 }
 
 fn unwatch(call: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -16,7 +16,7 @@ use super::origin_url::has_raw_password;
 use super::reader::Complaint;
 use crate::events::Classes;
 use crate::node::freshness::meter::MOST_SAMPLES;
-use crate::node::identity::DebugCommands;
+use crate::node::identity::{DebugCommands, OnUnsure};
 use crate::system::size::parse_size;
 
 /// The largest value of `--databases`. A node's store is divided into shards, and each shard has a
@@ -284,6 +284,10 @@ pub(super) fn switch(text: &str) -> Result<bool, Complaint> {
 
 pub(super) fn debug_commands(text: &str) -> Result<DebugCommands, Complaint> {
     choice(text, &[("no", DebugCommands::No), ("local", DebugCommands::Local), ("yes", DebugCommands::Yes)])
+}
+
+pub(super) fn on_unsure(text: &str) -> Result<OnUnsure, Complaint> {
+    choice(text, &[("error", OnUnsure::Error), ("disconnect", OnUnsure::Disconnect)])
 }
 
 pub(super) fn log_level(text: &str) -> Result<tracing::Level, Complaint> {

@@ -143,6 +143,14 @@ pub(super) static SETTINGS: &[Setting] = &[
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
+        "on-unsure",
+        "ACTION",
+        "error",
+        "If a failure leaves a command's result unknown: error (reply UNSURE) or disconnect (reset the client's connection, \
+         as job queues expect of Redis)",
+    ),
+    Setting::new(
+        Topic::Cluster,
         "announce-replicas",
         "",
         "false",

@@ -35,11 +35,11 @@ impl Engine {
             self.node.telemetry.workers.of(session.worker).rejected(command.id);
         }
         if !command.spec.flags.contains(Flags::ENDS_TRANSACTION) {
-            return self.answer_error(error, reply);
+            return self.answer_error(session, error, reply);
         }
         session.end_transaction();
         session.end_caching();
-        self.answer_error(&CommandError::discarded(&String::from_utf8_lossy(&error.line())), reply);
+        self.answer_error(session, &CommandError::discarded(&String::from_utf8_lossy(&error.line())), reply);
     }
 
     /// Answers a request with an unknown command or a wrong number of arguments. The latter counts
@@ -48,13 +48,14 @@ impl Engine {
     pub(super) fn answer_unresolved(&self, session: &mut Session, unresolved: &Unresolved<'_>, reply: &mut Reply) {
         match unresolved.command {
             Some(command) => self.reject(session, command, &unresolved.error, reply),
-            None => self.answer_error(&unresolved.error, reply),
+            None => self.answer_error(session, &unresolved.error, reply),
         }
     }
 
     /// Writes an error reply and counts it.
     #[cold]
-    pub(super) fn answer_error(&self, error: &CommandError, reply: &mut Reply) {
+    pub(super) fn answer_error(&self, session: &mut Session, error: &CommandError, reply: &mut Reply) {
+        session.note_error(&error.line());
         statistics::answer_error(&self.node, error, reply);
     }
 }

@@ -49,10 +49,7 @@ impl Engine {
     ) -> Result<(), CommandError> {
         let writes = self.resolved(args).spec.flags.contains(Flags::WRITE);
         let mut is_begun = false;
-        let error = |error, is_begun| match error {
-            CommandError::Down if is_begun => CommandError::text(unsure::SOME_NODES),
-            error => error,
-        };
+        let error = |error, is_begun| if is_begun { unsure::after_a_part(error, unsure::SOME_NODES) } else { error };
         loop {
             let topology = self.complete_topology(patience).await.map_err(|down| error(down, is_begun))?;
             let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
@@ -60,7 +57,9 @@ impl Engine {
                 Parts::Answered(_) if writes && self.has_changed_since(&topology, patience).await => is_begun = true,
                 Parts::Answered(parts) => {
                     let mut merged = Merged::of(merge, 0);
-                    parts.into_iter().try_for_each(|part| merged.add(&[], part))?;
+                    is_begun |= writes && parts.iter().any(|part| !part.starts_with(b"-"));
+                    let added = parts.into_iter().try_for_each(|part| merged.add(&[], part));
+                    added.map_err(|refusal| error(refusal, is_begun))?;
                     merged.write(reply);
                     return Ok(());
                 }
@@ -151,7 +150,7 @@ impl Engine {
                 ForwardOutcome::Again { epoch } => again = again.max(Some(epoch)),
                 // All members are waited for even after a failure. Otherwise the client's next
                 // request might overtake this one.
-                ForwardOutcome::Uncertain => failed = failed.or_else(|| Some(forward::uncertain())),
+                ForwardOutcome::Uncertain => failed = Some(forward::uncertain()),
                 ForwardOutcome::Refused(error) => failed = failed.or(Some(error)),
             }
         }

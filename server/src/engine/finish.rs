@@ -121,13 +121,13 @@ impl Engine {
                 }
                 Wait::Gate => {
                     session.client.blocked.store(true, Relaxed);
-                    let opened = Box::pin(gates::wait(&self.node, self.resolved(args))).await;
+                    let opened = Box::pin(gates::wait(&self.node, session, self.resolved(args))).await;
                     session.client.blocked.store(false, Relaxed);
                     session.now = self.node.clock.unix_millis();
                     match opened {
                         Ok(()) => self.begin(session, args, reply),
                         Err(error) => {
-                            self.answer_error(&error, reply);
+                            self.answer_error(session, &error, reply);
                             return Step::Done;
                         }
                     }
@@ -138,7 +138,7 @@ impl Engine {
                         session.end_transaction();
                         session.end_caching();
                     }
-                    self.answer_error(&fill::unsettled(&load_results), reply);
+                    self.answer_error(session, &fill::unsettled(&load_results), reply);
                     return Step::Done;
                 }
                 Wait::Loads(loads) => {
@@ -175,12 +175,12 @@ impl Engine {
                 match (is_settled, session.entry_port) {
                     (true, _) => self.run_again(session, args, reply, load_results),
                     (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
-                        self.answer_error(&CommandError::text(NO_REPLICAS), reply);
+                        self.answer_error(session, &CommandError::text(NO_REPLICAS), reply);
                         Step::Done
                     }
                     (false, EntryPort::Peer) => Step::Misplaced { epoch: self.node.topology.load().epoch() },
                     (false, EntryPort::Open | EntryPort::Direct) => {
-                        self.answer_error(&CommandError::Down, reply);
+                        self.answer_error(session, &CommandError::Down, reply);
                         Step::Done
                     }
                 }
@@ -341,7 +341,7 @@ impl Engine {
     ) -> Step {
         session.now = self.node.clock.unix_millis();
         if let Err(error) = &done {
-            self.answer_error(error, reply);
+            self.answer_error(session, error, reply);
         }
         if !command.keeps_caching {
             session.end_caching();
@@ -363,11 +363,11 @@ impl Engine {
         match outcome {
             ForwardOutcome::Again { epoch } => return Step::Wait(Wait::Unsettled { epoch }),
             ForwardOutcome::Uncertain => {
-                self.answer_error(&forward::uncertain(), reply);
+                self.answer_error(session, &forward::uncertain(), reply);
                 self.account(session, command, args, clock, true);
             }
             ForwardOutcome::Refused(error) => {
-                self.answer_error(&error, reply);
+                self.answer_error(session, &error, reply);
                 self.account(session, command, args, clock, true);
             }
             ForwardOutcome::Replied(content) => {

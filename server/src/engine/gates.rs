@@ -56,9 +56,10 @@ fn pass_during_stall(node: &Node, command: &Command) -> Result<bool, CommandErro
     if is_refused_as_busy(command) { Err(node.scripts.long.refusal()) } else { Ok(false) }
 }
 
-/// Invalidations and other requests of nodes wait for as long as the script runs.
+/// Invalidations and the nodes' own requests wait for as long as the script runs.
 fn is_refused_as_busy(command: &Command) -> bool {
-    stall::is_overdue() && !command.spec.flags.intersects(Flags::INTERNAL | Flags::INVALIDATES)
+    let flags = command.spec.flags;
+    stall::is_overdue() && (flags.contains(Flags::GETS_BUSY) || !flags.intersects(Flags::INTERNAL | Flags::INVALIDATES))
 }
 
 /// True if only `CLIENT PAUSE … WRITE` holds back the request, and its script has the flag `no-writes`.
@@ -84,15 +85,18 @@ pub(super) fn refusal_in_cluster(session: &Session, command: &Command, args: Arg
 ///
 /// # Errors
 /// When the request may not run.
-pub(super) async fn wait(node: &Node, command: &Command) -> Result<(), CommandError> {
+pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) -> Result<(), CommandError> {
     if let Some((member, level)) = node.member().zip(command.spec.level)
         && !member.has_level(level)
     {
         member.raise_level(level, command.full_name).await?;
     }
+    // The other parts of a request may have passed the gates.
+    session.client.awaits_script.store(!session.is_part, Relaxed);
     while stall::is_on() && !is_refused_as_busy(command) {
         tokio::time::sleep(STALL_CHECK).await;
     }
+    session.client.awaits_script.store(false, Relaxed);
     if !stall::is_on() && node.gates.holds(writes(command.spec.flags), node.clock.unix_millis()) {
         node.gates.unpaused(&node.clock).await;
     }

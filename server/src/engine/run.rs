@@ -83,7 +83,7 @@ impl Engine {
                     // The client's node counts the error, for the client's command.
                     reply.error(error.line());
                 } else {
-                    self.answer_error(&error, reply);
+                    self.answer_error(session, &error, reply);
                 }
                 self.account(session, command, request.args, clock, true);
                 Step::Done

@@ -154,6 +154,10 @@ impl Engine {
             }
             let next = self.node.topology.load().epoch() + 1;
             self.wait_for_epoch_or_fail(next, patience).await?;
+            // The time limit is for a cluster that makes no progress.
+            if self.node.scripts.libraries.load().version != known.version {
+                *patience = Patience::new(session.entry_port);
+            }
         }
     }
 

@@ -36,6 +36,7 @@ impl Engine {
         self.remember_split(session, command, args);
         let mut merged = Merged::of(merge, units.len());
         let mut left: Vec<usize> = (0..units.len()).collect();
+        let mut is_begun = false;
         while !left.is_empty() {
             let topology = self.node.topology.load_full();
             let parts = parts(&topology, &units, &left);
@@ -60,8 +61,11 @@ impl Engine {
                 match outcome {
                     // All parts are waited for even after a failure. Otherwise the client's next
                     // request might overtake this one.
-                    ForwardOutcome::Replied(content) => failed = failed.or(merged.add(&part.keys, content).err()),
-                    ForwardOutcome::Uncertain => failed = failed.or_else(|| Some(forward::uncertain())),
+                    ForwardOutcome::Replied(content) => match merged.add(&part.keys, content) {
+                        Ok(()) => is_begun = command.spec.flags.contains(Flags::WRITE),
+                        Err(error) => failed = failed.or(Some(error)),
+                    },
+                    ForwardOutcome::Uncertain => failed = Some(forward::uncertain()),
                     ForwardOutcome::Refused(error) => failed = failed.or(Some(error)),
                     ForwardOutcome::Again { epoch } => {
                         until = until.max(epoch);
@@ -69,12 +73,11 @@ impl Engine {
                     }
                 }
             }
-            if let Some(error) = failed {
-                return Err(error);
+            if failed.is_none() && !left.is_empty() && !self.wait_for_epoch(until, patience).await {
+                failed = Some(CommandError::Down);
             }
-            if !left.is_empty() && !self.wait_for_epoch(until, patience).await {
-                let is_begun = left.len() < units.len() && command.spec.flags.contains(Flags::WRITE);
-                return Err(if is_begun { CommandError::text(unsure::PARTLY_DONE) } else { CommandError::Down });
+            if let Some(error) = failed {
+                return Err(if is_begun { unsure::after_a_part(error, unsure::PARTLY_DONE) } else { error });
             }
         }
         merged.write(reply);

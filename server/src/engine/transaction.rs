@@ -47,7 +47,7 @@ impl Engine {
         session.client.last_command.store(command.id as u32, Relaxed);
         if command.spec.flags.contains(Flags::NO_MULTI) {
             session.abort_transaction();
-            self.answer_error(&CommandError::text("ERR Command not allowed inside a transaction"), reply);
+            self.answer_error(session, &CommandError::text("ERR Command not allowed inside a transaction"), reply);
             return Step::Done;
         }
         // A cluster client has to learn now that the keys are elsewhere.
@@ -72,12 +72,12 @@ impl Engine {
         };
         if let Some(error) = refused {
             transaction.is_aborted = true;
-            self.answer_error(&error, reply);
+            self.answer_error(session, &error, reply);
         } else if queue(transaction) {
             session.client.queued.store(session.client.queued.load(Relaxed) + 1, Relaxed);
             reply.raw(b"+QUEUED\r\n");
         } else {
-            self.answer_error(&CommandError::text("ERR the transaction is too large"), reply);
+            self.answer_error(session, &CommandError::text("ERR the transaction is too large"), reply);
         }
         Step::Done
     }
@@ -218,6 +218,7 @@ impl Engine {
                 Err(error) if may_fail => return Err(error),
                 Err(error) => {
                     let line = error.line();
+                    session.note_error(&line);
                     for at in (begin..end).filter(|at| queued[*at].uses_keys()) {
                         statistics::count_error(&self.node, &line);
                         replies[at] = Bytes::from([b"-", &line[..], b"\r\n"].concat());
@@ -249,7 +250,7 @@ impl Engine {
         let (mut replies, mut next) = (replies.into_iter(), 0);
         for (at, error) in refused {
             replies.by_ref().take(at - next).for_each(|content| forward::conclude(reply, content));
-            self.answer_error(&error, reply);
+            statistics::answer_error(&self.node, &error, reply);
             next = at + 1;
         }
         replies.for_each(|content| forward::conclude(reply, content));

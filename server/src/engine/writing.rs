@@ -107,7 +107,7 @@ impl Engine {
         }
         if let Err(error) = &done {
             reply.rewind(mark);
-            self.answer_error(error, reply);
+            self.answer_error(session, error, reply);
         }
         self.account(session, command, args, &mut clock, done.is_err());
         Step::Done
@@ -306,10 +306,7 @@ impl Engine {
             is_begun |= added.is_ok();
             result = result.and(added);
         }
-        match result {
-            Err(CommandError::Down) if is_begun => return Err(CommandError::text(unsure::PARTLY_DONE)),
-            result => result?,
-        }
+        result.map_err(|error| if is_begun { unsure::after_a_part(error, unsure::PARTLY_DONE) } else { error })?;
         merged.write(reply);
         Ok(())
     }

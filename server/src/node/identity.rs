@@ -33,6 +33,7 @@ pub struct Identity {
     pub zone: Option<String>,
     /// The value of `--enable-debug-command`.
     pub debug_commands: DebugCommands,
+    pub on_unsure: OnUnsure,
     /// The files with damaged content that the data directory had after the start.
     pub damaged_files: usize,
 }
@@ -43,6 +44,14 @@ pub enum DebugCommands {
     No,
     Local,
     Yes,
+}
+
+/// How a Redis client learns that the result of its request is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnUnsure {
+    Error,
+    /// As when a Redis server fails. Job queues recover from that, but take an error as final.
+    Disconnect,
 }
 
 /// The host names under which the HTTP API answers, besides `localhost` and IP addresses.

@@ -9,7 +9,8 @@
 //!
 //! 1. [`is_on`] is true during each nested round, even if the script ends meanwhile. The gates then
 //!    admit only commands that use no keys, such as `SCRIPT KILL`.
-//! 2. A request that has passed the gates earlier does not resume in a nested round.
+//! 2. A request that has passed the gates earlier does not resume in a nested round. A request that
+//!    waits at them does, because it would otherwise never get `BUSY`.
 //! 3. A nested round runs no background work, and no tasks of other threads.
 
 use std::cell::{Cell, RefCell};

@@ -3,9 +3,6 @@
 // No job is lost, and QueueEvents reports the end of each. A job runs again only after BullMQ has
 // reported it as stalled. BullMQ fails a job that stalls twice, which the program accepts.
 //
-// Unlike a lost connection, the reply UNSURE to a job's completion counts as a failed attempt. The
-// program checks that such a job has run, and that it happens at most once for each worker and fault.
-//
 // Not the default: lockDuration and stalledInterval are 5 s instead of 30 s.
 
 import assert from "node:assert/strict";
@@ -18,7 +15,6 @@ const { address: connection, eventually, increment, tolerate, untilItSucceeds } 
 const QUEUE = "parcels";
 const WORKERS = 2;
 const PRODUCERS = 2;
-const FAULTS = 4;
 const DELAY_MS = 50;
 const RECOVERY = { lockDuration: 5000, stalledInterval: 5000 };
 const JOB_LIMIT_MS = 60_000;
@@ -28,7 +24,7 @@ const LOST_LOCK = /Missing lock|Lock mismatch|could not renew lock|is not in the
 
 const [runs, stalls, expectedRuns] = [new Map(), new Map(), new Map()];
 const ended = new Set();
-let [givenUp, unsure] = [0, 0];
+let givenUp = 0;
 
 async function deliver(job) {
   increment(runs, job.id);
@@ -65,10 +61,6 @@ async function awaitJob(id, attempts) {
   const job = await untilItSucceeds(() => queue.getJob(id));
   if (job.failedReason?.includes("stalled more than")) {
     givenUp++;
-    return false;
-  }
-  if (job.failedReason?.startsWith("UNSURE") && !job.returnvalue) {
-    assert(runs.has(id) && ++unsure <= WORKERS * FAULTS, `${id}: ${job.failedReason}`);
     return false;
   }
   assert.equal(job.returnvalue, id, `${id}: ${job.failedReason}`);
@@ -111,4 +103,4 @@ for (const [id, expected] of expectedRuns) {
   repeated += more;
 }
 const counts = `${expectedRuns.size} jobs, ${repeated} extra runs, ${stalls.size} stalled, ${givenUp} stalled twice`;
-rounds.finish(`BullMQ ${rounds.version("bullmq")}: ${counts}, ${unsure} failed by UNSURE`);
+rounds.finish(`BullMQ ${rounds.version("bullmq")}: ${counts}`);

@@ -102,6 +102,28 @@ fn requests_wait_while_most_nodes_restart() {
     });
 }
 
+/// The owner hangs with the requests unanswered, until the others declare it down.
+#[test]
+fn unknown_result_is_an_error_or_a_reset_by_choice() {
+    let mut cluster = Cluster::prepare(ClusterOptions::default());
+    cluster.nodes.iter_mut().for_each(|node| node.add_args(&["--on-unsure", "disconnect"]));
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
+    cluster.nodes.iter().for_each(NodeProcess::await_ready);
+    cluster.await_settled();
+    let owner = cluster.owner_of("n");
+    cluster.add_frontend(&[0, 1, 2]);
+    let mut clients = [&cluster.nodes[cluster.others(owner)[0]], &cluster.frontends[0]].map(NodeProcess::connect);
+    for client in &mut clients {
+        assert_eq!(client.command("SET n 1"), Reply::ok());
+        assert!(client.command("LLEN n").is_error("WRONGTYPE"));
+    }
+    cluster.nodes[owner].pause();
+    clients.iter_mut().for_each(|client| client.begin("INCR n"));
+    let [resetting, replying] = &mut clients;
+    assert!(replying.next_reply().is_error("UNSURE"));
+    assert!(resetting.is_closed() && !resetting.ended_between_replies());
+}
+
 #[test]
 fn a_killed_node_loses_no_write_that_two_nodes_acknowledged() {
     let mut cluster = Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2"));

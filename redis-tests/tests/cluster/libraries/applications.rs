@@ -41,7 +41,7 @@ macro_rules! applications {
         }
         mod cluster {
             $(#[test] #[ignore = "run it by make test-applications"]
-            fn $name() { super::run_while_nodes_are_killed(super::ClusterOptions::with(super::TOGETHER), $application); })*
+            fn $name() { super::run_while_nodes_are_killed(super::ClusterOptions::with(super::FOR_FRAMEWORKS), $application); })*
         }
     };
 }
@@ -71,6 +71,9 @@ applications!(
 
 /// All keys have the same owner, and an acknowledged write survives its death.
 const TOGETHER: &str = "--placement together --min-acks 2";
+
+/// As [`TOGETHER`], and an unknown result resets the connection.
+const FOR_FRAMEWORKS: &str = "--placement together --min-acks 2 --on-unsure disconnect";
 
 /// The Go libraries behave as cluster clients if a node says that it is one of a cluster.
 fn one_node() -> Server {

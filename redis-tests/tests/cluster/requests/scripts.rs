@@ -108,7 +108,9 @@ fn endless_script_keeps_its_node_in_the_cluster_and_is_killed_from_any_process()
         std::thread::scope(|scope| {
             scope.spawn(|| http::status(socket(busy.host(), PORTS.metrics), "/metrics"));
             await_busy(&mut busy.connect());
-            assert!(cluster.frontends[0].connect().command("GET k").is_error("BUSY"));
+            let mut client = cluster.frontends[0].connect();
+            let replies = ["GET k", "WATCH k", "SCAN 0", "MULTI", "INCR k", "EXEC"].map(|line| client.command(line));
+            assert_eq!(replies.each_ref().map(|reply| reply.is_error("BUSY")), [true, true, true, false, false, true]);
             assert_eq!([status("/health"), status("/ready")], [Some(200); 2]);
             assert_eq!(killer.connect().command("SCRIPT KILL"), Reply::ok());
         });
@@ -116,6 +118,22 @@ fn endless_script_keeps_its_node_in_the_cluster_and_is_killed_from_any_process()
         assert!(matches!(waiting.next_reply(), reply if reply.is_nil() || reply.is_error("BUSY")));
     }
     assert_eq!(other.connect().command("FOREBAY.TOPOLOGY"), topology, "the cluster has changed");
+}
+
+#[test]
+fn write_that_a_busy_owner_refuses_in_part_is_unsure() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let busy = cluster.owner_of("k");
+    let other = (0..).map(|number| format!("k{number}")).find(|key| cluster.owner_of(key) != busy).expect("a key");
+    let mut client = cluster.nodes[cluster.owner_of(&other)].connect();
+    let (mut operator, mut script) = (cluster.nodes[busy].connect(), cluster.nodes[busy].connect());
+    operator.command("CONFIG SET busy-reply-threshold 10");
+    script.begin("EVAL 'while true do end' 1 k");
+    await_busy(&mut operator);
+    assert!(client.command(&format!("MGET k {other}")).is_error("BUSY"));
+    assert!(client.command(&format!("MSET k 1 {other} 1")).is_error("UNSURE"));
+    assert!(client.command("FLUSHALL").is_error("UNSURE"));
+    assert_eq!(operator.command("SCRIPT KILL"), Reply::ok());
 }
 
 #[test]

@@ -41,6 +41,7 @@ fn busy_node_answers_old_and_new_clients_under_load() {
     operator.command("CONFIG SET busy-reply-threshold 10");
     let mut waiting = node.connect();
     waiting.begin("BLPOP jobs 0");
+    assert!(eventually(TIMEOUT, || operator.figure("clients", "blocked_clients") == 1));
     for _ in 0..5 {
         let mut writers: Vec<_> = (0..12).map(|_| node.connect()).collect();
         let mut script = node.connect();
@@ -53,6 +54,7 @@ fn busy_node_answers_old_and_new_clients_under_load() {
         }
         assert!(eventually(TIMEOUT, || operator.command("PING").is_error("BUSY")));
         assert!((0..6).all(|_| node.connect().command("GET k").is_error("BUSY")));
+        assert!(operator.command("WATCH k").is_error("BUSY"));
         assert_eq!(node.http_status("/api?key=k"), Some(503));
         assert!(operator.command("FUNCTION KILL").is_error("BUSY"));
         assert_eq!(operator.command("SCRIPT KILL"), Reply::ok());
@@ -63,6 +65,23 @@ fn busy_node_answers_old_and_new_clients_under_load() {
     }
     operator.command("EVAL \"redis.call('rpush', 'jobs', 'one')\" 0");
     assert_eq!(waiting.next_reply().to_string(), r#"["jobs", "one"]"#);
+}
+
+/// The requests arrive early in the stall. Later, each worker gets stuck, because its keys expire.
+#[test]
+fn request_that_waits_for_a_script_gets_busy_although_its_worker_is_stuck() {
+    let node = start(&["--threads", "3"]);
+    let mut clients = [(); 3].map(|()| node.connect());
+    let mut script = node.connect();
+    script.command("CONFIG SET busy-reply-threshold 1000");
+    script.command("EVAL \"for i = 1, 999 do redis.call('set', i, i, 'px', 500) end\" 0");
+    script.begin("EVAL 'while true do end' 0");
+    thread::scope(|scope| {
+        for client in &mut clients {
+            scope.spawn(|| assert!(eventually(TIMEOUT, || client.command("PING").is_error("BUSY"))));
+        }
+    });
+    assert_eq!(clients[0].command("SCRIPT KILL"), Reply::ok());
 }
 
 #[test]

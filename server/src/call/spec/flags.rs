@@ -79,6 +79,8 @@ bitflags::bitflags! {
         const IN_SCRIPTS = 1 << 40;
         /// A script that holds all locks may call the command, whose handler uses whole shards.
         const BORROWS_LOCKS = 1 << 41;
+        /// An internal command that is refused during a long script, because a client waits for it.
+        const GETS_BUSY = 1 << 42;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;
     }

@@ -26,13 +26,15 @@ pub(crate) const PROCESS_BITS: u32 = 10;
 static PROCESS: LazyLock<u16> = LazyLock::new(|| rand::random::<u16>() & ((1 << PROCESS_BITS) - 1));
 
 pub(crate) const TABLE: &[Spec] = &[
-    Spec::new("forebay.scan", -5, Flags::READONLY.union(Flags::INTERNAL), Categories::empty()).on_node(scan_own).docs(
-        "generic",
-        "7.2.0",
-        "O(N) for a call, N being the number of slots and keys that it visits",
-        "Lists keys of the node's own slots, as its part of a scan of the whole cluster.",
-        "slot position life share [MATCH pattern] [COUNT count] [TYPE type]",
-    ),
+    Spec::new("forebay.scan", -5, Flags::READONLY.union(Flags::INTERNAL).union(Flags::GETS_BUSY), Categories::empty())
+        .on_node(scan_own)
+        .docs(
+            "generic",
+            "7.2.0",
+            "O(N) for a call, N being the number of slots and keys that it visits",
+            "Lists keys of the node's own slots, as its part of a scan of the whole cluster.",
+            "slot position life share [MATCH pattern] [COUNT count] [TYPE type]",
+        ),
     Spec::new(
         "keys",
         2,

@@ -16,8 +16,9 @@ use crate::guards::Guard;
 use crate::member::level::{COLLECTIONS, MESSAGING};
 use crate::upkeep::room;
 
-const READ: Flags = Flags::READONLY.union(Flags::INTERNAL);
-const WRITE: Flags = Flags::WRITE.union(Flags::INTERNAL).union(Flags::READS).union(Flags::ONCE);
+const FOR_CLIENTS: Flags = Flags::INTERNAL.union(Flags::GETS_BUSY);
+const READ: Flags = Flags::READONLY.union(FOR_CLIENTS);
+const WRITE: Flags = Flags::WRITE.union(FOR_CLIENTS).union(Flags::READS).union(Flags::ONCE);
 const SCRIPTS: Flags = WRITE.union(Flags::OTHER_KEYS).union(Flags::NO_MANDATORY_KEYS);
 const NESTED: Flags = Flags::WRITE
     .union(Flags::DENYOOM)

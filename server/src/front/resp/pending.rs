@@ -39,7 +39,7 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
         messages.set_protocol(protocol);
         let mut request = pin!(request);
         let done = std::future::poll_fn(|context| {
-            if stall::is_nested() {
+            if stall::is_nested() && !client.awaits_script.load(Relaxed) {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }

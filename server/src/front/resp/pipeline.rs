@@ -89,5 +89,5 @@ pub(super) fn after_request(
         session.had_pushes = true;
         session.client.write_pushes(reply);
     }
-    Ok(if unsent >= FLUSH_BYTES { Progress::Flush } else { Progress::Done })
+    Ok(if unsent >= FLUSH_BYTES || session.is_unsure { Progress::Flush } else { Progress::Done })
 }

@@ -27,6 +27,7 @@ use super::connection::{End, TURN_BYTES};
 use crate::client::clients::{Client, Order};
 use crate::client::session::{Session, Unacknowledged};
 use crate::engine::{Engine, unsure};
+use crate::node::identity::OnUnsure;
 use crate::system::memory;
 
 /// The most bytes of replies that are written without waiting for a turn.
@@ -61,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
         // Changes leave before their replies, because the client may read a replica next.
         inline::run();
         let are_held = match self.session.take_unacknowledged() {
-            Some(conditions) => Box::pin(await_conditions(self.engine, conditions)).await?,
+            Some(conditions) => Box::pin(await_conditions(self.engine, conditions, reply)).await?,
             None => true,
         };
         let has_lost_lease = self.session.by_lease && !self.engine.still_owns(self.session);
@@ -73,6 +74,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
         if let Some(error) = error {
             self.withhold(reply, error);
         }
+        if self.session.is_unsure {
+            self.end_if_chosen(reply)?;
+        }
         self.write(reply, SMALL_REPLY_BYTES).await?;
         if reply.has_remaining() {
             Box::pin(self.write_in_turns(reply, bulk)).await?;
@@ -81,9 +85,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
         Ok(())
     }
 
+    /// Applies `--on-unsure` to replies of which one is `UNSURE`.
+    #[cold]
+    fn end_if_chosen(&mut self, reply: &mut Reply) -> Result<(), End> {
+        self.session.is_unsure = false;
+        if self.engine.node().identity.on_unsure == OnUnsure::Disconnect {
+            reply.clear();
+            return Err(End::Unanswered);
+        }
+        Ok(())
+    }
+
     /// Replaces each reply by this error, because the client must not get the reply.
     #[cold]
-    fn withhold(&self, reply: &mut Reply, error: &str) {
+    fn withhold(&mut self, reply: &mut Reply, error: &str) {
+        self.session.note_error(error.as_bytes());
         debug!(id = self.session.client.id, "the client gets an error in place of each reply: {error}");
         for _ in 0..reply.withhold(error) {
             self.engine.node().telemetry.errors.count("UNSURE");
@@ -211,10 +227,11 @@ impl Drop for ReadAhead {
 
 /// Returns false if the replies must be withheld. No error can replace the confirmation of a
 /// subscription, so the connection ends instead.
-async fn await_conditions(engine: &Engine, conditions: Unacknowledged) -> Result<bool, End> {
+async fn await_conditions(engine: &Engine, conditions: Unacknowledged, reply: &mut Reply) -> Result<bool, End> {
     let are_met = engine.acknowledged(&conditions).await;
     if !are_met && conditions.subscriptions {
         engine.node().channels.cut_off.fetch_add(1, Relaxed);
+        reply.clear();
         return Err(End::Unanswered);
     }
     Ok(are_met)
