@@ -15,7 +15,8 @@ use crate::failure::Failure;
 use crate::option_values::count;
 use crate::{compare, forebay_binary, processor, wire};
 
-/// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, the memory of a stream's entry, and BullMQ.
+/// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, the memory of a stream's entry,
+/// and BullMQ.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Options {
     /// Rounds of each server; the median counts.

@@ -366,7 +366,8 @@ const FLOATS: [&str; 12] =
 /// seconds, M time to live in milliseconds, A absolute expiry time, Z invalid or past time, D
 /// database, P pattern, U type of BITFIELD, C cursor 0 or an invalid one, because the other cursors
 /// differ between the servers. All members of the sorted set `q` have the same score, because
-/// otherwise the result of ZRANGEBYLEX is unspecified. Q is a valid or invalid id in the stream `x`.
+/// otherwise the result of ZRANGEBYLEX is unspecified. Q is a valid or invalid id in the stream
+/// `x`.
 const SHAPES: &str = "
 SET K V|SET K V NX|SET K V XX|SET K V GET|SET K V NX GET|SET K V XX GET|SET K V EX T|SET K V PX M|SET K V KEEPTTL
 SET K V EXAT 33177117420|SET K V PXAT 33177117420123|SET K V EX Z|SET K V NX XX|SET K V EX T KEEPTTL|SET K V NOSUCH

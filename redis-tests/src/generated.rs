@@ -1,7 +1,7 @@
 //! Random schemas, queries, writes and migrations, for the test of `invalidated_by = "auto"`.
 //!
-//! Every table, view and subquery has the columns `id`, `a`, `b`, `s` and `v`, so that any of them can
-//! stand for any other. The columns have few values, so that joins and keys find rows.
+//! Every table, view and subquery has the columns `id`, `a`, `b`, `s` and `v`, so that any of them
+//! can stand for any other. The columns have few values, so that joins and keys find rows.
 
 mod query;
 

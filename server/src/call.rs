@@ -85,7 +85,8 @@ pub enum Flow {
     Transaction,
     /// Wait until a key has an element (`BLPOP`).
     Element,
-    /// Run the command again later, because a slot of this node is moving, or the node has no lease.
+    /// Run the command again later, because a slot of this node is moving, or the node has no
+    /// lease.
     Unsettled,
     /// Forward the request, because this process is a frontend (`PUBLISH`).
     AtMember,

@@ -45,8 +45,8 @@ pub enum CommandError {
     /// An attempt to take an element has found none. Only nodes see this error: the client's node
     /// makes the next attempt.
     NoElement,
-    /// A script has changed nothing, and needs a key or its own source. Clients do not see this error:
-    /// the engine gets them, and runs the request again.
+    /// A script has changed nothing, and needs a key or its own source. Clients do not see this
+    /// error: the engine gets them, and runs the request again.
     Restart,
     /// Any other error. The text begins with the error code.
     Other(Cow<'static, str>),

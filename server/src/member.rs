@@ -1,4 +1,5 @@
-//! The state of a node or a frontend in its cluster. [`crate::cluster`] has the tasks that work on it.
+//! The state of a node or a frontend in its cluster. [`crate::cluster`] has the tasks that work on
+//! it.
 
 pub(crate) mod former;
 pub mod health;

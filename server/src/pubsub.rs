@@ -4,23 +4,25 @@
 //! *listener* of every other node. It tells each source its subscriptions, and fetches the matching
 //! messages from a queue there. Listeners pull, because frontends have no port for other nodes.
 //!
-//! **Invariant.** *A subscriber gets each message once, and in its source's order, if the message is
-//! published after the reply to its SUBSCRIBE. Otherwise the subscriber is disconnected, or the source
-//! has crashed.*
+//! **Invariant.** *A subscriber gets each message once, and in its source's order, if the message
+//! is published after the reply to its SUBSCRIBE. Otherwise the subscriber is disconnected, or the
+//! source has crashed.*
 //!
-//! 1. *Sources know the subscription.* The reply to SUBSCRIBE waits until every node that is not down
-//!    has confirmed it ([`subscriptions_known`]). If that takes too long, the client is disconnected.
+//! 1. *Sources know the subscription.* The reply to SUBSCRIBE waits until every node that is not
+//!    down has confirmed it ([`subscriptions_known`]). If that takes too long, the client is
+//!    disconnected.
 //! 2. *So do nodes that come later.* A node without a lease refuses PUBLISH, and keeps all messages
-//!    of its first seconds with one. A listener whose subscribers did not wait for this node gets the
-//!    matching ones first. If that backlog is gone, the listener's token ends.
+//!    of its first seconds with one. A listener whose subscribers did not wait for this node gets
+//!    the matching ones first. If that backlog is gone, the listener's token ends.
 //! 3. *No message is lost or repeated on the way.* A listener has one fetch under way, which names
-//!    the number of messages that it has delivered. The source drops only these, and returns the next.
+//!    the number of messages that it has delivered. The source drops only these, and returns the
+//!    next.
 //! 4. *A gap is noticed.* A full or abandoned queue ends with its token. A listener that gets a new
 //!    token from the same run of a node disconnects its subscribers. So does a full mailbox.
 //!
 //! The reply to PUBLISH waits until the listeners have confirmed the message. So an acknowledged
-//! message survives its source, and precedes later messages of other sources. Publishers stop waiting
-//! for a listener that hangs, so these two promises do not hold for its subscribers.
+//! message survives its source, and precedes later messages of other sources. Publishers stop
+//! waiting for a listener that hangs, so these two promises do not hold for its subscribers.
 
 pub mod changes;
 mod listen;
@@ -69,7 +71,8 @@ async fn serve(node: &Node, request: &Bytes, answer: &Answer) -> Option<SourceAn
             () = answer.caller_has_gone() => listener.go_away(),
         },
     }
-    // A subscriber may read a key because of a message, so no node may still have an older copy of it.
+    // A subscriber may read a key because of a message, so no node may still have an older copy of
+    // it.
     if let Some(member) = node.member().filter(|_| !messages.is_empty()) {
         for revocation in member.hot.grants.all_under_way() {
             revocation.over().await;

@@ -3,15 +3,16 @@
 //! A script runs as one request at the owner of its keys, under their locks. If one node owns all
 //! slots, it holds all locks, so it can use any key.
 //!
-//! **Invariant.** *A script that has written is never run again, and replicas get all of its changes
-//! or none.*
+//! **Invariant.** *A script that has written is never run again, and replicas get all of its
+//! changes or none.*
 //!
 //! 1. Declared keys are loaded before the script starts.
-//! 2. An undeclared key that must be loaded ends the run. The run is discarded only if it has changed
-//!    nothing, and its messages are discarded with it. Otherwise the script gets an error.
-//! 3. All changes go into the list of one run, which replicas get as one record ([`crate::changes`]).
-//! 4. A script keeps its locks for as long as it runs ([`crate::system::stall`]), and cannot be killed
-//!    after a write.
+//! 2. An undeclared key that must be loaded ends the run. The run is discarded only if it has
+//!    changed nothing, and its messages are discarded with it. Otherwise the script gets an error.
+//! 3. All changes go into the list of one run, which replicas get as one record
+//!    ([`crate::changes`]).
+//! 4. A script keeps its locks for as long as it runs ([`crate::system::stall`]), and cannot be
+//!    killed after a write.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -85,7 +86,8 @@ pub fn memory_limit(node: &Node) -> usize {
     }
 }
 
-/// The change that replaces the version before `libraries`. The cluster refuses it if it has another.
+/// The change that replaces the version before `libraries`. The cluster refuses it if it has
+/// another.
 pub fn agree_on(libraries: &Libraries) -> StateChange {
     let stored = StoredLibraries { libraries: libraries.all.iter().map(|library| store(library)).collect() };
     StateChange::replace_versioned(AGREED, libraries.version, &STANDARD.encode(stored.encode_to_vec()))

@@ -42,7 +42,8 @@ thread_local! {
     /// The polls that this thread may still make in its round. Always 0 unless it is a worker.
     static POLLS_LEFT: Cell<usize> = const { Cell::new(0) };
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Outside) };
-    /// True if [`COLLECTED`] may have tasks. It is read for each reply, and is cheaper than the list.
+    /// True if [`COLLECTED`] may have tasks. It is read for each reply, and is cheaper than the
+    /// list.
     static HAS_COLLECTED: Cell<bool> = const { Cell::new(false) };
     static COLLECTED: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
 }

@@ -174,7 +174,8 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     database.await_sql("SELECT count(*) FROM pg_replication_slots", "1");
 }
 
-/// The downgrade shows that the rules which `--tables` derives for a policy do not finish the upgrade.
+/// The downgrade shows that the rules which `--tables` derives for a policy do not finish the
+/// upgrade.
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {

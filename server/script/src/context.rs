@@ -11,8 +11,8 @@ use crate::libraries::cjson::JsonSettings;
 use crate::library::LibraryFunction;
 use crate::{LuaHost, Stop};
 
-/// The host gets a tick after this many calls, loop iterations or converted values. The host reads a
-/// clock then, which takes longer than most of these steps.
+/// The host gets a tick after this many calls, loop iterations or converted values. The host reads
+/// a clock then, which takes longer than most of these steps.
 const STEPS_PER_TICK: u8 = 32;
 
 /// The state of a run.
@@ -45,7 +45,8 @@ impl Context {
         self.json.take();
         self.max_output.set(max_output);
         self.reply.borrow_mut().set_protocol(Protocol::Resp2);
-        // SAFETY: this only erases the lifetime. The loan removes the pointer before the borrow ends.
+        // SAFETY: this only erases the lifetime. The loan removes the pointer before the borrow
+        // ends.
         let host =
             unsafe { std::mem::transmute::<NonNull<dyn LuaHost + '_>, NonNull<dyn LuaHost>>(NonNull::from(host)) };
         self.host.set(Some(host));
@@ -60,7 +61,8 @@ impl Context {
             let stop = self.stop.borrow_mut().get_or_insert_with(|| Stop("ERR internal error".to_owned())).clone();
             return Err(ScriptError(stop.0).into());
         };
-        // SAFETY: the pointer is valid during the loan. It is out of the cell, so this is the only reference.
+        // SAFETY: the pointer is valid during the loan. It is out of the cell, so this is the only
+        // reference.
         match call(unsafe { host.as_mut() }) {
             Ok(result) => {
                 self.host.set(Some(host));
@@ -91,7 +93,8 @@ impl Context {
         self.step()
     }
 
-    /// Notes the present line as the place of the run's error, unless an earlier call has noted one.
+    /// Notes the present line as the place of the run's error, unless an earlier call has noted
+    /// one.
     pub(crate) fn note_failure(&self, lua: &Lua) {
         let failed_at = &mut *self.failed_at.borrow_mut();
         *failed_at = failed_at.take().or_else(|| error::position(lua));

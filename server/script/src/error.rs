@@ -85,8 +85,8 @@ fn position_at(lua: &Lua, level: usize) -> Option<Option<(String, usize)>> {
     lua.inspect_stack(level, |frame| Some((frame.source().source?.into_owned(), frame.current_line()?)))
 }
 
-/// The value that Lua code gets for an error. An error reply is a table with the field `err`, and any
-/// other error of a library function is a string.
+/// The value that Lua code gets for an error. An error reply is a table with the field `err`, and
+/// any other error of a library function is a string.
 pub(crate) fn for_lua(lua: &Lua, thrown: Value) -> mlua::Result<Value> {
     let Value::Error(error) = &thrown else { return Ok(thrown) };
     match error.downcast_ref::<ScriptError>() {

@@ -27,7 +27,8 @@ pub struct LibraryFunction {
 }
 
 impl Library {
-    /// Compiles a library, and runs it in `vm` to learn its functions. It cannot call commands then.
+    /// Compiles a library, and runs it in `vm` to learn its functions. It cannot call commands
+    /// then.
     ///
     /// # Errors
     /// When the source is invalid, fails, or registers no function.

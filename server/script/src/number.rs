@@ -5,7 +5,8 @@ use mlua::Value;
 /// The significant digits with which Lua 5.1 prints a number.
 pub(crate) const DIGITS: usize = 14;
 
-/// The value if it is a number. mlua reports whole numbers as integers, although Luau has only doubles.
+/// The value if it is a number. mlua reports whole numbers as integers, although Luau has only
+/// doubles.
 pub(crate) fn of(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(integer) => Some(*integer as f64),

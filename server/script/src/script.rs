@@ -145,7 +145,8 @@ impl Bytecode {
         if source.len() > MAX_SOURCE {
             return Err(format!("1: the source has more than {MAX_SOURCE} bytes: pass data as arguments"));
         }
-        // The sandbox replaces or hides these functions, so the compiler must not inline Luau's own.
+        // The sandbox replaces or hides these functions, so the compiler must not inline Luau's
+        // own.
         let compiler = Compiler::new().set_disabled_builtins(["tostring", "pcall", "xpcall", "getmetatable"]);
         let bytes = compiler.compile(source).map_err(|error| message_of(&error))?;
         Ok(Bytecode { id: NEXT_ID.fetch_add(1, Relaxed), bytes })

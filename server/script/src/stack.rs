@@ -1,7 +1,8 @@
 //! Passes values between Rust and Lua at a lower cost than mlua's general conversions.
 //!
-//! mlua gives each string that Rust sees a reference of its own. While a memory limit is set, it also
-//! wraps each allocation in a protected call. Together, these take a third of a short script's time.
+//! mlua gives each string that Rust sees a reference of its own. While a memory limit is set, it
+//! also wraps each allocation in a protected call. Together, these take a third of a short script's
+//! time.
 
 use std::ffi::c_int;
 
@@ -85,9 +86,9 @@ pub(crate) fn converting<T>(lua: &Lua, bytes: usize, convert: impl FnOnce() -> m
 
 impl StackArgs {
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = StackValue<'_>> {
-        // SAFETY: the indices are those of the running function's arguments. These stay on the stack
-        // until it returns, and Lua neither moves nor frees a string that is on a stack. With the
-        // right type, none of these calls converts a value or raises an error.
+        // SAFETY: the indices are those of the running function's arguments. These stay on the
+        // stack until it returns, and Lua neither moves nor frees a string that is on a stack. With
+        // the right type, none of these calls converts a value or raises an error.
         self.indices.clone().map(|index| unsafe {
             match ffi::lua_type(self.state, index) {
                 ffi::LUA_TSTRING => {

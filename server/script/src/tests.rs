@@ -1,5 +1,5 @@
-//! The sandbox, the limits, and the decoders on any bytes. `redis-tests/cases/scripts.cases` compares
-//! results with redis-server.
+//! The sandbox, the limits, and the decoders on any bytes. `redis-tests/cases/scripts.cases`
+//! compares results with redis-server.
 
 use std::cell::RefCell;
 
@@ -192,7 +192,8 @@ fn mostly(pieces: &'static [&'static str]) -> impl Strategy<Value = Vec<u8>> {
         .prop_map(|pieces| pieces.concat())
 }
 
-/// The script returns true if the input is refused with a message, or `check` holds for its `value`.
+/// The script returns true if the input is refused with a message, or `check` holds for its
+/// `value`.
 fn decoding(call: &str, check: &str) -> String {
     format!("local ok, value = pcall({call}) if ok then return {check} end return type(value) == 'string'")
 }

@@ -19,7 +19,8 @@ use crate::script::{Bytecode, Script};
 use crate::{LuaHost, Stop, stack};
 use sandbox::Sandbox;
 
-/// An interpreter forgets all loaded scripts and libraries when it has this many, or this much bytecode.
+/// An interpreter forgets all loaded scripts and libraries when it has this many, or this much
+/// bytecode.
 const MAX_LOADED: usize = 2048;
 const MAX_LOADED_BYTES: usize = 8 << 20;
 

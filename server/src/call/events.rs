@@ -37,7 +37,8 @@ impl Call<'_> {
 }
 
 impl KeyedRequest<'_> {
-    /// As [`Self::run`]. If keyspace notifications are on, adds the command's events to the session.
+    /// As [`Self::run`]. If keyspace notifications are on, adds the command's events to the
+    /// session.
     ///
     /// # Errors
     /// When the command fails.

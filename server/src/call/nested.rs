@@ -46,7 +46,8 @@ impl Call<'_> {
         let mark = self.reply.mark();
         let result = request.run_with_events(self.node, self.session, keyspace, self.reply);
         if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.changes.is_some()) {
-            // A single node saves the copy. If a replica arrives meanwhile, it gets the whole value.
+            // A single node saves the copy. If a replica arrives meanwhile, it gets the whole
+            // value.
             let is_copied = command.has_one_key && !self.node.topology.load().is_alone();
             let repeatable = is_copied.then(|| (args, &keys[0]));
             let changes = self.session.changes.get_or_insert_default();

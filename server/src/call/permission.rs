@@ -28,7 +28,8 @@ pub fn check(node: &Node, session: &Session, command: &Command) -> Result<(), Co
     Ok(())
 }
 
-/// Refuses a disabled command in any session. The client's node cannot check the commands of a script.
+/// Refuses a disabled command in any session. The client's node cannot check the commands of a
+/// script.
 ///
 /// # Errors
 /// When the command is disabled.

@@ -63,8 +63,8 @@ pub enum Merge {
 /// The kind of handler that runs a command.
 #[derive(Clone, Copy)]
 pub enum Run {
-    /// Receives a locked view of the keys that [`Spec::keys`] declares. With [`Flags::OTHER_KEYS`], the
-    /// view has all keys.
+    /// Receives a locked view of the keys that [`Spec::keys`] declares. With [`Flags::OTHER_KEYS`],
+    /// the view has all keys.
     Keys(fn(&mut Call<'_>, &mut Keyspace<'_>) -> Result<(), CommandError>),
     /// Receives the session and the node. Takes the locks that it needs.
     Node(fn(&mut Call<'_>) -> Result<Flow, CommandError>),
@@ -301,7 +301,8 @@ impl Spec {
         can_nest && !self.flags.contains(Flags::NOSCRIPT)
     }
 
-    /// The flags that clients see. The engine treats a script as a write, but Redis does not list it as one.
+    /// The flags that clients see. The engine treats a script as a write, but Redis does not list
+    /// it as one.
     pub fn public_flags(&self) -> Flags {
         if self.code.is_some() { self.flags - Flags::WRITE } else { self.flags }
     }

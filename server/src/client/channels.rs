@@ -1,7 +1,8 @@
 //! The subscribers of each channel and pattern: this process' clients, and other processes of the
 //! cluster. [`crate::pubsub`] explains how messages travel between processes.
 //!
-//! Locks are taken in this order: a shard, a client's subscriptions, the registry, a mailbox or queue.
+//! Locks are taken in this order: a shard, a client's subscriptions, the registry, a mailbox or
+//! queue.
 
 mod delivery;
 pub mod listeners;

@@ -63,7 +63,8 @@ pub struct Client {
     pub is_waiting: AtomicBool,
     /// True while a request waits for an element of a list, or for the end of `CLIENT PAUSE`.
     pub blocked: AtomicBool,
-    /// True while a long script holds back a request. It resumes even in a nested round, to get `BUSY`.
+    /// True while a long script holds back a request. It resumes even in a nested round, to get
+    /// `BUSY`.
     pub awaits_script: AtomicBool,
     /// As [`Unblocked`], while the client waits for an element. 0 if it does not wait.
     unblocked: AtomicU8,
@@ -347,7 +348,8 @@ impl Client {
         can_receive
     }
 
-    /// Puts an encoded message of a channel into the mailbox. Above the limits, ends the connection.
+    /// Puts an encoded message of a channel into the mailbox. Above the limits, ends the
+    /// connection.
     pub(crate) fn send_message(&self, frame: &Bytes, limits: Class) -> Result<(), Overflow> {
         let is_first = self.mailbox.lock().put_message(frame, self.unsent.bytes(), limits);
         if is_first.inspect_err(|_| self.order(Order::Kill))? {

@@ -86,7 +86,8 @@ impl Mailbox {
         self.pushes.push(push);
     }
 
-    /// Returns true if no other message waits. `unsent` bytes have left the mailbox, but not the node.
+    /// Returns true if no other message waits. `unsent` bytes have left the mailbox, but not the
+    /// node.
     pub(super) fn put_message(
         &mut self,
         frame: &Bytes,

@@ -153,8 +153,8 @@ pub(crate) struct BlockingRequest<'c> {
     pub(crate) limit: Option<Duration>,
     pub(crate) awaits: Awaited,
     keys: Vec<&'c [u8]>,
-    /// The command without waiting (`LMPOP`, `LMOVE`), and its arguments behind the keys. For streams,
-    /// the whole request.
+    /// The command without waiting (`LMPOP`, `LMOVE`), and its arguments behind the keys. For
+    /// streams, the whole request.
     command: Vec<Cow<'c, [u8]>>,
 }
 

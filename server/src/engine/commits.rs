@@ -94,8 +94,8 @@ impl Engine {
         if is_synced { Synced::All } else { Synced::Nothing }
     }
 
-    /// Reports the keys as changed by an unknown transaction. That also voids their loads under way,
-    /// and the next load reads the primary.
+    /// Reports the keys as changed by an unknown transaction. That also voids their loads under
+    /// way, and the next load reads the primary.
     async fn drop_entries(&self, session: &mut Session, keys: &[&[u8]]) -> Result<(), CommandError> {
         let mut own = session.for_a_part(EntryPort::Open, self.node.clock.unix_millis());
         (own.is_internal, own.tracks) = (true, None);

@@ -32,8 +32,8 @@ const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer t
 pub enum Wait {
     /// Loads of its keys.
     Loads(Loads),
-    /// The end of `CLIENT PAUSE` or of a long script, or the cluster's consent to new formats ([`gates`]). The request
-    /// then starts over.
+    /// The end of `CLIENT PAUSE` or of a long script, or the cluster's consent to new formats
+    /// ([`gates`]). The request then starts over.
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
     Forward { call: PeerCall, sent: Sent },
@@ -65,7 +65,8 @@ pub enum Wait {
     TrackingReady,
     /// The reply of a member, to which a frontend forwards a request without keys.
     Member,
-    /// The session's task about scripts, if it has one. A request that runs a script then runs again.
+    /// The session's task about scripts, if it has one. A request that runs a script then runs
+    /// again.
     Scripts,
     /// All nodes, which must publish these keyspace events (`CONFIG SET`).
     SharedClasses(Classes),

@@ -62,7 +62,8 @@ fn is_refused_as_busy(command: &Command) -> bool {
     stall::is_overdue() && (flags.contains(Flags::GETS_BUSY) || !flags.intersects(Flags::INTERNAL | Flags::INVALIDATES))
 }
 
-/// True if only `CLIENT PAUSE … WRITE` holds back the request, and its script has the flag `no-writes`.
+/// True if only `CLIENT PAUSE … WRITE` holds back the request, and its script has the flag
+/// `no-writes`.
 #[cold]
 pub(super) fn spares_script(node: &Node, session: &Session, Request { command, args, .. }: &Request<'_>) -> bool {
     !stall::is_on()

@@ -80,7 +80,8 @@ impl Engine {
 }
 
 /// A connection keeps its member, so that its messages stay in order even if a listener lags. It
-/// changes when that member begins to shut down, so that no request is under way at the member's end.
+/// changes when that member begins to shut down, so that no request is under way at the member's
+/// end.
 fn member_for<'t>(session: &mut Session, topology: &'t Topology) -> Option<&'t TopologyNode> {
     let mut members: Vec<_> = topology.nodes().iter().filter(|member| member.standing == Standing::Up).collect();
     if members.is_empty() {

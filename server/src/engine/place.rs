@@ -16,8 +16,8 @@ use crate::hot::Found;
 use crate::member::LocalMember;
 
 impl Engine {
-    /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but only
-    /// on a node that owns them all.
+    /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but
+    /// only on a node that owns them all.
     #[inline]
     pub(super) fn lock_for(&self, request: &Request<'_>, session: &Session) -> Keyspace<'_> {
         if request.command.spec.flags.contains(Flags::OTHER_KEYS)
@@ -30,8 +30,9 @@ impl Engine {
         self.lock(request.keys.unwrap_or_default(), session)
     }
 
-    /// Returns `None` if the request may run here now. Call it under the locks of [`Self::lock_for`],
-    /// because this node's role in a slot cannot change while the slot is locked.
+    /// Returns `None` if the request may run here now. Call it under the locks of
+    /// [`Self::lock_for`], because this node's role in a slot cannot change while the slot is
+    /// locked.
     #[inline]
     pub(super) fn place(
         &self,
@@ -53,8 +54,8 @@ impl Engine {
         Ok(None)
     }
 
-    /// As [`Self::place`], for the keys that a command does not declare. With the placement `spread`,
-    /// the command itself refuses those of other slots.
+    /// As [`Self::place`], for the keys that a command does not declare. With the placement
+    /// `spread`, the command itself refuses those of other slots.
     #[inline(never)]
     fn place_other_keys(
         &self,
@@ -70,7 +71,8 @@ impl Engine {
                 return Ok(Some(step));
             }
         }
-        // Otherwise all slots are about to have the same owner, or this node has just become the owner.
+        // Otherwise all slots are about to have the same owner, or this node has just become the
+        // owner.
         let may_run = !needs_all || keyspace.holds_all() && self.node.roles.serves_all();
         Ok((!may_run).then(|| Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })))
     }

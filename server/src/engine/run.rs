@@ -237,7 +237,8 @@ impl Engine {
         }
     }
 
-    /// An attempt that has found no element gets its places in the queues, while its keys are locked.
+    /// An attempt that has found no element gets its places in the queues, while its keys are
+    /// locked.
     #[cold]
     fn after_error<'r>(&self, error: CommandError, session: &mut Session, request: &Request<'r>) -> Ran<'r> {
         if matches!(error, CommandError::Restart) {

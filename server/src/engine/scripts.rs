@@ -1,8 +1,8 @@
 //! The steps of requests about scripts that involve other nodes.
 //!
-//! A node gives each new script to the other nodes before it runs it. A node that has missed a script,
-//! for example because it has joined later, fetches it at its first EVALSHA. So no step needs every
-//! node's answer.
+//! A node gives each new script to the other nodes before it runs it. A node that has missed a
+//! script, for example because it has joined later, fetches it at its first EVALSHA. So no step
+//! needs every node's answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +24,13 @@ use crate::node::scripts::cache::ScriptOrigin;
 use crate::node::scripts::running::NOT_BUSY;
 use crate::scripting;
 
-/// The longest wait for another node. A node that is silent for longer is about to be declared down.
+/// The longest wait for another node. A node that is silent for longer is about to be declared
+/// down.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 
 impl Engine {
-    /// Does the task that a run has left. True if the request must run again. Otherwise its reply is written.
+    /// Does the task that a run has left. True if the request must run again. Otherwise its reply
+    /// is written.
     pub(super) async fn do_script_task(
         &self,
         session: &mut Session,
@@ -161,7 +163,8 @@ impl Engine {
         }
     }
 
-    /// Sends a subcommand of FOREBAY.SCRIPT to the other nodes, and returns the replies that come in time.
+    /// Sends a subcommand of FOREBAY.SCRIPT to the other nodes, and returns the replies that come
+    /// in time.
     async fn ask_other_nodes(&self, session: &Session, subcommand: &[&[u8]]) -> Vec<Bytes> {
         let (node, topology) = (Arc::clone(&self.node), self.node.topology.load_full());
         let request = [&[&b"forebay.script"[..]], subcommand].concat();
@@ -176,7 +179,8 @@ impl Engine {
         if calls.is_empty() {
             return Vec::new();
         }
-        // On a worker's own connection, the request could wait behind the script that it is to kill.
+        // On a worker's own connection, the request could wait behind the script that it is to
+        // kill.
         let answers = self.flights.run_detached(async move {
             let calls = calls.into_iter().filter_map(|(address, packed)| packed.send(&node, &topology, &address));
             join_all(calls.map(|call| tokio::time::timeout(ANSWER_TIME, call)).collect::<Vec<_>>()).await

@@ -22,8 +22,8 @@ pub const TOO_FEW_REPLICAS: &str = "UNSURE too few replicas have confirmed the d
 /// The command has run, but the reply must not be sent.
 pub const NO_LEASE: &str = "UNSURE this node has lost contact with its cluster: a write may be lost, and a value that was read may be outdated";
 
-/// The error of a write that has run in part. `instead` replaces an error that says that nothing has
-/// run, and invites a retry.
+/// The error of a write that has run in part. `instead` replaces an error that says that nothing
+/// has run, and invites a retry.
 pub(super) fn after_a_part(error: CommandError, instead: &'static str) -> CommandError {
     let invites_retry = matches!(CommandError::code(&error.line()), "CLUSTERDOWN" | "BUSY");
     if invites_retry { CommandError::text(instead) } else { error }

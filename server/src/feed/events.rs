@@ -42,7 +42,8 @@ pub(crate) struct EventHandler {
     lookups: Option<Lookups>,
     /// The transactions of the events under way, until they are visible.
     transactions: Mutex<Vec<Xid>>,
-    /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on rules.
+    /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on
+    /// rules.
     rules: tokio::sync::Mutex<[DerivedGroups; 3]>,
     invalidating: tokio::sync::Mutex<()>,
     to_invalidate: Mutex<ToInvalidate>,
@@ -263,8 +264,9 @@ impl EventHandler {
         }
     }
 
-    /// The cluster counts the invalidations of a limited number of groups, and the groups of `--tables`
-    /// come and go. Returns the checkpoint that removes the counters of former groups, if necessary.
+    /// The cluster counts the invalidations of a limited number of groups, and the groups of
+    /// `--tables` come and go. Returns the checkpoint that removes the counters of former groups,
+    /// if necessary.
     fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<(String, String)> {
         let state = Arc::clone(&membership.state().borrow());
         let served = self.engine.node().origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();

@@ -9,9 +9,9 @@
 //! store for one run, under that run's locks, and removed before they are released.
 //!
 //! A read may use such a value. If a fence rejected the value, the load must have begun after the
-//! read began to wait ([`crate::engine::flight`]). A write may use a value only if the store never had it,
-//! no fence rejected it, and the load saw all known changes of the key. Otherwise the value may be
-//! out of date, and the result that the write computes from it would stay in the store.
+//! read began to wait ([`crate::engine::flight`]). A write may use a value only if the store never
+//! had it, no fence rejected it, and the load saw all known changes of the key. Otherwise the value
+//! may be out of date, and the result that the write computes from it would stay in the store.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -49,7 +49,8 @@ impl Thread {
         tls: Option<TlsAcceptor>,
     ) -> io::Result<Thread> {
         let stop = CancellationToken::new();
-        // Unlike a runtime of the current thread, this one can replace a thread that waits for a script.
+        // Unlike a runtime of the current thread, this one can replace a thread that waits for a
+        // script.
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("http").enable_all().build()?;
         let serving = serve_all(http, metrics, tls, Arc::clone(engine), stop.clone());

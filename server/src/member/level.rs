@@ -1,8 +1,8 @@
 //! The feature level: the release whose formats the cluster may use.
 //!
-//! While a cluster is being upgraded, it may have nodes of two releases. So a node uses a new format
-//! or command only after the level has risen. The first command that needs a higher level raises it,
-//! if no older node is left.
+//! While a cluster is being upgraded, it may have nodes of two releases. So a node uses a new
+//! format or command only after the level has risen. The first command that needs a higher level
+//! raises it, if no older node is left.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use forebay_cluster::{ClusterState, Release};
 use super::LocalMember;
 use crate::error::CommandError;
 
-/// The level of lists, sets, sorted sets and transactions, and of several changes in one replication
-/// record.
+/// The level of lists, sets, sorted sets and transactions, and of several changes in one
+/// replication record.
 pub const COLLECTIONS: Release = Release::new(0, 3);
 
 /// The level of streams, pub/sub, scripts and functions.

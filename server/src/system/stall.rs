@@ -1,9 +1,9 @@
 //! Keeps the process responsive while a script holds its locks for long. This is called a *stall*.
 //!
 //! A script that has written can neither restart nor release its locks. Its thread, and each thread
-//! that waits for one of these locks, calls [`serve_others`] every few milliseconds. A worker then runs
-//! a *nested* round of its scheduler, on top of the waiting task. A thread of a runtime hands its
-//! other tasks to a new thread.
+//! that waits for one of these locks, calls [`serve_others`] every few milliseconds. A worker then
+//! runs a *nested* round of its scheduler, on top of the waiting task. A thread of a runtime hands
+//! its other tasks to a new thread.
 //!
 //! **Invariant.** *A nested round takes no lock of the store.* Its own thread may hold that lock.
 //!

@@ -1,6 +1,7 @@
 //! Background work of a node. A thread keeps memory below its limit, wakes the workers for expiry,
 //! and closes idle or stalled connections. A task subscribes to changes of keys that this node's
-//! clients track (CLIENT TRACKING) and other nodes own. Another one fetches messages for subscribers.
+//! clients track (CLIENT TRACKING) and other nodes own. Another one fetches messages for
+//! subscribers.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -33,8 +33,8 @@ pub(crate) fn make_room(node: &Node, now: UnixMillis) -> bool {
     }
 }
 
-/// True if the last call of [`make_room`] has failed, and memory is still short. A script asks this,
-/// because it cannot evict under its locks.
+/// True if the last call of [`make_room`] has failed, and memory is still short. A script asks
+/// this, because it cannot evict under its locks.
 pub(crate) fn is_full(node: &Node) -> bool {
     node.evictions.has_failed.load(Relaxed)
         && node.settings.memory_budget().is_some_and(|budget| memory::used() > budget)

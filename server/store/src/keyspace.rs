@@ -124,7 +124,8 @@ impl<'s> Keyspace<'s> {
     }
 
     /// Lets `work` call the store's methods for whole databases, such as [`Store::len`], under this
-    /// view's locks. It must not make another view. `None` unless the view [holds all](Self::holds_all).
+    /// view's locks. It must not make another view. `None` unless the view [holds
+    /// all](Self::holds_all).
     pub fn lend<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
         self.shards.lend(work)
     }
@@ -224,7 +225,8 @@ impl<'s> Keyspace<'s> {
         self.shard(key).entry(key, place).deadline()
     }
 
-    /// Records a use of the key, even with [`ReadOptions::no_touch`]. Returns true if the key exists.
+    /// Records a use of the key, even with [`ReadOptions::no_touch`]. Returns true if the key
+    /// exists.
     pub fn touch(&mut self, key: &Key<'_>) -> bool {
         let found = self.find_live(key);
         if let Some(place) = found {

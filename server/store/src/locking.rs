@@ -24,7 +24,8 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(5);
 static LONG_WAIT: OnceLock<fn()> = OnceLock::new();
 
 thread_local! {
-    /// The addresses of the cells whose locks this thread has lent to itself ([`LockedShards::lend`]).
+    /// The addresses of the cells whose locks this thread has lent to itself
+    /// ([`LockedShards::lend`]).
     static LENT: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
 }
 
@@ -264,8 +265,8 @@ impl<'s> LockedShards<'s> {
         matches!(self.locked, Locked::All(_))
     }
 
-    /// Lets `work` use [`ShardCell::lock`] on this thread. `None` unless all shards are locked. `self` is
-    /// borrowed mutably meanwhile, so it gives no second reference to a shard.
+    /// Lets `work` use [`ShardCell::lock`] on this thread. `None` unless all shards are locked.
+    /// `self` is borrowed mutably meanwhile, so it gives no second reference to a shard.
     pub(crate) fn lend<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
         struct Loan;
         impl Drop for Loan {

@@ -1,6 +1,7 @@
 //! Streams: entries in the order of their ids, and the consumer groups that read them.
 //!
-//! Unlike other collections, a stream has no compact form, and stays when its last entry is removed.
+//! Unlike other collections, a stream has no compact form, and stays when its last entry is
+//! removed.
 
 mod block;
 mod group;
@@ -93,7 +94,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// As [`Keyspace::update_hash`], for a stream. A new stream is stored only if `change` changes it.
+    /// As [`Keyspace::update_hash`], for a stream. A new stream is stored only if `change` changes
+    /// it.
     pub fn update_stream<R>(
         &mut self,
         key: &Key<'_>,

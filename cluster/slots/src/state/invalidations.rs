@@ -18,12 +18,12 @@ const MAX_FEEDS: usize = 16;
 /// The largest size of a checkpoint in bytes.
 const MAX_CHECKPOINT: usize = 1 << 20;
 
-/// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with zero
-/// bytes between them. Nodes before release 0.5 would store it.
+/// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with
+/// zero bytes between them. Nodes before release 0.5 would store it.
 const FORGOTTEN: &str = "forgotten groups";
 
-/// The prefix of checkpoints that begin with their version. Only the next version can replace one. They
-/// need the level 0.6.
+/// The prefix of checkpoints that begin with their version. Only the next version can replace one.
+/// They need the level 0.6.
 const VERSIONED: &str = "versioned/";
 
 /// How often each group was invalidated, and the checkpoints of the change feeds. The nodes'
@@ -45,7 +45,8 @@ impl Invalidations {
         self.checkpoints.get(feed).map(String::as_str)
     }
 
-    /// The version and the text that [`StateChange::replace_versioned`] has stored. Version 0 is empty.
+    /// The version and the text that [`StateChange::replace_versioned`] has stored. Version 0 is
+    /// empty.
     pub fn versioned(&self, name: &str) -> (u64, &str) {
         split_version(self.checkpoint(&format!("{VERSIONED}{name}")).unwrap_or_default())
     }
@@ -57,9 +58,9 @@ impl Invalidations {
 
     /// The checkpoints for a cluster that succeeds this one. Versions begin again there.
     pub fn for_successor(&self) -> impl Iterator<Item = (String, String)> {
-        self.checkpoints.iter().map(|(name, checkpoint)| match name.starts_with(VERSIONED) {
-            true => (name.clone(), format!("1 {}", split_version(checkpoint).1)),
-            false => (name.clone(), checkpoint.clone()),
+        self.checkpoints.iter().map(|(name, checkpoint)| {
+            let is_versioned = name.starts_with(VERSIONED);
+            (name.clone(), if is_versioned { format!("1 {}", split_version(checkpoint).1) } else { checkpoint.clone() })
         })
     }
 

@@ -1,4 +1,5 @@
-//! Messages, keyspace events and announcements of commits reach subscribers at any node or frontend.
+//! Messages, keyspace events and announcements of commits reach subscribers at any node or
+//! frontend.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};

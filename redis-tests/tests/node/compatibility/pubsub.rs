@@ -1,4 +1,5 @@
-//! Keyspace notifications, and the limits of pub/sub on one node. `cases/pubsub.cases` has the commands.
+//! Keyspace notifications, and the limits of pub/sub on one node. `cases/pubsub.cases` has the
+//! commands.
 
 use forebay_redis_tests::connection::{Connection, Protocol};
 use forebay_redis_tests::reply::Reply;

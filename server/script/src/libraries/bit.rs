@@ -37,7 +37,8 @@ pub(crate) fn library(lua: &Lua, context: &Rc<Context>) -> mlua::Result<Table> {
     Ok(library.table)
 }
 
-/// Rounds an argument, and keeps its lowest 32 bits. Adding 2^52 + 2^51 moves them to the end of the mantissa.
+/// Rounds an argument, and keeps its lowest 32 bits. Adding 2^52 + 2^51 moves them to the end of
+/// the mantissa.
 fn bits(call: &LibraryCall<'_>, at: usize) -> mlua::Result<u32> {
     Ok((call.number(at)? + 6_755_399_441_055_744.0).to_bits() as u32)
 }

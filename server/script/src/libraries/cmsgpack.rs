@@ -42,7 +42,8 @@ fn pack(call: LibraryCall<'_>) -> mlua::Result<LuaString> {
     call.lua.create_string(packer.packed)
 }
 
-/// Without a limit and an offset, returns all values. Otherwise the next offset comes first, or -1 at the end.
+/// Without a limit and an offset, returns all values. Otherwise the next offset comes first, or -1
+/// at the end.
 fn unpack(call: &LibraryCall<'_>, limit: f64, offset: f64) -> mlua::Result<MultiValue> {
     let packed = call.string(1)?.as_bytes();
     if limit < 0.0 || offset < 0.0 {

@@ -74,8 +74,8 @@ bitflags::bitflags! {
         /// Allowed on a subscribed RESP2 connection, whose client could not tell other replies from
         /// messages.
         const WHILE_SUBSCRIBED = 1 << 39;
-        /// A script may call the command, whose handler takes no lock of the store. Commands on keys
-        /// need no such flag.
+        /// A script may call the command, whose handler takes no lock of the store. Commands on
+        /// keys need no such flag.
         const IN_SCRIPTS = 1 << 40;
         /// A script that holds all locks may call the command, whose handler uses whole shards.
         const BORROWS_LOCKS = 1 << 41;

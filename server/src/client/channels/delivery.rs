@@ -65,7 +65,8 @@ impl Channels {
         }
     }
 
-    /// Publishes the events and messages of a run. True if another process gets one of the messages.
+    /// Publishes the events and messages of a run. True if another process gets one of the
+    /// messages.
     #[cold]
     pub fn notify_all(&self, events: &RunEvents) -> bool {
         for KeyEvent { class, name, db, key } in &events.of_keys {

@@ -27,7 +27,8 @@ pub const SILENCE: Duration = Duration::from_secs(30);
 /// Without messages, a fetch is answered after this time.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
-/// Publishers wait this long for a listener's progress. Then it counts as away until it fetches again.
+/// Publishers wait this long for a listener's progress. Then it counts as away until it fetches
+/// again.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// After a node has joined, listeners have this long to find it. They usually take milliseconds.

@@ -1,5 +1,5 @@
-//! The other nodes from which this process fetches messages, and the subscriptions that each of them
-//! has yet to learn.
+//! The other nodes from which this process fetches messages, and the subscriptions that each of
+//! them has yet to learn.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,11 +12,12 @@ use parking_lot::Mutex;
 use super::wire::{Interest, InterestUpdate};
 use super::{ChannelKind, Channels};
 
-/// Another member. It stays one source when it joins again, because a process that was declared down
-/// keeps its queues under its new incarnation.
+/// Another member. It stays one source when it joins again, because a process that was declared
+/// down keeps its queues under its new incarnation.
 pub struct Source {
     pub number: NodeNumber,
-    /// The latest version of this process' subscriptions that it has confirmed, and as which incarnation.
+    /// The latest version of this process' subscriptions that it has confirmed, and as which
+    /// incarnation.
     pub known: Mutex<Option<(Incarnation, u64)>>,
     /// The names that have changed since the last update. `None` if the next one must be whole.
     changed: Mutex<Option<HashSet<(ChannelKind, Bytes)>>>,

@@ -183,7 +183,8 @@ fn sorted(
     let (mut elements, is_set) = elements(call, keyspace)?;
     let is_fixed = options.stores || call.session.is_in_script;
     if options.keeps_order && is_set && is_fixed {
-        // The order of a set's members can differ between runs, but a stored list and a script's result must not.
+        // The order of a set's members can differ between runs, but a stored list and a script's
+        // result must not.
         elements.sort();
     }
     if !options.keeps_order {

@@ -126,7 +126,8 @@ pub(super) fn to_change<'s>(stream: &'s mut Stream, name: &[u8]) -> (&'s EntryLo
     (&stream.log, stream.groups.get_mut(name).expect("the group exists"))
 }
 
-/// Notes that a consumer of an existing group asks for entries. Returns true if the consumer is new.
+/// Notes that a consumer of an existing group asks for entries. Returns true if the consumer is
+/// new.
 pub(super) fn see(stream: &mut StreamMut<'_, '_>, group: &[u8], consumer: &[u8], now: UnixMillis) -> bool {
     let is_new = stream.groups[group].consumers().get(consumer).map(|known| known.seen_at.set(now)).is_none();
     if is_new {

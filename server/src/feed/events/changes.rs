@@ -45,8 +45,9 @@ impl EventHandler {
     /// If the database has undone the transaction, the change is reported without its id, because
     /// no load would ever see it.
     ///
-    /// Reverse queries also wait for the `earlier` transactions. A read replica shows commits in the
-    /// order of the log, so a load there may have followed a link that the primary does not show yet.
+    /// Reverse queries also wait for the `earlier` transactions. A read replica shows commits in
+    /// the order of the log, so a load there may have followed a link that the primary does not
+    /// show yet.
     pub(super) async fn report_until_visible(&self, change: &FeedChange, earlier: Vec<Xid>) {
         let (Some(visibility), Some(xid)) = (&self.visibility, change.xid) else {
             return self.report(change, change.xid).await;

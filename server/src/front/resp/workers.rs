@@ -142,7 +142,8 @@ impl Threads {
 async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawner) {
     let worker = Arc::new(worker);
     let _entered = enter(worker.number, Rc::new(WorkerAccess(spawner.clone())));
-    // A task of its own, so that connections are accepted while the background work waits for a script.
+    // A task of its own, so that connections are accepted while the background work waits for a
+    // script.
     let (serving, served) = tokio::sync::oneshot::channel::<Infallible>();
     let (accepting, own_spawner) = (Arc::clone(&worker), spawner.clone());
     spawner.spawn_task(Box::pin(async move {

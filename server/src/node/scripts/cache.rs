@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use foldhash::fast::RandomState;
 use forebay_script::{Script, Sha};
 
-/// The most bytes of the scripts of each [`ScriptOrigin`]. All scripts of BullMQ take about one MiB.
+/// The most bytes of the scripts of each [`ScriptOrigin`]. All scripts of BullMQ take about one
+/// MiB.
 const MAX_BYTES: usize = 8 << 20;
 
 /// Compiled scripts by their names.

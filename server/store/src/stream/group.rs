@@ -1,7 +1,7 @@
 //! Consumer groups.
 //!
-//! **Invariant.** *An id is in a consumer's list exactly if the group's list names this consumer for
-//! it.* Only [`ConsumerGroup`]'s methods change the lists, and each of them changes both.
+//! **Invariant.** *An id is in a consumer's list exactly if the group's list names this consumer
+//! for it.* Only [`ConsumerGroup`]'s methods change the lists, and each of them changes both.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

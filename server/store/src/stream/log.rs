@@ -183,8 +183,8 @@ impl EntryLog {
         !self.is_empty() && deleted != StreamId::ZERO && id <= deleted && self.first_id() <= deleted
     }
 
-    /// The number of entries that were ever added up to `id`. `None` if that would need counting, or
-    /// if removed entries make it unknown.
+    /// The number of entries that were ever added up to `id`. `None` if that would need counting,
+    /// or if removed entries make it unknown.
     pub(super) fn added_through(&self, id: StreamId) -> Option<u64> {
         if self.added == 0 || id == self.last_id || self.is_empty() && id < self.last_id {
             return Some(self.added);

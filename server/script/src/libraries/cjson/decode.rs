@@ -1,4 +1,5 @@
-//! `cjson.decode`. Unlike a strict parser, it takes strings that are not UTF-8, and numbers such as `inf`.
+//! `cjson.decode`. Unlike a strict parser, it takes strings that are not UTF-8, and numbers such as
+//! `inf`.
 
 use mlua::Value;
 
@@ -153,7 +154,8 @@ impl Decoder<'_> {
     }
 }
 
-/// Reads `\uXXXX`, or two of them that are a surrogate pair. Returns their length and the character.
+/// Reads `\uXXXX`, or two of them that are a surrogate pair. Returns their length and the
+/// character.
 fn unicode_escape(text: &[u8]) -> Option<(usize, char)> {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
@@ -163,8 +165,8 @@ fn unicode_escape(text: &[u8]) -> Option<(usize, char)> {
     Some((6 * character.len_utf16(), character))
 }
 
-/// Reads the number at the start of `text`, and returns its length, too. If `is_lenient`, it may also
-/// be hexadecimal, infinite or NaN, and begin with `+` or zeros.
+/// Reads the number at the start of `text`, and returns its length, too. If `is_lenient`, it may
+/// also be hexadecimal, infinite or NaN, and begin with `+` or zeros.
 fn number(text: &[u8], is_lenient: bool) -> Option<(usize, f64)> {
     let len = text.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
     let word = str::from_utf8(&text[..len]).ok()?;

@@ -104,7 +104,8 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The highest index of a table whose keys are positive integers. 0 if it is written as an object.
+    /// The highest index of a table whose keys are positive integers. 0 if it is written as an
+    /// object.
     fn array_length(&self, table: &Table) -> mlua::Result<usize> {
         let (mut highest, mut values) = (0, 0_usize);
         for pair in table.pairs::<Value, Value>() {

@@ -12,7 +12,8 @@ use crate::error::CommandError;
 use crate::freshness::{parts, sweep};
 use crate::tracking;
 
-/// The most undeclared keys that are loaded for one request. The script starts again for each of them.
+/// The most undeclared keys that are loaded for one request. The script starts again for each of
+/// them.
 const MAX_FURTHER_KEYS: usize = 128;
 
 impl ScriptHost<'_, '_> {
@@ -44,13 +45,14 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
-    /// Notes the reads of a command for client tracking, and makes the reply wait for their replicas.
+    /// Notes the reads of a command for client tracking, and makes the reply wait for their
+    /// replicas.
     pub(super) fn after_reads(&mut self, command: &Command, keys: &[Key<'_>]) {
         let reads = command.spec.flags.intersects(Flags::READONLY | Flags::READS);
         if let Some(tracks) = self.session.tracks().filter(|tracks| reads && tracks.remembers()) {
-            let mut remember = |key: &Key<'_>| tracking::remember(self.node, key.slot(), key.bytes(), tracks.reader);
-            keys.iter().for_each(&mut remember);
-            self.declared.iter().for_each(remember);
+            for key in keys.iter().chain(self.declared) {
+                tracking::remember(self.node, key.slot(), key.bytes(), tracks.reader);
+            }
         }
         if let Some(member) = self.node.member() {
             self.session.await_earlier_changes(member, keys, false);

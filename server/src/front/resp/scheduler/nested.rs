@@ -1,9 +1,9 @@
-//! A round of the scheduler on top of a task that is stuck, because a script holds the store's locks
-//! ([`crate::system::stall`]).
+//! A round of the scheduler on top of a task that is stuck, because a script holds the store's
+//! locks ([`crate::system::stall`]).
 //!
-//! It polls the tasks of other nodes' connections, so that these stay alive. Once the script is overdue,
-//! it also polls the clients' tasks, which then reply `BUSY`. All other events and wake-ups are kept
-//! for the next ordinary round.
+//! It polls the tasks of other nodes' connections, so that these stay alive. Once the script is
+//! overdue, it also polls the clients' tasks, which then reply `BUSY`. All other events and
+//! wake-ups are kept for the next ordinary round.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -46,8 +46,8 @@ impl Drop for NestedRounds {
     }
 }
 
-/// The ordinary round has taken events and wake-ups that it cannot handle before the script ends. So
-/// each task gets a new waker, and tries its sockets once.
+/// The ordinary round has taken events and wake-ups that it cannot handle before the script ends.
+/// So each task gets a new waker, and tries its sockets once.
 fn wake_all(tasks: &Tasks, woken: &Arc<WokenTasks>) {
     for (block, places) in tasks.by_key.borrow_mut().blocks.iter_mut().enumerate() {
         for (at, place) in places.iter_mut() {
