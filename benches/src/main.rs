@@ -2,6 +2,7 @@
 //! explains the results.
 
 mod callgrind;
+mod cluster;
 mod compare;
 mod contender;
 mod contention;
@@ -10,7 +11,6 @@ mod endurance;
 mod experiment;
 mod failure;
 mod floor;
-mod forwarded;
 #[cfg(test)]
 mod gates;
 mod hit_ratio;
@@ -26,6 +26,7 @@ mod option_values;
 mod processor;
 mod progress;
 mod snapshots;
+mod summary;
 mod wire;
 
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ enum Measurement {
     Memory(memory::Options),
     Instructions(instructions::Options),
     Contention(contention::Options),
-    Forwarded(forwarded::Options),
+    Cluster(cluster::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
     Large(large::Options),
@@ -72,7 +73,7 @@ const ALL: &[(&str, &str)] = &[
     ("Memory of a key", "memory"),
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
-    ("Forwarded requests", "forwarded"),
+    ("Plain clients of a cluster", "cluster"),
     ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
@@ -101,7 +102,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Memory(options) => memory::run(options),
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
-        Measurement::Forwarded(options) => forwarded::run(options),
+        Measurement::Cluster(options) => cluster::run(options),
         Measurement::Messaging(options) => messaging::run(options),
         Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
@@ -160,8 +161,9 @@ mod tests {
             ("contention --keys 0", "0 is not in 1.."),
             ("large --divided-by 0", "0 is not in 1..=10000"),
             ("large --divided-by 10001", "10001 is not in 1..=10000"),
-            ("forwarded --rounds 0", "0 is not in 1.."),
-            ("forwarded --seconds=-1", "it is not a duration above 0"),
+            ("cluster --rounds 0", "0 is not in 1.."),
+            ("cluster --seconds=-1", "it is not a duration above 0"),
+            ("cluster --baseline A=1", "it names no binary"),
             ("compare --pipelines 1,0", "0 is not in 1.."),
             ("experiment scale --nodes 3", "3 is not in 4..=32"),
             ("experiment faults --only flood", "possible values: follower, leader, zone, partition"),

@@ -1,27 +1,34 @@
 //! A small cluster of Forebay nodes on free ports of one address.
 
+mod program;
+
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
+use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
 
 use crate::failure::Failure;
 use crate::load::replies::Wire;
 use crate::load::workload::{self, Kind};
 use crate::processor::ProcessId;
-use crate::wire;
+use crate::{progress, wire};
+pub(crate) use program::Program;
 
-/// Time limit for the nodes to form a cluster.
-const FORMED: Duration = Duration::from_secs(20);
+/// Time limit for the nodes to form a cluster and complete their replicas, even on one CPU.
+const FORMED: Duration = Duration::from_secs(60);
 
 /// The nodes of one cluster.
 pub(crate) struct Nodes {
     pub(crate) members: Vec<Member>,
+    /// The peer port of each member.
+    peers: Vec<u16>,
 }
 
+/// A node or a frontend.
 pub(crate) struct Member {
     pub(crate) process: ServerProcess,
     pub(crate) open: SocketAddr,
@@ -31,46 +38,87 @@ impl Nodes {
     /// The arguments of nodes with one worker thread and no replicas.
     pub(crate) const PLAIN: &[&str] = &["--threads", "1", "--copies", "1"];
 
-    /// Starts `count` nodes, and waits until each of them owns about its share of the slots.
-    pub(crate) fn start(binary: &Path, count: usize, args: &[&str]) -> Result<Nodes, Failure> {
+    /// Starts `count` nodes, and waits until each owns about its share of the slots, and all
+    /// replicas are complete.
+    pub(crate) fn start(program: &Program, count: usize) -> Result<Nodes, Failure> {
         let peers: Vec<u16> = (0..count).map(|_| free_ports::<1>()[0]).collect();
-        let members =
-            peers.iter().map(|&own| Member::start(binary, own, &peers, args)).collect::<Result<Vec<_>, _>>()?;
+        let members = peers.iter().map(|&own| Member::node(program, own, &peers)).collect::<Result<Vec<_>, _>>()?;
+        let nodes = Nodes { members, peers };
         let least = usize::from(SLOT_COUNT) / count * 4 / 5;
-        let is_formed = || members.iter().all(|member| member.slots().is_ok_and(|slots| slots.len() > least));
-        if eventually(FORMED, is_formed) { Ok(Nodes { members }) } else { Err(Failure::NoCluster) }
+        nodes.await_all(|node| node.is_settled() && node.slots().is_ok_and(|slots| slots.len() > least))?;
+        Ok(nodes)
+    }
+
+    /// Starts a frontend of this cluster. It gets the program's variables, but not its arguments.
+    pub(crate) fn start_frontend(&self, program: &Program) -> Result<Member, Failure> {
+        let frontend = Member::start(|_| {
+            let mut command = program.command("frontend");
+            join(&mut command, self.peers.iter());
+            command
+        })?;
+        let serves = progress::within(FORMED, || wire::ask(frontend.open, "EXISTS key").is_ok())?;
+        if serves { Ok(frontend) } else { Err(Failure::NoCluster) }
+    }
+
+    /// Waits until no node knows of a slot that has to be moved or copied.
+    pub(crate) fn await_settled(&self) -> Result<(), Failure> {
+        self.await_all(Member::is_settled)
     }
 
     pub(crate) fn processes(&self) -> Vec<ProcessId> {
         self.members.iter().map(|member| member.process.id()).collect()
     }
+
+    /// A counter of `INFO forebay`, added up over all nodes.
+    pub(crate) fn count(&self, name: &str) -> Result<u64, Failure> {
+        self.members.iter().map(|member| member.count(name)).sum()
+    }
+
+    fn await_all(&self, condition: impl Fn(&Member) -> bool) -> Result<(), Failure> {
+        if progress::within(FORMED, || self.members.iter().all(&condition))? { Ok(()) } else { Err(Failure::NoCluster) }
+    }
 }
 
 impl Member {
-    fn start(binary: &Path, peer: u16, peers: &[u16], args: &[&str]) -> Result<Member, Failure> {
-        let command = |directory: &Path| {
-            let [open, direct, raft, http] = free_ports();
-            let mut command = Command::new(binary);
-            command.args(["node", "--bind", "127.0.0.1", "--bootstrap-expect", &peers.len().to_string()]).args(args);
+    fn node(program: &Program, peer: u16, peers: &[u16]) -> Result<Member, Failure> {
+        Member::start(|directory| {
+            let [direct, raft] = free_ports();
+            let mut command = program.command("node");
+            command.args(["--bootstrap-expect", &peers.len().to_string()]).args(&program.arguments);
             command.arg("--data-dir").arg(directory.join("data"));
-            for other in peers.iter().filter(|other| **other != peer) {
-                command.args(["--join", &loopback(*other).to_string()]);
+            join(&mut command, peers.iter().filter(|other| **other != peer));
+            for (flag, port) in [("--direct-port", direct), ("--raft-port", raft), ("--peer-port", peer)] {
+                command.args([flag, &port.to_string()]);
             }
-            let ports = [
-                ("port", open),
-                ("direct-port", direct),
-                ("raft-port", raft),
-                ("http-port", http),
-                ("peer-port", peer),
-            ];
-            for (flag, port) in ports {
-                command.arg(format!("--{flag}")).arg(port.to_string());
-            }
-            command.args(["--metrics-port", "off"]);
+            command
+        })
+    }
+
+    /// Starts a command, to which it adds the ports that nodes and frontends have in common.
+    fn start(command: impl Fn(&Path) -> Command) -> Result<Member, Failure> {
+        let command = |directory: &Path| {
+            let [open, http] = free_ports();
+            let mut command = command(directory);
+            command.args(["--port", &open.to_string(), "--http-port", &http.to_string(), "--metrics-port", "off"]);
             (command, loopback(open))
         };
         let (process, open) = ServerProcess::start("forebay", command, |&address| wire::answers(address, Wire::Resp))?;
         Ok(Member { process, open })
+    }
+
+    /// A field of INFO.
+    pub(crate) fn field(&self, section: &str, name: &str) -> io::Result<String> {
+        wire::info(self.open, section, name)
+    }
+
+    /// A counter of `INFO forebay`.
+    pub(crate) fn count(&self, name: &str) -> Result<u64, Failure> {
+        let count = self.field("forebay", name).and_then(|value| value.parse().map_err(io::Error::other));
+        count.map_err(Failure::Statistics)
+    }
+
+    fn is_settled(&self) -> bool {
+        self.field("cluster", "cluster_settled").is_ok_and(|value| value == "1")
     }
 
     /// The slots that the node owns according to its own CLUSTER NODES.
@@ -83,15 +131,16 @@ impl Member {
 
     /// The name of a key that the node owns.
     pub(crate) fn key(&self) -> Result<String, Failure> {
-        let number = self.keys(1)?.remove(0);
-        Ok(String::from_utf8_lossy(&workload::name(Kind::Strings, number)).into_owned())
-    }
-
-    /// Keys that the node owns.
-    pub(crate) fn keys(&self, count: usize) -> Result<Vec<usize>, Failure> {
         let slots = self.slots()?;
         let is_own = |number: &usize| slots.binary_search(&slot_of(&workload::name(Kind::Strings, *number))).is_ok();
-        Ok((0..).filter(is_own).take(count).collect())
+        let number = (0..usize::from(SLOT_COUNT)).find(is_own).ok_or(Failure::NoCluster)?;
+        Ok(String::from_utf8_lossy(&workload::name(Kind::Strings, number)).into_owned())
+    }
+}
+
+fn join<'p>(command: &mut Command, peers: impl Iterator<Item = &'p u16>) {
+    for &peer in peers {
+        command.args(["--join", &loopback(peer).to_string()]);
     }
 }
 

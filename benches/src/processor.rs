@@ -21,21 +21,14 @@ pub(crate) struct CpuTime {
 }
 
 impl CpuTime {
-    /// Adds up the running times of all threads, which `schedstat` has in nanoseconds. The division
-    /// between user mode and kernel comes from the `stat` of the process. Threads that have ended
-    /// have no `schedstat`, but no server ends threads under load.
+    /// Reads the CPU-time clock of the process, which includes threads that have ended. The
+    /// division between user mode and kernel comes from the `stat` of the process.
     ///
     /// # Panics
     /// When the process does not exist.
     pub(crate) fn of(process: ProcessId) -> CpuTime {
-        let tasks = tasks(process).into_iter();
-        let nanos = tasks.filter_map(|task| {
-            let account = fs::read_to_string(format!("/proc/{process}/task/{task}/schedstat")).ok()?;
-            account.split(' ').next()?.parse::<u64>().ok()
-        });
-        let total = Duration::from_nanos(nanos.sum());
         let (user_ticks, system_ticks) = ticks(process);
-        CpuTime { total, user_ticks, system_ticks }
+        CpuTime { total: cpu_clock(process).expect("the process runs"), user_ticks, system_ticks }
     }
 
     /// The share of the time in user mode; `None` if the time was too short to measure it.
@@ -100,6 +93,17 @@ pub(crate) fn count() -> usize {
 pub(crate) fn load_average() -> String {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').take(3).collect::<Vec<_>>().join(" ")
+}
+
+/// See clock_getcpuclockid(3).
+fn cpu_clock(process: ProcessId) -> Option<Duration> {
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: both calls write only to the local variable that they get a pointer to.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(process as libc::pid_t, &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
 fn cpu_set(cpus: &[usize]) -> CpuSet {

@@ -82,6 +82,13 @@ pub(crate) fn text(address: SocketAddr, request: &str) -> io::Result<String> {
     String::from_utf8(text).map_err(io::Error::other)
 }
 
+/// A field in a section of INFO.
+pub(crate) fn info(address: SocketAddr, section: &str, name: &str) -> io::Result<String> {
+    let info = text(address, &format!("INFO {section}"))?;
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.map(str::to_owned).ok_or_else(|| io::Error::other(format!("INFO lacks {name}")))
+}
+
 /// Sends a command and returns the first line of its reply. Fails if the reply is an error.
 pub(crate) fn ask(address: SocketAddr, request: &str) -> io::Result<String> {
     read_line(&mut send(address, request)?).and_then(no_error)

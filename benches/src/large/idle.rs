@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::contender::{Contender, Kind};
 use crate::failure::Failure;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Program};
 use crate::processor::{self, CpuTime, ProcessId};
 use crate::progress::pause;
 
@@ -23,7 +23,7 @@ pub(super) fn run(binaries: &[(&'static str, PathBuf)]) -> Result<(), Failure> {
     drop(redis);
     for (name, binary) in binaries {
         for (count, size) in [(1, "one node"), (3, "three nodes")] {
-            let nodes = Nodes::start(binary, count, &[])?;
+            let nodes = Nodes::start(&Program::new(binary, &[]), count)?;
             print(&format!("{name}, {size}"), &nodes.processes())?;
         }
     }

@@ -16,7 +16,7 @@ use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
 use super::client::Client;
 use crate::failure::Failure;
 use crate::load::replies::Wire;
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, Program};
 use crate::{forebay_binary, wire};
 
 /// The factor between the two sizes of a request.
@@ -86,7 +86,7 @@ pub(super) fn run(divided_by: usize) -> Result<(), Failure> {
     let database = Database::start(SCHEMA);
     let (forebay, address) = start(&binary, &database)?;
     let (redis, redis_address) = start_redis()?;
-    let pair = Nodes::start(&binary, 2, Nodes::PLAIN)?.members;
+    let pair = Nodes::start(&Program::new(&binary, Nodes::PLAIN), 2)?.members;
     let servers = [
         Server { name: "Forebay", address, key: "key".to_owned(), processes: vec![&forebay] },
         Server { name: "redis-server", address: redis_address, key: "key".to_owned(), processes: vec![&redis] },

@@ -87,6 +87,8 @@ struct Feed<'t> {
     pipeline: usize,
     next: usize,
     mode: Mode,
+    /// The number of values in the replies to all requests so far.
+    expected_values: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,7 +115,7 @@ impl<'t> Driver<'t> {
             poll,
             events: Events::with_capacity(EVENTS_MAX),
             connections: Vec::with_capacity(connections),
-            feed: Feed { tape, pipeline, next: 0, mode: Mode::Endless },
+            feed: Feed { tape, pipeline, next: 0, mode: Mode::Endless, expected_values: 0 },
             input: vec![0; READ_BYTES].into(),
             spins: false,
             last_event_at: Instant::now(),
@@ -150,12 +152,26 @@ impl<'t> Driver<'t> {
 
     /// Sends requests for `duration`.
     pub(crate) fn run(&mut self, duration: Duration) -> Result<Sample, LoadError> {
+        self.run_then(duration, |_| Ok(()))
+    }
+
+    /// As [`Self::run`] and [`Self::drain`]. The sample includes the replies to the last batches.
+    pub(crate) fn run_and_drain(&mut self, duration: Duration) -> Result<Sample, LoadError> {
+        self.run_then(duration, Self::drain)
+    }
+
+    fn run_then(
+        &mut self,
+        duration: Duration,
+        end: fn(&mut Self) -> Result<(), LoadError>,
+    ) -> Result<Sample, LoadError> {
         self.sample = Sample::new();
         let start = Instant::now();
         self.start()?;
         while start.elapsed() < duration {
             self.turn()?;
         }
+        end(self)?;
         let mut sample = std::mem::replace(&mut self.sample, Sample::new());
         sample.elapsed = start.elapsed();
         Ok(sample)
@@ -171,8 +187,15 @@ impl<'t> Driver<'t> {
     /// Sends no further batches, waits for the outstanding replies, and checks all replies since
     /// the connections were opened.
     pub(crate) fn finish(mut self) -> Result<(), LoadError> {
+        self.drain()
+    }
+
+    /// As [`Self::finish`], but the connections stay open for another run.
+    pub(crate) fn drain(&mut self) -> Result<(), LoadError> {
         self.feed.mode = Mode::Stopped;
-        self.settle()
+        self.settle()?;
+        self.feed.mode = Mode::Endless;
+        Ok(())
     }
 
     /// Waits for the outstanding replies, and checks that no reply was an error or lacked a value.
@@ -181,7 +204,7 @@ impl<'t> Driver<'t> {
             self.turn()?;
         }
         let Arrived { replies: requests, values, errors } = self.total;
-        let expected = requests / self.feed.tape.replies_each * self.feed.tape.values_each;
+        let expected = self.feed.expected_values;
         match (errors, values) {
             (1.., _) => Err(LoadError::Refused { errors, requests }),
             (0, _) if values != expected => Err(LoadError::Missing { requests, values, expected }),
@@ -240,6 +263,7 @@ impl Connection {
             return Ok(());
         }
         self.awaited = batch.len() as u64 * feed.tape.replies_each;
+        feed.expected_values += feed.tape.values(batch.clone());
         self.unsent = feed.tape.span(batch);
         self.sent_at = now;
         self.send(feed)

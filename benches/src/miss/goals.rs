@@ -4,7 +4,8 @@ use std::fmt;
 
 use super::Options;
 use super::plan::{Case, Part, Route, Turn};
-use super::results::{Metric, Results, Summary};
+use super::results::{Metric, Results};
+use crate::summary::Summary;
 use Limit::{AtLeast, AtMost};
 use Peer::{Hit, Other};
 

@@ -73,9 +73,7 @@ impl<'d> Node<'d> {
     }
 
     fn field(&self, name: &str) -> io::Result<String> {
-        let info = wire::text(self.address, "INFO forebay")?;
-        let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        value.map(str::to_owned).ok_or_else(|| io::Error::other(format!("INFO lacks {name}")))
+        wire::info(self.address, "forebay", name)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::clients::Answered;
 use super::cpu::Used;
 use super::plan::Turn;
+use crate::summary::{self, Summary};
 
 /// The metrics of one turn. Times are in µs, and CPU times are for one request.
 pub(super) struct Measured {
@@ -33,13 +34,6 @@ pub(super) enum Metric {
 #[derive(Default)]
 pub(super) struct Results(BTreeMap<Turn, Vec<Measured>>);
 
-/// The range and the median of some values, such as a ratio in all rounds.
-pub(super) struct Summary {
-    pub(super) least: f64,
-    pub(super) median: f64,
-    pub(super) most: f64,
-}
-
 impl Results {
     pub(super) fn add_round(&mut self, round: Vec<(Turn, Measured)>) {
         for (turn, measured) in round {
@@ -62,8 +56,7 @@ impl Results {
 
     /// The metric of `turn` divided by that of `peer`, round by round. `None` if one has not run.
     pub(super) fn ratio(&self, turn: Turn, peer: Turn, metric: Metric) -> Option<Summary> {
-        let pairs = self.0.get(&turn)?.iter().zip(self.0.get(&peer)?);
-        Summary::of(pairs.map(|(own, other)| own.get(metric) / other.get(metric)))
+        Summary::of_ratios(self.0.get(&turn)?, self.0.get(&peer)?, |measured| measured.get(metric))
     }
 }
 
@@ -73,7 +66,7 @@ impl Measured {
         let requests = answered.latencies.len() as f64;
         Measured {
             per_second: requests / answered.elapsed.as_secs_f64(),
-            latency: Summary::of(answered.latencies.into_iter().map(micros)).map_or(f64::NAN, |all| all.median),
+            latency: summary::median(answered.latencies.into_iter().map(micros)),
             cache: micros(used.cache) / requests,
             postgres: micros(used.postgres) / requests,
             pooler: micros(used.pooler) / requests,
@@ -89,15 +82,5 @@ impl Measured {
             Metric::PoolerCpu => self.pooler,
             Metric::Cpu => self.cache + self.postgres + self.pooler,
         }
-    }
-}
-
-impl Summary {
-    fn of(values: impl Iterator<Item = f64>) -> Option<Summary> {
-        let mut values: Vec<f64> = values.collect();
-        values.sort_by(f64::total_cmp);
-        let (least, most) = (*values.first()?, *values.last()?);
-        let median = (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0;
-        Some(Summary { least, median, most })
     }
 }
