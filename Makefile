@@ -34,7 +34,7 @@ help:
 	@echo "  make show-dashboards    run the query of each panel against a real cluster and a real Prometheus"
 	@echo
 	@echo "Tools:"
-	@echo "  make bench              compare with redis-server, Valkey and memcached (ARGS='compare --only get')"
+	@echo "  make bench              compare with Valkey, Redis, memcached and twemproxy (ARGS='compare --only get')"
 	@echo "  make fuzz               send ten million random inputs to the decoders of RESP and RDB (FRAMES=… for another number)"
 	@echo "  make proto              generate the Rust code from the .proto files"
 
@@ -221,4 +221,5 @@ bench:
 	redis-tests/scripts/setup bench
 	cargo build --release -p forebay -p forebay-benches --bins
 	valkey=$${VALKEY_SERVER:-$$(redis-tests/scripts/valkey)}; [ -z "$$valkey" ] || export VALKEY_SERVER="$$valkey"; \
+	redis=$${REDIS_8_SERVER:-$$(redis-tests/scripts/release redis-server=8.8)}; [ -z "$$redis" ] || export REDIS_8_SERVER="$$redis"; \
 	"$${CARGO_TARGET_DIR:-target}/release/forebay-benches" $(ARGS)

@@ -1,4 +1,4 @@
-//! Measures Forebay, mostly in comparison with redis-server and memcached. benches/README.md
+//! Measures Forebay, mostly in comparison with Valkey, Redis and memcached. benches/README.md
 //! explains the results.
 
 mod callgrind;
@@ -36,7 +36,7 @@ use clap::{Parser, Subcommand};
 
 use failure::Failure;
 
-/// Measures Forebay in comparison with redis-server and memcached.
+/// Measures Forebay in comparison with Valkey, Redis and memcached.
 #[derive(Parser)]
 struct Invocation {
     #[command(subcommand)]

@@ -13,6 +13,7 @@ use crate::load::driver::Driver;
 use crate::load::replies::Wire;
 use crate::load::tape::{REQUESTS_MAX, Tape};
 use crate::processor::CpuTime;
+use crate::summary::{self, Summary};
 
 /// The shortest warm-up before each round, as a fraction of the round's duration.
 const WARM_UP: f64 = 0.2;
@@ -105,14 +106,12 @@ impl Server {
 
     /// The median of a figure over all rounds.
     pub(crate) fn median(&self, figure: impl Fn(&Round) -> f64) -> f64 {
-        let mut figures: Vec<_> = self.rounds.iter().map(figure).collect();
-        figures.sort_by(f64::total_cmp);
-        let middle = figures.len() / 2;
-        match figures.len() {
-            0 => f64::NAN,
-            length if length % 2 == 0 => (figures[middle - 1] + figures[middle]) / 2.0,
-            _ => figures[middle],
-        }
+        summary::median(self.rounds.iter().map(figure))
+    }
+
+    /// A figure divided by that of another server, round by round.
+    pub(crate) fn ratio_to(&self, other: &Server, figure: impl Fn(&Round) -> f64) -> Option<Summary> {
+        Summary::of_ratios(&self.rounds, &other.rounds, figure)
     }
 
     /// The share of the processor time in user mode, averaged over the rounds in which it could be

@@ -13,7 +13,10 @@ use crate::load::workload::Workload;
 use crate::option_values::{count, seconds};
 use crate::{forebay_binary, processor};
 
-/// Compares Forebay with redis-server and memcached; the servers take turns in one run.
+/// The names of the newest peers in the tables: with the threads of `--threads`, and with one.
+pub(super) const PEERS: [[&str; 2]; 2] = [["Valkey", "Valkey, 1 thread"], ["Redis 8", "Redis 8, 1 thread"]];
+
+/// Compares Forebay with Valkey, Redis and memcached; the servers take turns in one run.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Options {
     /// All combinations of workload, pipeline, value size, clients and key spread; takes more than
@@ -55,18 +58,21 @@ pub(crate) struct Options {
     /// A valkey-server to compare with, as `make bench` names it.
     #[arg(long, env = "VALKEY_SERVER", value_name = "BINARY")]
     pub(crate) valkey: Option<PathBuf>,
+    /// A redis-server of version 8 to compare with, as `make bench` names it.
+    #[arg(long, env = "REDIS_8_SERVER", value_name = "BINARY")]
+    pub(crate) redis_8: Option<PathBuf>,
     /// For GET and SET, also measure a server that does nothing but epoll, read and write.
     #[arg(long)]
     pub(crate) floor: bool,
     /// Leave memcached out.
     #[arg(long)]
     pub(crate) without_memcached: bool,
-    /// Leave redis-server out.
+    /// Leave out the redis-server in PATH, which is version 7.0 on Debian 12.
     #[arg(long)]
     pub(crate) without_redis: bool,
-    /// Number of threads of each server. In redis-server, these are io-threads, which also read
-    /// requests. If N is above 1, Forebay is measured with one thread as well. With this option,
-    /// the servers and the load share all processors.
+    /// Number of threads of each server. In Valkey and Redis, these are io-threads, which also
+    /// read requests. If N is above 1, Forebay, Valkey and Redis 8 are measured with one thread as
+    /// well. With this option, the servers and the load share all processors.
     #[arg(long, value_name = "N", value_parser = count::<usize>())]
     pub(crate) threads: Option<usize>,
     /// The load driver polls for replies instead of sleeping, so that no server spends time on
@@ -100,8 +106,11 @@ impl Options {
         if !self.without_memcached {
             contenders.push(("memcached", Kind::Memcached { threads }));
         }
-        if let Some(binary) = &self.valkey {
-            contenders.push(("valkey-server", Kind::valkey(binary, threads)));
+        for ([name, unthreaded], binary) in PEERS.into_iter().zip([&self.valkey, &self.redis_8]) {
+            let Some(program) = binary else { continue };
+            let kind = |io_threads| Kind::Redis { program: program.clone(), io_threads };
+            contenders.push((name, kind(threads)));
+            contenders.extend((threads > 1).then(|| (unthreaded, kind(1))));
         }
         if self.floor {
             contenders.push(("floor", Kind::Floor));

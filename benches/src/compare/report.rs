@@ -6,10 +6,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::matrix::Point;
-use super::measure::{Measured, Server};
-use super::options::Options;
+use super::measure::{Measured, Round, Server};
+use super::options::{Options, PEERS};
 use crate::failure::Failure;
-use crate::processor;
+use crate::{processor, summary};
 
 /// The results so far.
 pub(crate) struct Report {
@@ -31,6 +31,7 @@ impl Report {
         let order = options.points();
         self.measured.sort_by_key(|measured| order.iter().position(|point| *point == measured.point));
         println!("{}\n", self.conditions(options));
+        self.print_better_peer();
         self.print_ratios();
         self.print_servers();
         options.json.as_deref().map_or(Ok(()), |path| self.write(path, options))
@@ -42,7 +43,7 @@ impl Report {
             Some(threads) => format!("{threads} threads, servers and load share all processors"),
         };
         format!(
-            "Each server is measured {} times for {} s, in turns with the others; {threads}; {} keys of 15 bytes (fewer where values are large); load average before: {}, after: {}.",
+            "Each server is measured {} times for {} s, in turns with the others, and a ratio with a range is the median of the rounds' ratios; {threads}; {} keys of 15 bytes (fewer where values are large); load average before: {}, after: {}.",
             options.rounds(),
             options.round().as_secs_f64(),
             options.keys,
@@ -51,9 +52,21 @@ impl Report {
         )
     }
 
+    /// Prints the ratios of Forebay to the peer with the lowest CPU time, and to the peer with the
+    /// highest throughput. The medians choose the peer, because choosing it in each round would
+    /// pick the peers' lucky rounds.
+    fn print_better_peer(&self) {
+        let rows: Vec<String> = self.measured.iter().filter_map(better_peer).collect();
+        if !rows.is_empty() {
+            println!("| {POINT} | cheaper peer | CPU, Forebay / peer | faster peer | throughput, Forebay / peer |");
+            println!("| {POINT_RULE} | --- | ---: | --- | ---: |");
+            println!("{}\n", rows.join("\n"));
+        }
+    }
+
     /// Prints the ratios of Forebay, which is the last server, to each of the others.
     fn print_ratios(&self) {
-        println!("| {POINT} | ratio | CPU, best round | CPU, median | throughput | p99 | p99.9 |");
+        println!("| {POINT} | ratio | CPU, best round | CPU | throughput | p99 | p99.9 |");
         println!("| {POINT_RULE} | --- | ---: | ---: | ---: | ---: | ---: |");
         for Measured { point, servers } in &self.measured {
             let Some((forebay, others)) = servers.split_last() else {
@@ -62,12 +75,12 @@ impl Report {
             for other in others {
                 let of = |figure: fn(&Server) -> f64| figure(forebay) / figure(other);
                 println!(
-                    "| {} | {} / {} | {:.2} | {:.2} | {:.2} | {:.2} | {:.2} |",
+                    "| {} | {} / {} | {:.2} | {} | {:.2} | {:.2} | {:.2} |",
                     cells(point),
                     forebay.name,
                     other.name,
                     of(Server::best_cpu),
-                    of(|server| server.median(|round| round.cpu)),
+                    summary::cell(forebay.ratio_to(other, |round| round.cpu)),
                     of(|server| server.median(|round| round.throughput)),
                     of(|server| server.median(|round| round.p99)),
                     of(|server| server.median(|round| round.p999)),
@@ -117,6 +130,19 @@ const POINT_RULE: &str = "--- | ---: | ---: | ---: | ---";
 fn cells(point: &Point) -> String {
     let Point { workload, pipeline, value_bytes, clients, spread, .. } = point;
     format!("{workload} | {pipeline} | {value_bytes} | {clients} | {spread}")
+}
+
+/// A row of the first table, or `None` if neither Valkey nor Redis 8 has run.
+fn better_peer(measured: &Measured) -> Option<String> {
+    let (forebay, others) = measured.servers.split_last()?;
+    let best_by = |cost: fn(&Round) -> f64| {
+        let peers = others.iter().filter(|server| PEERS.as_flattened().contains(&server.name));
+        peers.min_by(|a, b| a.median(cost).total_cmp(&b.median(cost)))
+    };
+    let (cheaper, faster) = (best_by(|round| round.cpu)?, best_by(|round| -round.throughput)?);
+    let cpu = forebay.ratio_to(cheaper, |round| round.cpu)?;
+    let throughput = forebay.ratio_to(faster, |round| round.throughput)?;
+    Some(format!("| {} | {} | {cpu} | {} | {throughput} |", cells(&measured.point), cheaper.name, faster.name))
 }
 
 fn as_json(measured: &Measured) -> Value {
