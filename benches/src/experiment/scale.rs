@@ -46,8 +46,11 @@ const PLAIN_CPU_RATIO: Measure =
     Measure::new("plain_cpu_ratio", "processor time beside three nodes, plain client", Unit::Times);
 const PLAIN_CAPACITY: Measure =
     Measure::new("plain_capacity_ratio", "capacity beside three nodes, plain client", Unit::Times);
+const READS: Measure = Measure::new("reads_ratio", "reads compared with a single node, cluster client", Unit::Times);
+const PLAIN_READS: Measure =
+    Measure::new("plain_reads_ratio", "reads compared with a single node, plain client", Unit::Times);
 
-/// A cluster grows from three nodes, one node at a time, under load. Takes two minutes.
+/// A cluster grows from three nodes, one node at a time, under load. Takes four minutes.
 #[derive(Args, Debug)]
 pub(super) struct Options {
     /// Number of nodes at the end.
@@ -77,16 +80,20 @@ struct Join {
 }
 
 pub(super) fn run(options: &Options) -> Result<Report, Failure> {
-    machine::check(options.nodes, &[])?;
+    machine::check(options.nodes + 1, &[])?;
     let progress = Progress::new(2 * (options.nodes - FIRST + 1));
     progress.step(format!("{FIRST} nodes start and get their keys"))?;
     // Half of the keys are loaded from the database, and half are written for `cost`.
     let clients = LoadOptions { keys: options.keys as u32 / 2, write_share: 0.0, ..LoadOptions::default() };
     let origin = OriginDatabase::start(&clients);
-    let mut cluster = Cluster::prepare(ClusterOptions::with("--threads 1").in_front_of(&origin.database.url(), GROUPS));
+    let with_origin = |args| ClusterOptions::with(args).in_front_of(&origin.database.url(), GROUPS);
+    let mut cluster = Cluster::prepare(with_origin("--threads 1"));
     settling::start(&mut cluster)?;
     origin.warm(&mut cluster.nodes[0].connect());
     let keys = cost::write_keys(&cluster.nodes[0], options.keys / 2)?;
+    let mut single = Cluster::prepare(ClusterOptions { nodes: 1, ..with_origin("--threads 1 --feed-name single") });
+    settling::start(&mut single)?;
+    cost::write_keys(&single.nodes[0], keys.len())?;
     let mut sizes = Vec::new();
     for nodes in FIRST..=options.nodes {
         let mut join = None;
@@ -95,7 +102,8 @@ pub(super) fn run(options: &Options) -> Result<Report, Failure> {
             join = Some(add_node(&mut cluster, &origin, &clients)?);
         }
         progress.step(format!("{nodes} nodes serve requests"))?;
-        sizes.push(Size { nodes, deviation: deviation(&cluster), cost: Cost::measure(&cluster, &keys)?, join });
+        let cost = Cost::measure(&cluster, &single, &keys)?;
+        sizes.push(Size { nodes, deviation: deviation(&cluster), cost, join });
     }
     Ok(report(options, &clients, &sizes))
 }
@@ -134,19 +142,26 @@ impl Size {
         (self.nodes as f64 / cost(&self.cost)) / (first.nodes as f64 / cost(&first.cost))
     }
 
+    /// The same throughput, as a multiple of that of a single node.
+    fn reads(&self, cost: fn(&Cost) -> f64) -> f64 {
+        self.nodes as f64 * self.cost.single / cost(&self.cost)
+    }
+
     fn figures(&self, first: &Size) -> Vec<Figure> {
         let Size { nodes, deviation, cost, .. } = self;
         let mut figures = vec![
             DEVIATION.of(nodes, *deviation).within(Some(AtMost(0.15)), Some(AtMost(0.05))),
             CPU.of(nodes, cost.direct),
-            PLAIN_CPU.of(nodes, cost.forwarded),
+            PLAIN_CPU.of(nodes, cost.plain),
+            READS.of(nodes, self.reads(|cost| cost.direct)),
+            PLAIN_READS.of(nodes, self.reads(|cost| cost.plain)),
         ];
         if let Some(Join { took, busy, hit_ratio_drop, failed }) = self.join {
             figures.extend([
                 CPU_RATIO.of(nodes, cost.direct / first.cost.direct).within(None, Some(AtMost(SAME_COST))),
-                PLAIN_CPU_RATIO.of(nodes, cost.forwarded / first.cost.forwarded).within(None, Some(AtMost(SAME_COST))),
+                PLAIN_CPU_RATIO.of(nodes, cost.plain / first.cost.plain).within(None, Some(AtMost(SAME_COST))),
                 CAPACITY.of(nodes, self.capacity(first, |cost| cost.direct)).within(Some(AtLeast(1.0)), None),
-                PLAIN_CAPACITY.of(nodes, self.capacity(first, |cost| cost.forwarded)).within(Some(AtLeast(1.0)), None),
+                PLAIN_CAPACITY.of(nodes, self.capacity(first, |cost| cost.plain)).within(Some(AtLeast(1.0)), None),
                 CONVERGED.of(nodes, took.as_secs_f64()).within(Some(AtMost(10.0)), Some(AtMost(5.0))),
                 BUSY.of(nodes, busy),
                 DROP.of(nodes, hit_ratio_drop).within(Some(AtMost(0.2)), Some(AtMost(0.01))),
@@ -162,11 +177,10 @@ fn report(options: &Options, clients: &LoadOptions, sizes: &[Size]) -> Report {
     let line = |y: &dyn Fn(&Size) -> Option<f64>| -> Vec<(f64, f64)> {
         sizes.iter().filter_map(|size| Some((size.nodes as f64, y(size)?))).collect()
     };
-    let mut capacity =
-        Plot::new("Capacity, if each node had a processor of its own", "nodes", "times that of three nodes");
-    capacity.add("cluster clients", line(&|size| Some(size.capacity(first, |cost| cost.direct))));
-    capacity.add("plain clients", line(&|size| Some(size.capacity(first, |cost| cost.forwarded))));
-    capacity.add("linear", line(&|size| Some(size.nodes as f64 / FIRST as f64)));
+    let mut capacity = Plot::new("Reads, if each node had a CPU of its own", "nodes", "times those of a single node");
+    capacity.add("cluster clients", line(&|size| Some(size.reads(|cost| cost.direct))));
+    capacity.add("plain clients", line(&|size| Some(size.reads(|cost| cost.plain))));
+    capacity.add("linear", line(&|size| Some(size.nodes as f64)));
     let mut keys = Plot::new("Distribution of the keys", "nodes", "largest deviation from the mean, %");
     keys.add("measured", line(&|size| Some(size.deviation * 100.0)));
     keys.add("goal", line(&|_| Some(5.0)));
@@ -191,6 +205,7 @@ fn report(options: &Options, clients: &LoadOptions, sizes: &[Size]) -> Report {
             format!("Clients and servers share {}. So the throughput itself cannot grow.", machine::description()),
             "Instead, capacity is the number of nodes divided by the processor time that all nodes need for a request."
                 .to_owned(),
+            "This assumes that a load balancer spreads the plain clients evenly over the nodes.".to_owned(),
             cost::DESCRIPTION.to_owned(),
         ],
         figures: sizes.iter().flat_map(|size| size.figures(first)).collect(),

@@ -15,13 +15,17 @@ use crate::processor::CpuTime;
 use crate::progress;
 
 pub(super) const DESCRIPTION: &str = "For this time, 50 connections send pipelines of 16 GETs to one node at a time. A cluster \
-    client asks only for this node's keys, and a plain client for all keys. The time that the nodes need while idle is \
-    subtracted, and the best of five rounds counts.";
+    client asks only for this node's keys, and a plain client for all keys. A single node takes turns with the cluster. The \
+    time that the nodes need while idle is subtracted, and the best of five rounds counts.";
 
 const CLIENTS: usize = 50;
 const PIPELINE: usize = 16;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(400);
+
+/// The time before each round in which the nodes adapt to the workload.
+const WARM_UP: Duration = Duration::from_millis(500);
+
 const VALUE_BYTES: usize = 64;
 
 /// The number of requests that are prepared, and then repeated.
@@ -31,8 +35,10 @@ const REQUESTS: usize = 100_000;
 pub(super) struct Cost {
     /// For a client that asks the owner of each key.
     pub(super) direct: f64,
-    /// For a client that asks any node, which forwards most requests.
-    pub(super) forwarded: f64,
+    /// For a client that asks one node for any key.
+    pub(super) plain: f64,
+    /// For the same client at a single node, which has all keys.
+    pub(super) single: f64,
 }
 
 /// Writes the keys that [`Cost::measure`] reads, and returns their numbers.
@@ -43,20 +49,22 @@ pub(super) fn write_keys(node: &NodeProcess, count: usize) -> Result<Vec<usize>,
 }
 
 impl Cost {
-    pub(super) fn measure(cluster: &Cluster, keys: &[usize]) -> Result<Cost, Failure> {
+    pub(super) fn measure(cluster: &Cluster, single: &Cluster, keys: &[usize]) -> Result<Cost, Failure> {
+        let single_idle = busy_share(single, || progress::pause(ROUND))?.0;
         let idle = busy_share(cluster, || progress::pause(2 * ROUND))?.0;
         let view = cluster.nodes[0].view().ok_or(Failure::NoCluster)?;
         let mut owners = vec![None; usize::from(forebay_cluster::SLOT_COUNT)];
         view.ranges.iter().for_each(|range| owners[range.first..=range.last].fill(range.hosts.first()));
         let all = Tape::getting(keys, REQUESTS);
-        let mut best = Cost { direct: f64::INFINITY, forwarded: f64::INFINITY };
+        let mut best = Cost { direct: f64::INFINITY, plain: f64::INFINITY, single: f64::INFINITY };
         for node in cluster.nodes.iter().rev().cycle().take(ROUNDS) {
             let host = node.host().to_string();
             let is_owned =
                 |key: &usize| owners[usize::from(forebay_cluster::slot_of(&name(Kind::Strings, *key)))] == Some(&host);
             let owned: Vec<usize> = keys.iter().copied().filter(is_owned).collect();
             best.direct = best.direct.min(round(cluster, node.direct(), &Tape::getting(&owned, REQUESTS), idle)?);
-            best.forwarded = best.forwarded.min(round(cluster, node.address(), &all, idle)?);
+            best.plain = best.plain.min(round(cluster, node.address(), &all, idle)?);
+            best.single = best.single.min(round(single, single.nodes[0].address(), &all, single_idle)?);
         }
         Ok(best)
     }
@@ -65,7 +73,7 @@ impl Cost {
 /// Seconds of processor time for a request. `idle` is the nodes' [`busy_share`] without requests.
 fn round(cluster: &Cluster, address: SocketAddr, tape: &Tape, idle: f64) -> Result<f64, Failure> {
     let mut driver = Driver::connect(address, Wire::Resp, CLIENTS, PIPELINE, tape)?;
-    driver.warm_up(ROUND / 4)?;
+    driver.warm_up(WARM_UP)?;
     let (busy, sample) = busy_share(cluster, || Ok(driver.run(ROUND)?))?;
     driver.finish()?;
     Ok((busy - idle) * sample.elapsed.as_secs_f64() / sample.requests as f64)
