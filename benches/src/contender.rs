@@ -165,6 +165,10 @@ impl Contender {
         self.process.directory()
     }
 
+    pub(crate) fn into_process(self) -> ServerProcess {
+        self.process
+    }
+
     /// Sends SIGTERM and waits for the end.
     pub(crate) fn end(&mut self) {
         self.process.terminate();
@@ -285,7 +289,7 @@ fn forebay(binary: &Path, threads: usize, groups: Groups, directory: &Path) -> (
 }
 
 /// Groups whose queries need no table. The last one matches `key:…`, the keys of string datasets.
-const GROUPS: &str = r#"
+pub(crate) const GROUPS: &str = r#"
 [[group]]
 name = "user"
 key = "user:{id}"

@@ -28,6 +28,8 @@ pub(crate) enum Failure {
     NoFeed(String),
     #[error("the turn is invalid, because `{field}` in the node's INFO has grown by {counted} instead of {expected}")]
     Miscounted { field: &'static str, counted: usize, expected: usize },
+    #[error("a node did not exit with code 0 after SIGTERM. Its log:\n{0}")]
+    NoExit(String),
     #[error("the floor cannot serve: {0}")]
     Floor(std::io::Error),
     #[error("redis-benchmark failed: {0}")]

@@ -27,6 +27,7 @@ mod processor;
 mod progress;
 mod snapshots;
 mod summary;
+mod train;
 mod wire;
 
 use std::path::PathBuf;
@@ -61,6 +62,7 @@ enum Measurement {
     /// twice: with one worker and with two.
     All,
     HitRatio(hit_ratio::Options),
+    Train(train::Options),
     #[command(hide = true)]
     Floor(floor::Options),
 }
@@ -110,6 +112,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Experiment(options) => experiment::run(options),
         Measurement::Endurance(options) => endurance::run(options),
         Measurement::Floor(options) => floor::run(options).map_err(Failure::Floor),
+        Measurement::Train(options) => train::run(options),
         Measurement::All => run_all(),
         Measurement::HitRatio(options) => {
             hit_ratio::run(options);

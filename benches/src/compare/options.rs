@@ -116,7 +116,9 @@ impl Options {
             contenders.push(("floor", Kind::Floor));
         }
         if let Some(binary) = &self.baseline {
-            contenders.push(("baseline", Kind::forebay(binary, threads)));
+            // Each server runs in its own directory, so the path must be absolute.
+            let binary = binary.canonicalize().map_err(|_| Failure::NoBinary(binary.clone()))?;
+            contenders.push(("baseline", Kind::forebay(&binary, threads)));
         }
         if threads > 1 {
             contenders.push(("Forebay, 1 thread", forebay(1)));
