@@ -11,7 +11,8 @@
 //! - [`committers`] read their own commits;
 //! - [`faults`] and [`node_faults`] inject faults; [`guard`] switches off protections against
 //!   stale values, and then the checker must find such values;
-//! - [`transactions`] checks transactions instead, in a cluster without a database;
+//! - [`transactions`] and [`registers`] check transactions and plain keys instead, in a cluster
+//!   without a database;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
 
 pub mod cache_aside;
@@ -21,6 +22,7 @@ pub mod guard;
 pub mod node_faults;
 pub mod psql;
 pub mod readers;
+pub mod registers;
 pub mod replica;
 pub mod transactions;
 pub mod truth;
@@ -83,6 +85,8 @@ pub struct Check {
 pub struct Report {
     pub reads: u64,
     pub failed_reads: u64,
+    /// The reads that replicas have answered since the last start of their nodes.
+    pub replica_reads: u64,
     pub own_reads: OwnReads,
     pub commits: usize,
     /// The injected faults, in their order.
@@ -107,6 +111,7 @@ impl std::fmt::Display for Report {
         let Report {
             reads,
             failed_reads,
+            replica_reads,
             own_reads: OwnReads { after_sync, current },
             commits,
             injected_faults,
@@ -116,7 +121,7 @@ impl std::fmt::Display for Report {
         } = self;
         write!(
             formatter,
-            "{reads} reads ({failed_reads} failed), own commits read {after_sync} times after FOREBAY.SYNC and {current} times \
+            "{reads} reads ({failed_reads} failed, at least {replica_reads} at replicas), own commits read {after_sync} times after FOREBAY.SYNC and {current} times \
              by current reads, {commits} SQL commits, {} faults injected in {took:.0?}: {} values that were stale or never \
              committed, {} keys differ after the last change",
             injected_faults.len(),
@@ -160,6 +165,7 @@ pub fn check(check: &Check) -> Report {
         report.different = differences(&cluster, &database);
     }
     report.took = began.elapsed();
+    report.replica_reads = cluster.running().map(|node| node.counter("replica_reads")).sum();
     report
 }
 
@@ -210,7 +216,12 @@ feed = "notify"
 reads = "current"
 "#;
     let mut options = ClusterOptions::with("--hot-key-reads 50").in_front_of(&database.url(), groups);
-    options.has_link_proxies = check.faults.iter().any(|fault| matches!(fault, Fault::Cut | Fault::CutAndKill));
+    options.has_link_proxies =
+        check.faults.iter().any(|fault| matches!(fault, Fault::Cut | Fault::CutAndKill | Fault::Partition));
+    if check.mutation.is_some_and(|mutation| mutation.guard == "take-backs") {
+        // Otherwise replicas answer the reads of hot keys, and no reply is cached.
+        options.args.extend(["--replica-reads", "off"].map(str::to_owned));
+    }
     options.args.extend(["--origin-replica".to_owned(), replica.url()]);
     options
 }

@@ -36,6 +36,7 @@ use forebay_store::EvictionPolicy;
 use crate::command::server::config::ParameterValue;
 use crate::events::Classes;
 use crate::node::identity::{DebugCommands, OnUnsure};
+use crate::replication::read_leases::ReplicaReads;
 use crate::system::ecs;
 use access::{read_aclfile, read_other_password, read_peer_tls, read_secrets, read_tls};
 use command_line::CommandLine;
@@ -79,6 +80,8 @@ pub struct Config {
     pub cluster_secrets: Option<ClusterSecrets>,
     /// With the placement `spread`, descriptions of the cluster for clients name replicas.
     pub announce_replicas: bool,
+    /// The reads that this process sends to replicas.
+    pub replica_reads: ReplicaReads,
     /// The open port describes this node as the only one.
     pub announce_alone: bool,
     /// The open port names the cluster ports of the nodes.
@@ -254,6 +257,7 @@ impl Config {
             role,
             peer_tls,
             cluster_secrets: read_secrets(reader),
+            replica_reads: reader.value("replica-reads", parse::replica_reads),
             announce_replicas: reader.value("announce-replicas", parse::switch),
             announce_alone: reader.value("announce-alone", parse::switch),
             announce_cluster_ports: reader.value("announce-cluster-ports", parse::switch),

@@ -28,6 +28,7 @@ pub mod peers;
 mod place;
 mod prefetch;
 pub mod replica_host;
+mod replica_reads;
 mod route;
 mod run;
 mod scan;
@@ -56,6 +57,7 @@ use crate::command::acl::screen;
 use crate::command::table::Table;
 use crate::guards::Guard;
 use crate::node::Node;
+use crate::replication::read_leases::LeaseTime;
 use crate::system::clock::Instant;
 use flight::Flights;
 
@@ -66,8 +68,8 @@ pub use finish::{Loads, SleepTime, Wait};
 /// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`.
 const MAX_RUNS: usize = 5;
 
-/// The longest time that replies wait for replicas, and for the end of older cached replies on
-/// other nodes ([`Engine::acknowledged`]).
+/// The longest time that replies wait for replicas, and for the end of older copies on other
+/// nodes ([`Engine::acknowledged`]).
 pub(crate) const ACKNOWLEDGE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Runs requests.
@@ -85,6 +87,18 @@ struct Request<'r> {
     keys: Result<&'r [Key<'r>], InvalidKeyCount>,
     /// The topology that the whole request sees.
     topology: &'r Topology,
+    turn: FirstRun,
+}
+
+/// The ways to keys of other nodes that only the first run of a batch's request has. A request that
+/// has waited goes to the owner of its keys, by itself.
+#[derive(Clone, Copy, Default)]
+struct FirstRun {
+    /// A time after the request's arrival, if replicas may answer it.
+    began: Option<LeaseTime>,
+    /// True if the batch forwards the request, together with later ones. The run then ends with
+    /// [`Wait::Ahead`].
+    is_in_pipeline: bool,
 }
 
 impl<'r> Request<'r> {
@@ -200,7 +214,7 @@ impl Engine {
     }
 
     /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
-    /// other node answers from an older cached reply. False if that takes too long, or if this node
+    /// other node answers from an older copy. False if that takes too long, or if this node
     /// no longer owns the keys: then the replies must not be sent.
     /// Also waits until other nodes have the session's messages and subscriptions.
     pub(crate) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
@@ -217,6 +231,9 @@ impl Engine {
             let guards = &self.node.freshness.guards;
             for revocation in replicated.revocations.iter().filter(|_| guards.has(Guard::Revocations)) {
                 revocation.over().await;
+            }
+            if guards.has(Guard::Suspensions) {
+                replicated.suspensions.over().await;
             }
             if replicated.by_all
                 && guards.has(Guard::Replicas)

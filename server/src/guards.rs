@@ -46,11 +46,28 @@ pub enum Guard {
     WholeGroups,
     /// A key that changes would name in another spelling is not cached.
     Spellings,
+    /// An owner shows a change only when no replica answers from an older state.
+    Suspensions,
+    /// A replica shows a change only when no other node answers from an older state.
+    Resumes,
+    /// A change is shown only after the other changes of its command, and after its client's earlier
+    /// ones.
+    WriteOrder,
+    /// A replica answers reads only while it has a read lease.
+    ReadLease,
+    /// An owner suspends the reads at replicas before it hands a slot over.
+    Handovers,
+    /// An owner suspends the reads at replicas while a slot may have entries of former groups.
+    Revalidations,
+    /// A replica judges deadlines by its owner's clock, too.
+    Clocks,
+    /// A replica forwards the read of a key that it lacks.
+    Lacking,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 15] = [
+    pub const ALL: [Guard; 23] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -66,6 +83,14 @@ impl Guard {
         Guard::Lookups,
         Guard::WholeGroups,
         Guard::Spellings,
+        Guard::Suspensions,
+        Guard::Resumes,
+        Guard::WriteOrder,
+        Guard::ReadLease,
+        Guard::Handovers,
+        Guard::Revalidations,
+        Guard::Clocks,
+        Guard::Lacking,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -86,6 +111,14 @@ impl Guard {
             Guard::Lookups => "reverse-queries",
             Guard::WholeGroups => "whole-groups",
             Guard::Spellings => "spellings",
+            Guard::Suspensions => "suspensions",
+            Guard::Resumes => "resumes",
+            Guard::WriteOrder => "write-order",
+            Guard::ReadLease => "read-lease",
+            Guard::Handovers => "handovers",
+            Guard::Revalidations => "revalidations",
+            Guard::Clocks => "clocks",
+            Guard::Lacking => "lacking",
         }
     }
 }

@@ -26,6 +26,7 @@ pub mod member;
 pub mod node;
 pub mod program;
 pub mod pubsub;
+pub mod reads;
 pub mod replication;
 pub mod report;
 pub mod scripting;

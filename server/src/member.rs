@@ -4,6 +4,7 @@
 pub(crate) mod former;
 pub mod health;
 pub mod level;
+pub mod reads;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -32,6 +33,7 @@ pub struct Cluster {
     /// The number of requests that were forwarded to other nodes.
     pub forwarded: AtomicU64,
     pub former_slots: FormerSlots,
+    pub reads: reads::RemoteReads,
 }
 
 /// The role of a process in its cluster.
@@ -105,6 +107,14 @@ impl LocalMember {
     #[inline]
     pub fn has_lease(&self) -> bool {
         self.lease.holds(Instant::now())
+    }
+
+    /// Waits until no other node answers from a copy that lacks one of this node's changes so far.
+    pub async fn older_copies_ended(&self) {
+        for revocation in self.hot.grants.all_under_way() {
+            revocation.over().await;
+        }
+        self.replication.all_suspensions().over().await;
     }
 
     /// Proposes a change, and returns an epoch that has it. `None` if the cluster has refused it.

@@ -34,6 +34,7 @@ use crate::member::{Cluster, LocalMember, Participant};
 use crate::node::identity::Identity;
 use crate::node::roles::Roles;
 use crate::node::settings::Settings;
+use crate::replication::read_leases::ReplicaReads;
 use crate::system::clock::Clock;
 use crate::system::reclaim::Reclaimer;
 use crate::telemetry::Telemetry;
@@ -143,6 +144,19 @@ impl Node {
     #[inline]
     pub fn has_lease(&self) -> bool {
         self.member().is_none_or(LocalMember::has_lease) || !self.freshness.guards.has(Guard::Lease)
+    }
+
+    /// False with `--replica-reads off`.
+    #[inline]
+    pub fn reads_replicas(&self) -> bool {
+        self.settings.replica_reads.load() != ReplicaReads::Off
+    }
+
+    /// True if replicas may answer the reads of this node's slot, as far as its role and the groups are
+    /// concerned. Call it under the lock of the slot's shard.
+    pub fn is_settled(&self, slot: u16) -> bool {
+        let may_have_former = self.roles.needs_revalidation(slot) && self.freshness.guards.has(Guard::Revalidations);
+        self.roles.get(slot).serves() && !may_have_former && !self.gates.is_draining()
     }
 
     /// True if all nodes understand what this release has added.

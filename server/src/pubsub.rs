@@ -74,9 +74,7 @@ async fn serve(node: &Node, request: &Bytes, answer: &Answer) -> Option<SourceAn
     // A subscriber may read a key because of a message, so no node may still have an older copy of
     // it.
     if let Some(member) = node.member().filter(|_| !messages.is_empty()) {
-        for revocation in member.hot.grants.all_under_way() {
-            revocation.over().await;
-        }
+        member.older_copies_ended().await;
     }
     Some(SourceAnswer { token: listener.token, messages, run_id: node.identity.run_id.clone() })
 }

@@ -33,6 +33,8 @@
 //! A command can change keys of several slots. Each replica gets these changes in one record
 //! ([`joint`]).
 //!
+//! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
+//!
 //! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`]. A
 //! thread that locks several [`SlotLog`]s locks them in ascending order of their slots. The lock of
 //! the hot keys' leases is taken under the shard's or [`SlotLog`]'s, and no other lock is taken
@@ -47,6 +49,7 @@ mod full_sync;
 mod joint;
 mod outbox;
 mod peer;
+pub mod read_leases;
 mod reconcile;
 mod recording;
 mod replica;
@@ -57,6 +60,7 @@ mod slot_log;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::state::Position;
@@ -66,8 +70,10 @@ use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::guards::Guards;
 use crate::hot::Grants;
 use peer::Peer;
+use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
 use slot_log::SlotLog;
 
 pub use ack::Recorded;
@@ -86,8 +92,9 @@ pub struct Replication {
     applied: watch::Sender<u64>,
     /// Notified when a replica may have become complete.
     completed: Notify,
-    /// Notified when this node is short of memory.
-    is_short: Notify,
+    /// Notified when this node has a request for the owners: it is short of memory, or wants read
+    /// leases.
+    has_request: Notify,
     last_feed: AtomicU64,
     /// The number of the latest feed that each peer has opened to this node.
     latest_feeds: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
@@ -98,9 +105,12 @@ pub struct Replication {
     pub(crate) sends_together: AtomicBool,
     /// True once all nodes can read changes of several slots in one record ([`joint`]).
     pub(crate) sends_joint: AtomicBool,
-    /// True if each changed key is sent in a record of its own. Only tests set this
-    /// ([`Guard::Record`](crate::guards::Guard::Record)).
-    pub(crate) splits_records: AtomicBool,
+    /// The same switches as the node's own.
+    pub(crate) guards: Guards,
+    /// The read leases of this node's replicas.
+    pub readable: ReadableSlots,
+    /// The read leases for this node's slots.
+    granted: GrantedLeases,
     /// True if all slots should have the same owner and the same replicas.
     pub(crate) is_together: AtomicBool,
     /// The number of replicas that must have a write before it is acknowledged.
@@ -163,6 +173,22 @@ pub trait Host: Send + Sync + 'static {
 
     /// Evicts entries of which `peer` has replicas.
     fn relieve(&self, peer: NodeNumber, shortage: Shortage);
+
+    /// The rest of this node's lease as a member.
+    fn lease_left(&self) -> Duration;
+
+    /// `--replica-reads`.
+    fn replica_reads(&self) -> ReplicaReads;
+
+    /// False if this node leaves its cluster, or other nodes may not know read leases.
+    fn may_hold_leases(&self) -> bool;
+
+    /// True if this node serves the slot, and only changes that it records can alter the slot's
+    /// replies. The caller holds the lock of the slot's shard.
+    fn is_settled(&self, slot: u16) -> bool;
+
+    /// True if a group has `reads = "current"`.
+    fn has_current_reads(&self) -> bool;
 }
 
 /// Two ordered streams of frames, to a peer and from it. Dropping either end closes both.
@@ -180,13 +206,15 @@ impl Replication {
             peers_changed: watch::Sender::new(0),
             applied: watch::Sender::new(0),
             completed: Notify::new(),
-            is_short: Notify::new(),
+            has_request: Notify::new(),
             last_feed: AtomicU64::new(slot_log::NO_FEED),
             latest_feeds: Mutex::default(),
             grants,
             sends_together: AtomicBool::new(false),
             sends_joint: AtomicBool::new(false),
-            splits_records: AtomicBool::new(false),
+            guards: Guards::default(),
+            readable: ReadableSlots::default(),
+            granted: GrantedLeases::default(),
             is_together: AtomicBool::new(false),
             needed_replicas: AtomicUsize::new(0),
             readers: Arc::default(),
@@ -201,7 +229,14 @@ impl Replication {
 
     /// Reports [`Host::shortage`] to the owners, even if they send no records at present.
     pub fn report_shortage(&self) {
-        self.is_short.notify_waiters();
+        self.has_request.notify_waiters();
+    }
+
+    /// Asks for a read lease, if the slot has had enough reads that its replica could not answer.
+    pub fn note_demand(&self, slot: u16, now: LeaseTime) {
+        if self.readable.note_demand(slot, now) {
+            self.has_request.notify_waiters();
+        }
     }
 
     fn has_readers(&self) -> bool {

@@ -90,6 +90,7 @@ pub fn check(check: &Check) -> Report {
         sessions.into_iter().map(|session| session.join().expect("a session does not panic")).collect();
     let truth = Truth::read(&database.url());
     Report {
+        replica_reads: 0,
         reads: reads.load(Relaxed),
         failed_reads: 0,
         own_reads: Default::default(),

@@ -38,8 +38,8 @@ pub enum Fault {
     RestartWithLaggingReplica,
     /// The nodes are cut off from each other for a moment, and their messages are lost.
     Cut,
-    /// One node is cut off from the others for longer than its lease. This needs a cluster with
-    /// network namespaces.
+    /// One node is cut off from the others for longer than its lease. Without network namespaces,
+    /// only the connections that other nodes open to it are cut.
     Partition,
     /// The feed leader is cut off from the others for a moment shorter than its lease, and then
     /// killed. The database does not notice its death for a while, so that no other node can follow
@@ -75,13 +75,14 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All faults that a cluster on the loopback interface can have.
-    pub const ALL: [Fault; 18] = [
+    /// All faults.
+    pub const ALL: [Fault; 19] = [
         Fault::Kill,
         Fault::Pause,
         Fault::Restart,
         Fault::RestartWithLaggingReplica,
         Fault::Cut,
+        Fault::Partition,
         Fault::CutAndKill,
         Fault::JoinOrLeave,
         Fault::ReplaceNode,

@@ -26,6 +26,16 @@ pub const MUTATIONS: &[Mutation] = &[
     Mutation { guard: "retell", faults: &[Fault::Cut] },
     Mutation { guard: "gaps", faults: &[Fault::DropSlot, Fault::CutListener] },
     Mutation { guard: "lease", faults: &[Fault::Pause] },
+    Mutation { guard: "read-lease", faults: &[Fault::Pause, Fault::Partition] },
+    Mutation { guard: "revalidations", faults: &[Fault::DropSlot, Fault::CutListener] },
+];
+
+/// The protections of reads at replicas that a history of single keys without deadlines depends on.
+pub const READ_LEASE_MUTATIONS: &[Mutation] = &[
+    Mutation { guard: "suspensions", faults: &[Fault::NoFault] },
+    Mutation { guard: "resumes", faults: &[Fault::NoFault] },
+    Mutation { guard: "read-lease", faults: &[Fault::Partition] },
+    Mutation { guard: "handovers", faults: &[Fault::JoinOrLeave, Fault::Restart] },
 ];
 
 /// The protections of transactions that can be switched off.

@@ -76,6 +76,12 @@ impl<'t> NodeFaults<'t> {
                 thread::sleep(pause);
                 self.settle();
             }
+            Fault::Partition if self.cluster.network.is_loopback() => {
+                self.cluster.set_links_to(node, LinkConditions { is_cut: true, ..LinkConditions::default() });
+                thread::sleep(PARTITION);
+                self.cut_links(false);
+                self.settle();
+            }
             Fault::Partition => {
                 self.cluster.network.cut(&[node], &self.cluster.others(node));
                 thread::sleep(PARTITION);

@@ -201,6 +201,14 @@ impl Cluster {
         self.link_proxies.iter().for_each(|proxy| proxy.set(conditions));
     }
 
+    /// Sets the conditions of the connections that other processes open to one node.
+    ///
+    /// # Panics
+    /// When the cluster has no link proxies.
+    pub fn set_links_to(&self, node: usize, conditions: LinkConditions) {
+        self.link_proxies[node].set(conditions);
+    }
+
     /// The address of each node for any Redis client (`--port`).
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(NodeProcess::address).collect()

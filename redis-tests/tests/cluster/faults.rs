@@ -5,6 +5,7 @@ mod libraries;
 mod lost_disks;
 mod moves;
 mod partitions;
+mod read_leases;
 mod replica_lag;
 mod replicas;
 mod snapshots;

@@ -9,6 +9,7 @@ mod hash_fields;
 mod hot_keys;
 mod large_values;
 mod pubsub;
+mod replica_reads;
 mod scripts;
 mod streams;
 mod transactions;

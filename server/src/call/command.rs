@@ -17,6 +17,8 @@ pub struct Command {
     pub has_one_key: bool,
     /// See [`Spec::is_repeatable`].
     pub is_repeatable: bool,
+    /// See [`Spec::reads_replicas`].
+    pub reads_replicas: bool,
     /// See [`Spec::may_hide_rows`].
     pub may_hide_rows: bool,
     /// True if the command or its container has [`Flags::KEEPS_CACHING`].

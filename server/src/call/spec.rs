@@ -422,6 +422,16 @@ impl Spec {
             && !self.tips.contains(&"nondeterministic_output")
     }
 
+    /// True if a replica with the owner's entries gives the owner's reply. A command with several keys
+    /// must work across owners, too, or else its errors would depend on the leases.
+    pub fn reads_replicas(&self) -> bool {
+        let needs_owner = Flags::OTHER_KEYS | Flags::MAY_REPLICATE | Flags::INTERNAL | Flags::AT_OWNER;
+        self.flags.contains(Flags::READONLY)
+            && !self.flags.intersects(needs_owner)
+            && (self.has_one_key() || self.split.is_some())
+            && !self.tips.contains(&"nondeterministic_output")
+    }
+
     /// How the command uses the key at argument `at`, which `keys` has found.
     #[inline]
     pub fn use_of(&self, keys: &KeySpec, args: Args<'_>, at: usize) -> KeyUse {

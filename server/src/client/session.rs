@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::state::Incarnation;
+use forebay_resp::Reply;
 use forebay_store::{Key, UnixMillis};
 use smallvec::SmallVec;
 
@@ -21,6 +22,7 @@ use crate::events::RunEvents;
 use crate::hot::{Asker, Revocation};
 use crate::member::LocalMember;
 use crate::replication::Recorded;
+use crate::replication::read_leases::Suspensions;
 use crate::users::Account;
 use crate::users::user::DEFAULT;
 use ahead::Ahead;
@@ -64,6 +66,9 @@ pub struct Session {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// The requests come from this node itself, or from another node.
     pub(crate) is_internal: bool,
+    /// Another process has sent these reads to this node's replicas. The node forwards those that it
+    /// cannot answer.
+    pub(crate) is_relayed: bool,
     /// The requests repeat an owner's writes on its replica.
     pub(crate) is_replaying: bool,
     /// True for a session from [`Self::for_a_part`], and for preloading. No user's rules apply.
@@ -115,6 +120,8 @@ pub(crate) struct Unacknowledged {
     pub(crate) recorded: Recorded,
     /// Revocations of key leases ([`crate::hot`]) that must be over.
     pub(crate) revocations: SmallVec<[Arc<Revocation>; 1]>,
+    /// Suspensions of reads at replicas that must be over.
+    pub(crate) suspensions: Suspensions,
     /// True if all replicas must hold the data, regardless of `--min-acks`.
     pub(crate) by_all: bool,
     /// Other processes must have the session's published messages.
@@ -125,12 +132,17 @@ pub(crate) struct Unacknowledged {
 
 impl Unacknowledged {
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty() && self.revocations.is_empty() && !self.messages && !self.subscriptions
+        self.recorded.is_empty()
+            && self.revocations.is_empty()
+            && self.suspensions.is_empty()
+            && !self.messages
+            && !self.subscriptions
     }
 
     fn absorb(&mut self, later: Unacknowledged) {
         self.recorded.absorb(&later.recorded);
         self.revocations.extend(later.revocations);
+        self.suspensions.absorb(&later.suspensions);
         self.by_all |= later.by_all;
         self.messages |= later.messages;
         self.subscriptions |= later.subscriptions;
@@ -197,6 +209,7 @@ impl Session {
             now: 0,
             entry_port,
             is_internal: entry_port == EntryPort::Peer,
+            is_relayed: false,
             is_replaying: false,
             readonly: false,
             ahead: None,
@@ -231,10 +244,47 @@ impl Session {
 
     /// Makes the next replies wait until no other node answers from an older copy of the key.
     #[inline]
-    pub(crate) fn await_revocation(&mut self, member: &LocalMember, key: &Key<'_>) {
+    pub(crate) fn await_older_copies(&mut self, member: &LocalMember, key: &Key<'_>) {
         if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
             self.wait_for(revocation);
         }
+        if member.replication.may_have_suspensions(key.slot()) {
+            let suspensions = &mut self.replicated.get_or_insert_default().unacknowledged.suspensions;
+            member.replication.add_suspensions(key.slot(), suspensions);
+        }
+    }
+
+    /// As [`Self::await_older_copies`], for all keys of this node.
+    pub(crate) fn await_all_older_copies(&mut self, member: &LocalMember) {
+        member.hot.grants.all_under_way().into_iter().for_each(|revocation| self.wait_for(revocation));
+        let suspensions = member.replication.all_suspensions();
+        if !suspensions.is_empty() {
+            self.replicated.get_or_insert_default().unacknowledged.suspensions.absorb(&suspensions);
+        }
+    }
+
+    /// The suspensions that the next replies wait for, if there are any.
+    #[inline]
+    pub(crate) fn suspensions(&self) -> Option<&Suspensions> {
+        Some(&self.replicated.as_ref()?.unacknowledged.suspensions).filter(|suspensions| !suspensions.is_empty())
+    }
+
+    /// Writes the client's messages. The client may read a key because of a message, so they wait like
+    /// the reply to a read of any key.
+    pub(crate) fn write_pushes(&mut self, member: Option<&LocalMember>, reply: &mut Reply) {
+        self.had_pushes = true;
+        self.client.write_pushes(reply);
+        if let Some(member) = member {
+            self.await_all_older_copies(member);
+        }
+    }
+
+    /// True if replicas may answer the session's reads. The owner must see the reads of a client that
+    /// tracks or watches keys, and the node's own requests are meant for owners.
+    #[inline]
+    pub(crate) fn reads_replicas(&self) -> bool {
+        let is_plain_client = self.entry_port == EntryPort::Open && !self.is_internal && !self.is_part;
+        (is_plain_client || self.is_relayed) && self.tracks.is_none() && self.transaction.is_none()
     }
 
     /// Makes the next replies wait for earlier changes of these keys. If too few replicas held a
@@ -250,7 +300,7 @@ impl Session {
             }
         }
         for key in keys {
-            self.await_revocation(member, key);
+            self.await_older_copies(member, key);
         }
     }
 
@@ -354,13 +404,14 @@ impl Session {
 
     /// True if requests may be sent to their owners before their turn, in bundles
     /// ([`crate::engine`]). In a transaction, requests are queued instead. With OPTIN or OPTOUT,
-    /// they may not be sent, because a bundle has one tracking flag for all of its requests. In the
-    /// other tracking modes, a bundle is sent only when no earlier one is under way. Otherwise an
-    /// endless pipeline would delay invalidations for ever, because they are written only while no
-    /// bundle is under way.
+    /// they may not be sent, because a bundle has one tracking flag for all of its requests. Bundles
+    /// are sent only when no earlier one is under way, because an owner keeps the order of requests
+    /// only within a bundle.
+    #[inline]
     pub(crate) fn sends_ahead(&self) -> bool {
-        let allows = |tracks: &Tracks| self.ahead.is_none() && !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);
-        !self.is_queueing && self.tracks.as_deref().is_none_or(allows)
+        let allows = |tracks: &Tracks| !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);
+        let forwards = self.entry_port == EntryPort::Open || self.is_relayed;
+        forwards && self.ahead.is_none() && !self.is_queueing && self.tracks.as_deref().is_none_or(allows)
     }
 
     /// How the session's reads are tracked.

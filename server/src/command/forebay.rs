@@ -203,9 +203,9 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if (call.node.topology.load().epoch() as i64) < epoch {
         return Err(CommandError::text("CLUSTERDOWN the node has not reached this epoch"));
     }
-    // The invalidation of a group has revoked the leases of its hot keys.
-    for revocation in call.node.member().map(|member| member.hot.grants.all_under_way()).unwrap_or_default() {
-        call.session.wait_for(revocation);
+    // The invalidation of a group has revoked the leases of its hot keys, and suspended all slots.
+    if let Some(member) = call.node.member() {
+        call.session.await_all_older_copies(member);
     }
     call.reply.simple("OK");
     Ok(Flow::Continue)

@@ -81,7 +81,7 @@ pub(super) const TABLE: &[Spec] = &[
         .load(Load::Before)
         .on_keys(hincrbyfloat)
         .docs("hash", "2.6.0", "O(1)", "Adds a floating-point number to the value of a field.", "key field increment"),
-    Spec::new("hkeys", 2, READ, Categories::HASH)
+    Spec::new("hkeys", 2, READ.union(Flags::AT_OWNER), Categories::HASH)
         .keys(READ_OUT)
         .load(Load::OnMiss)
         .on_keys(hkeys)
@@ -154,7 +154,7 @@ pub(super) const TABLE: &[Spec] = &[
         "Returns the length of a field's value.",
         "key field",
     ),
-    Spec::new("hvals", 2, READ, Categories::HASH)
+    Spec::new("hvals", 2, READ.union(Flags::AT_OWNER), Categories::HASH)
         .keys(READ_OUT)
         .load(Load::OnMiss)
         .on_keys(hvals)

@@ -83,7 +83,7 @@ pub(super) const TABLE: &[Spec] = &[
         .on_keys(renamenx)
         .differs("Refused if a group [writes](writes.md) one of the keys to the SQL database.")
         .docs("generic", "1.0.0", "O(1)", "Renames a key, unless another key has the new name.", "key newkey"),
-    Spec::new("touch", -2, FAST_READ, Categories::KEYSPACE)
+    Spec::new("touch", -2, FAST_READ.union(Flags::AT_OWNER), Categories::KEYSPACE)
         .keys(ALL_LOOKED_AT)
         .load(Load::OnMiss)
         .on_keys(touch)

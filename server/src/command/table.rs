@@ -154,6 +154,7 @@ impl Numbering {
             full_name,
             has_one_key: spec.has_one_key(),
             is_repeatable: spec.is_repeatable(),
+            reads_replicas: spec.reads_replicas(),
             may_hide_rows: spec.may_hide_rows(),
             keeps_caching: container.unwrap_or(spec).flags.contains(Flags::KEEPS_CACHING),
             subcommands,
@@ -231,6 +232,14 @@ mod tests {
         found.sort_by_key(|command| command.full_name);
         let names: Vec<_> = found.iter().map(|command| command.full_name).collect();
         assert_eq!(names.join(" "), REPEATABLE);
+    }
+
+    #[test]
+    fn replicas_answer_nearly_the_same_commands_as_cached_replies() {
+        let differing = Table::get().commands().filter(|command| command.reads_replicas != command.is_repeatable);
+        let mut names: Vec<_> = differing.map(|command| (command.full_name, command.reads_replicas)).collect();
+        names.sort_unstable();
+        assert_eq!(names, [("exists", true), ("hkeys", false), ("hvals", false), ("json.mget", true), ("mget", true)]);
     }
 
     /// A node repeats an invalidation when its target is declared down. If it could not, a hanging

@@ -17,6 +17,7 @@ use super::reader::Complaint;
 use crate::events::Classes;
 use crate::node::freshness::meter::MOST_SAMPLES;
 use crate::node::identity::{DebugCommands, OnUnsure};
+use crate::replication::read_leases::ReplicaReads;
 use crate::system::size::parse_size;
 
 /// The largest value of `--databases`. A node's store is divided into shards, and each shard has a
@@ -273,6 +274,11 @@ pub(super) fn copies(text: &str) -> Result<u8, Complaint> {
 pub(super) fn placement(text: &str) -> Result<Placement, Complaint> {
     let complaint = || Complaint::new(format!("`{text}` is not a placement"), "write spread or together");
     Placement::of(text).ok_or_else(complaint)
+}
+
+pub(super) fn replica_reads(text: &str) -> Result<ReplicaReads, Complaint> {
+    let complaint = || Complaint::new(format!("`{text}` is not a mode of reads"), "write auto, always or off");
+    ReplicaReads::of(text).ok_or_else(complaint)
 }
 
 /// The weight in thousandths.

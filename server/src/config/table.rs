@@ -231,6 +231,14 @@ static SETTINGS: &[Setting] = &[
     .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
+        "replica-reads",
+        "MODE",
+        "auto",
+        "The reads of the open port that replicas answer, with the owner's guarantees: auto for slots that are mostly \
+         read, always, or off. A write waits for these replicas",
+    ),
+    Setting::new(
+        Topic::Cluster,
         "weight",
         "NUMBER",
         "1.0",

@@ -1,10 +1,12 @@
 //! Requests of a pipeline for keys that other nodes own. They are sent to these owners before their
 //! turn, so that all of them are under way at the same time.
 //!
-//! The replies are written in the order of the requests. A request for keys of this node waits for
+//! Replicas of this node answer their reads at that moment, too. The replies are written in the order
+//! of the requests. A request for keys of this node waits for
 //! its turn. At the first request that can neither run here nor be forwarded to one owner, sending
 //! ahead stops, because later requests might overtake it.
 
+use bytes::Buf;
 use forebay_cluster::peer::CallError;
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
@@ -20,9 +22,9 @@ pub(super) enum Next {
     Run,
     /// Wait: the owner has not answered its bundle yet.
     Wait,
-    /// Update only the session and the statistics. The owner has run the request, and its reply was
-    /// already added to the client's replies. `failed` is true for an error reply.
-    Replied { by: Incarnation, failed: bool },
+    /// Update only the session and the statistics. The request has run, and its reply was already added
+    /// to the client's replies. `by` is `None` for this node. `failed` is true for an error reply.
+    Replied { by: Option<Incarnation>, failed: bool },
     /// Handle this outcome: a reply that was not added to the client's replies yet, or the reason
     /// why there is none. With a [`Grant`], this node may cache the reply. The last field is the
     /// node that the request was sent to. It is `None` if the reply comes from this node's cache.
@@ -35,6 +37,10 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
     let bundle = match ahead.order.pop_front() {
         None | Some(RequestState::Local) => return Next::Run,
         Some(RequestState::Cached(reply)) => return Next::Ended(ForwardOutcome::Replied(reply), None, None),
+        Some(RequestState::Read(length)) => {
+            move_reply(&mut ahead.read, length, reply);
+            return Next::Replied { by: None, failed: false };
+        }
         Some(RequestState::Sent(bundle)) => bundle,
     };
     let Bundle { sent, state } = &mut ahead.bundles[bundle];
@@ -47,7 +53,7 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
         BundleState::Failed(error) => Next::Ended(forward::unanswered(error, command, epoch()), None, Some(by)),
         BundleState::Answered(answers) => {
             if let Some(failed) = forward::take_plain(answers, reply) {
-                return Next::Replied { by, failed };
+                return Next::Replied { by: Some(by), failed };
             }
             match forward::take_with_lease(answers) {
                 Some((outcome, lasts)) => {
@@ -57,5 +63,16 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
                 None => Next::Ended(forward::unanswered(&CallError::Broken, command, epoch()), None, Some(by)),
             }
         }
+    }
+}
+
+/// Moves the first `length` bytes of `from` to the end of `to`.
+fn move_reply(from: &mut Reply, length: usize, to: &mut Reply) {
+    match from.chunk().get(..length).filter(|_| length < forward::SHARE_FROM) {
+        Some(whole) => {
+            to.raw(whole);
+            from.advance(length);
+        }
+        None => forward::conclude(to, from.copy_to_bytes(length)),
     }
 }

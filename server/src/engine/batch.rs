@@ -6,22 +6,21 @@
 //! are computed first, and the store prefetches all their memory at once. When a request's turn
 //! comes, its memory is in the cache.
 
+mod plan;
+
 use std::sync::Arc;
 
 use arc_swap::Guard;
 use arrayvec::ArrayVec;
-use forebay_cluster::{Topology, TopologyNode as Member};
-use forebay_resp::{Args, Protocol, Reply};
+use forebay_cluster::Topology;
+use forebay_resp::{Args, Reply};
 use forebay_store::{Key, MAX_PREFETCHED};
-use smallvec::SmallVec;
 
-use super::{Engine, Request, Step, forward, gates};
+use super::{Engine, FirstRun, Request, Step};
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Flags, InvalidKeyCount, Run};
-use crate::client::session::ahead::{Ahead, Sent};
-use crate::client::session::{EntryPort, Session};
-use crate::command::acl::screen;
-use crate::hot::Found;
+use crate::client::session::Session;
+use crate::replication::read_leases::LeaseTime;
 use crate::system::clock::Instant;
 
 /// The most requests in one batch.
@@ -41,6 +40,8 @@ pub struct Batch<'s, 'b> {
     many: Vec<Key<'b>>,
     /// The categories of all commands.
     categories: Categories,
+    /// The time at which the batch began. `None` if no replica answers reads of this process.
+    began: Option<LeaseTime>,
 }
 
 /// Room for a batch's requests. Requests and keys take some kilobytes. The caller keeps them on its
@@ -75,9 +76,11 @@ impl Engine {
     #[inline]
     pub fn batch<'s, 'b>(&'b self, requests: &'s mut Requests<'b>, keys: &'s mut Keys<'b>) -> Batch<'s, 'b> {
         debug_assert!(requests.is_empty() && keys.is_empty(), "a batch begins without requests");
+        let topology = self.node.topology.load();
         Batch {
             engine: self,
-            topology: self.node.topology.load(),
+            began: if topology.is_alone() { None } else { self.lease_time() },
+            topology,
             requests,
             keys,
             many: Vec::new(),
@@ -141,19 +144,24 @@ impl<'b> Batch<'_, 'b> {
     }
 
     /// Prefetches the memory of the keys if there are several. A single key gains nothing from it.
-    /// This node does not read the keys of requests that it has sent to other nodes.
     #[inline]
     pub fn prefetch(&self, session: &Session) {
-        match &session.ahead {
-            None => self.prefetch_keys(self.keys),
-            // The batch is prepared again after the wait.
-            Some(ahead) if ahead.has_awaited() => {}
-            Some(_) => {
-                self.prefetch_keys(
-                    &self.keys.iter().filter(|key| self.topology.is_here(key.slot())).copied().collect::<Keys<'_>>(),
-                );
-            }
+        if self.topology.is_alone() || self.keys.len() < 2 {
+            self.prefetch_keys(self.keys);
+        } else if !session.ahead.as_ref().is_some_and(|ahead| ahead.has_awaited()) {
+            // After a wait for other nodes, the batch is prepared again.
+            self.prefetch_own_keys();
         }
+    }
+
+    /// Leaves out the keys that other nodes will read.
+    #[inline(never)]
+    fn prefetch_own_keys(&self) {
+        let Some(member) = self.engine.node.member() else { return };
+        let leased_at = self.began.filter(|_| self.categories.contains(Categories::READ));
+        let is_leased = |slot| leased_at.is_some_and(|now| member.replication.readable.is_leased(slot, now));
+        let is_own = |key: &&Key<'_>| self.topology.is_here(key.slot()) | is_leased(key.slot());
+        self.prefetch_keys(&self.keys.iter().filter(is_own).copied().collect::<Keys<'_>>());
     }
 
     #[inline]
@@ -168,83 +176,6 @@ impl<'b> Batch<'_, 'b> {
                 member.replication.prefetch_logs(keys);
             }
         }
-    }
-
-    /// Forwards the requests for other nodes' keys before their turn comes, so that the whole
-    /// pipeline is under way at once. Does not forward requests that a cached reply answers.
-    ///
-    /// Stops at the first request that must wait for its turn, because later requests might
-    /// overtake it. A request must wait if it does not run on keys, if a check such as that for
-    /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys. It must also wait
-    /// if the owner has not yet answered requests that an earlier batch has sent.
-    pub fn send_ahead(&self, session: &mut Session, protocol: Protocol) {
-        if self.topology.is_alone()
-            || session.entry_port != EntryPort::Open
-            || self.requests.len() == 1
-            || !session.sends_ahead()
-        {
-            return;
-        }
-        let is_all_here = || self.keys.iter().chain(&self.many).all(|key| self.topology.is_here(key.slot()));
-        if session.ahead.is_none() && is_all_here() {
-            return;
-        }
-        let mut ahead = session.ahead.take().unwrap_or_default();
-        let first = ahead.bundles();
-        let mut owners: SmallVec<[(&Member, forward::PackedRequests); 4]> = SmallVec::new();
-        for at in ahead.len().min(self.requests.len())..self.requests.len() {
-            let prepared = &self.requests[at];
-            let Some((command, keys)) = prepared.command.zip(self.keys_of(prepared)) else { break };
-            let node = &self.engine.node;
-            if !screen::would_pass(node, session, command, prepared.args)
-                || gates::pass(node, session, command) != Ok(true)
-            {
-                break;
-            }
-            if keys.iter().all(|key| self.topology.is_here(key.slot())) {
-                ahead.add_local();
-                continue;
-            }
-            let Some(owner) = forward::owner(&self.topology, keys).filter(|owner| !ahead.is_awaited(owner.incarnation))
-            else {
-                break;
-            };
-            let found = match self.engine.find_cached_reply(session, command, prepared.args, protocol) {
-                Found::Reply(reply) if !self.has_unanswered(&ahead, at) => {
-                    ahead.add_cached(reply);
-                    continue;
-                }
-                found => found,
-            };
-            let bundle = match owners.iter().position(|(known, _)| known.number == owner.number) {
-                Some(bundle) => bundle,
-                None => {
-                    owners.push((owner, forward::PackedRequests::of(session, protocol).allowing_cache()));
-                    owners.len() - 1
-                }
-            };
-            owners[bundle].1.add_args(command, prepared.args);
-            self.engine.remember_elsewhere(session, command, keys, Some(&owner.peer_address));
-            if let Found::Ended { served } = found {
-                let _reported_or_lost = owners[bundle].1.report_served(served);
-            }
-            ahead.add_sent(first + bundle);
-        }
-        for (owner, requests) in owners {
-            let sent = Sent::now_to(owner);
-            ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &owner.peer_address), sent);
-        }
-        session.ahead = (!ahead.is_empty()).then_some(ahead);
-    }
-
-    /// True if an earlier request was sent, its reply is not written yet, and it may have a key in
-    /// common with request `at`. Then a cached reply must not be used: it might lack the earlier
-    /// request's write, or be older than the value that the earlier request returns.
-    fn has_unanswered(&self, ahead: &Ahead, at: usize) -> bool {
-        let keys = self.keys_of(&self.requests[at]).unwrap_or_default();
-        let is_shared = |key: &Key<'_>| keys.iter().any(|own| own.bytes() == key.bytes());
-        let has_shared = |at: usize| self.keys_of(&self.requests[at]).is_none_or(|keys| keys.iter().any(is_shared));
-        (0..at).any(|at| ahead.is_sent(at) && has_shared(at))
     }
 
     /// `None` if the command is unknown, waits or names no keys, or if its keys were not hashed.
@@ -298,7 +229,13 @@ impl<'b> Batch<'_, 'b> {
         }
         debug_assert!(!matches!(keys, Ok(KeysAt::Skipped)), "a request that runs here has hashed keys");
         let keys = keys.map(|place| self.keys_at(place));
-        self.engine.admit(session, &Request { command, args, keys, topology: &self.topology }, reply, clock)
+        let is_in_pipeline = at + 1 < self.requests.len() && session.sends_ahead();
+        let turn = FirstRun { began: self.began, is_in_pipeline };
+        let request = Request { command, args, keys, topology: &self.topology, turn };
+        match self.engine.admit(session, &request, reply, clock) {
+            Step::Wait(wait) if is_in_pipeline => self.wait_in_pipeline(at, request, wait, (session, reply, clock)),
+            step => step,
+        }
     }
 }
 

@@ -3,9 +3,9 @@
 //! | Consumer | Gets |
 //! |---|---|
 //! | requests that wait for an element | a wake-up |
-//! | replicas | one record with all changes, which also revokes the leases of hot keys |
+//! | replicas | one record with all changes, which also suspends their reads and revokes the leases of hot keys |
 //! | subscribers | the keyspace events, and the messages of a script |
-//! | the session | the acknowledgements and revocations that its reply must wait for |
+//! | the session | the acknowledgements, suspensions and revocations that its reply must wait for |
 //!
 //! Tracking clients and WATCH also need the changes that no run makes, such as evictions. So the
 //! store notifies them itself, at the same place where it lists a key for this module.
@@ -79,11 +79,18 @@ impl Engine {
             session.wrote_here(member, &recorded, by_all);
         }
         for KeyChange { key, .. } in &*changes {
-            session.await_revocation(member, key);
+            session.await_older_copies(member, key);
         }
         let is_only_key = matches!((&*changes, request.single_key()), ([change], Some(key)) if change.key.is_same(key));
         if !is_only_key || by_all {
             await_declared_keys(member, session, request);
+        }
+        if let Some(suspensions) = session.suspensions() {
+            // The changes are sorted by slot.
+            for of_slot in changes.chunk_by(|one, next| one.key.slot() == next.key.slot()) {
+                let slot = of_slot[0].key.slot();
+                member.replication.order_change(slot, suspensions, self.node.is_settled(slot));
+            }
         }
     }
 }

@@ -33,8 +33,7 @@ impl Engine {
             tracking::drain(&self.node, &session.client).await;
             // A reply that the client does not want is removed with all that was written for it.
             if session.replies == Replies::On && session.client.has_pushes() {
-                session.had_pushes = true;
-                session.client.write_pushes(reply);
+                session.write_pushes(self.node.member(), reply);
             }
         }
         reply.ok();

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
-use super::{Engine, Request, Step, ahead, gates};
+use super::{Engine, FirstRun, Request, Step, ahead, gates};
 use crate::call::command::Command;
 use crate::call::spec::{Flags, Merge};
 use crate::call::{ReplicaWait, UsersEdit};
@@ -428,7 +428,7 @@ impl Engine {
             ahead::Next::Run => None,
             ahead::Next::Wait => Some(Step::Wait(Wait::Ahead)),
             ahead::Next::Replied { by, failed } => {
-                self.replied(session, command, args, Some(by), clock, failed);
+                self.replied(session, command, args, by, clock, failed);
                 Some(Step::Done)
             }
             ahead::Next::Ended(outcome, grant, by) => {
@@ -457,7 +457,7 @@ impl Engine {
             return Step::Done;
         }
         let keys = keys.as_deref().map_err(|error| *error);
-        let request = Request { command, args, keys, topology: &topology };
+        let request = Request { command, args, keys, topology: &topology, turn: FirstRun::default() };
         self.run(session, &request, reply, load_results, &mut self.node.clock.instant())
     }
 }

@@ -303,7 +303,7 @@ impl Inner {
         let mut keyspace = self.node.store.lock(key.slot(), now);
         if behind::recall(&self.node, &mut keyspace, key) {
             if let Some(member) = self.node.member() {
-                member.replication.record_fill(&mut keyspace, key);
+                member.replication.record_fill(&mut keyspace, key, false);
             }
             return None;
         }

@@ -36,6 +36,9 @@ const REMEMBERS: u8 = 16;
 /// The client is not the default user. The length of its user's name follows in one byte, behind the
 /// numbers of [`TRACKS`], and then the name. Such users exist only from the level `MOVING_IN` on.
 const NAMES_USER: u8 = 32;
+/// The requests are reads for the receiver's replicas. The receiver forwards those that it cannot
+/// answer. Only a node that has named its read leases gets such a bundle ([`crate::reads`]).
+const FOR_REPLICAS: u8 = 64;
 
 /// The length of the header: the flags, the database, and a report, by which the owner counts the
 /// reads of a hot key ([`crate::hot`]). The report has the index of a request, and how often the
@@ -50,7 +53,7 @@ const ANSWER_HEADER: usize = 1 + size_of::<u32>();
 const REPLY: u8 = 0;
 const MISPLACED: u8 = 1;
 /// From this length on, sharing an answer's memory is cheaper than copying it.
-const SHARE_FROM: usize = 16 << 10;
+pub(super) const SHARE_FROM: usize = 16 << 10;
 
 /// Replies of at least this many bytes are sent without a copy. Shorter ones are copied, because
 /// each part that is not copied needs a message of its own.
@@ -75,6 +78,24 @@ const MAX_SPARE: usize = 64 << 10;
 
 thread_local! {
     static SPARE: Cell<BytesMut> = Cell::new(BytesMut::new());
+}
+
+/// The node that a request is forwarded to.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'t> {
+    pub(super) node: &'t Member,
+    /// True if the node answers from its replicas, too. Otherwise it must own the keys.
+    pub(super) has_replicas: bool,
+}
+
+impl<'t> Target<'t> {
+    pub(super) fn owner(node: &'t Member) -> Self {
+        Target { node, has_replicas: false }
+    }
+
+    pub(super) fn is_same(&self, other: &Target<'_>) -> bool {
+        (self.node.number, self.has_replicas) == (other.node.number, other.has_replicas)
+    }
 }
 
 /// A bundle that is being packed: requests of one client for one owner.
@@ -111,9 +132,9 @@ impl PackedRequests {
         PackedRequests { packed, large: None, requests: 0, reports_served: false, can_repeat: true }
     }
 
-    /// Allows the owner to let this node cache the replies.
-    pub(super) fn allowing_cache(mut self) -> PackedRequests {
-        self.packed[0] |= CAN_CACHE;
+    /// Lets the target use its replicas, or else let this node cache the replies.
+    pub(super) fn to(mut self, target: Target<'_>) -> PackedRequests {
+        self.packed[0] |= if target.has_replicas { FOR_REPLICAS } else { CAN_CACHE };
         self
     }
 
@@ -199,6 +220,8 @@ pub(super) struct ReceivedBundle {
     pub(super) no_touch: bool,
     /// True if the sender can cache replies.
     pub(super) can_cache: bool,
+    /// See [`FOR_REPLICAS`].
+    pub(super) is_for_replicas: bool,
     pub(super) db: u16,
     /// With [`TRACKS`]: its two numbers, and true if [`REMEMBERS`] is set.
     pub(super) tracks: Option<(u64, u64, bool)>,
@@ -230,7 +253,18 @@ impl ReceivedBundle {
             let length = usize::from(content.try_get_u8().ok()?);
             user = Some((length <= content.len()).then(|| content.split_to(length))?);
         }
-        Some(ReceivedBundle { protocol, no_touch, can_cache, db, tracks, user, served, requests: content })
+        let is_for_replicas = flags & FOR_REPLICAS != 0;
+        Some(ReceivedBundle {
+            protocol,
+            no_touch,
+            can_cache,
+            is_for_replicas,
+            db,
+            tracks,
+            user,
+            served,
+            requests: content,
+        })
     }
 }
 

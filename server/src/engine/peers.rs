@@ -1,5 +1,5 @@
 //! Serves other nodes: the requests that they forward, the changes of slots that this node has a
-//! replica of, and the messages of hot keys, pub/sub, client tracking, the freshness meter and the
+//! replica of, and the messages of hot keys, reads at replicas, pub/sub, client tracking, the freshness meter and the
 //! console.
 
 use std::cell::Cell;
@@ -28,6 +28,7 @@ use crate::freshness::sync::{self, SYNC};
 use crate::hot::{self, Asker, REVOKE};
 use crate::inspect::{self, INSPECT};
 use crate::pubsub;
+use crate::reads::{self, READS};
 use crate::tracking::answer::answer_listener;
 
 /// Handles the calls of other nodes.
@@ -108,6 +109,7 @@ impl PeerRequests {
             Session::new(Arc::clone(&self.client), 0, caller.credentials.may_administer(), EntryPort::Peer);
         session.db = received.db;
         session.no_touch = received.no_touch;
+        session.is_relayed = received.is_for_replicas;
         session.asker = caller.number.filter(|_| received.can_cache).map(|node| Asker { node, served: 0 });
         session.tracks = received.tracks.and_then(|(token, quiet, remembers)| {
             let reader = self.engine.node().tracking.subscribers.reader(token)?;
@@ -141,6 +143,11 @@ impl PeerHandler for PeerRequests {
         let has_former_users = || caller.number.is_none() && epoch < self.engine.node().users.changed_at();
         if matches!(request.first(), Some(&(PUBSUB | INSPECT))) && has_former_users() {
             return answer.send(&[]);
+        }
+        if request.first() == Some(&READS) {
+            let node = Arc::clone(self.engine.node());
+            self.runtime.spawn(async move { answer.send(&reads::answer(&node, &request)) });
+            return;
         }
         if request.first() == Some(&PUBSUB) {
             let node = Arc::clone(self.engine.node());

@@ -1,9 +1,10 @@
 //! Locks the keys of a request, and decides whether it runs on this node's entries now.
 
-use forebay_cluster::{Topology, TopologyNode};
+use forebay_cluster::Topology;
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace};
 
+use super::forward::Target;
 use super::route::{self, Route};
 use super::{Engine, Request, Step, Wait, forward};
 use crate::call::command::Command;
@@ -95,6 +96,9 @@ impl Engine {
     ) -> Result<Option<Step>, CommandError> {
         let writes = request.command.spec.flags.contains(Flags::WRITE);
         if !keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot())) {
+            if self.reads_own_replicas(session, request, keys, keyspace) {
+                return Ok(None);
+            }
             if let Some(step) = self.route_request(session, request, keys, keyspace, reply)? {
                 return Ok(Some(step));
             }
@@ -140,8 +144,18 @@ impl Engine {
                 session.by_lease = true;
                 Ok(None)
             }
+            Route::To(_) if request.turn.is_in_pipeline && keys.len() == request.keys.unwrap_or_default().len() => {
+                Ok(Some(Step::Wait(Wait::Ahead)))
+            }
+            Route::To(owner) => {
+                let target = self.replica_for(session, request, keys).unwrap_or(Target::owner(owner));
+                self.forward(session, request, keys, target, reply).map(Some)
+            }
+            Route::Nowhere(step @ Step::Wait(Wait::Split(_))) => match self.replica_for(session, request, keys) {
+                Some(target) => self.forward(session, request, keys, target, reply).map(Some),
+                None => Ok(Some(step)),
+            },
             Route::Nowhere(step) => Ok(Some(step)),
-            Route::To(owner) => self.forward(session, request, keys, owner, reply).map(Some),
         }
     }
 
@@ -155,19 +169,19 @@ impl Engine {
         must_be_replicated && self.node.member().is_some_and(lacks)
     }
 
-    /// Forwards a request to the owner of its keys, or answers it from a cached reply.
+    /// Forwards a request, or answers it from a cached reply.
     fn forward(
         &self,
         session: &mut Session,
         request: &Request<'_>,
         keys: &[Key<'_>],
-        owner: &TopologyNode,
+        target: Target<'_>,
         reply: &mut Reply,
     ) -> Result<Step, CommandError> {
         let Request { command, args, topology, .. } = *request;
-        let mut requests = forward::PackedRequests::of(session, reply.protocol()).allowing_cache();
+        let mut requests = forward::PackedRequests::of(session, reply.protocol()).to(target);
         requests.add_args(command, args);
-        self.remember_elsewhere(session, command, keys, Some(&owner.peer_address));
+        self.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
         match self.find_cached_reply(session, command, args, reply.protocol()) {
             // A cached reply is used only if no other request of this client was sent ahead of its
             // turn.
@@ -178,8 +192,8 @@ impl Engine {
             Found::Ended { served } => drop(requests.report_served(served)),
             Found::Reply(_) | Found::Nothing => {}
         }
-        let sent = Sent::now_to(owner);
-        let call = requests.send(&self.node, topology, &owner.peer_address).ok_or(CommandError::Down)?;
+        let sent = Sent::now_to(target.node);
+        let call = requests.send(&self.node, topology, &target.node.peer_address).ok_or(CommandError::Down)?;
         Ok(Step::Wait(Wait::Forward { call, sent }))
     }
 }

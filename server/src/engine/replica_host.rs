@@ -1,8 +1,9 @@
 //! Gives replication access to the node's store and commands.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::NodeNumber;
+use forebay_cluster::{NodeNumber, Standing};
 use forebay_resp::{Args, Reply};
 use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
 use tracing::debug;
@@ -12,7 +13,9 @@ use crate::call::spec::Run;
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::command::table::Table;
+use crate::member::level::READ_LEASES;
 use crate::node::Node;
+use crate::replication::read_leases::ReplicaReads;
 use crate::replication::{Host, Shortage};
 use crate::upkeep::eviction;
 
@@ -72,5 +75,27 @@ impl Host for ReplicationHost {
 
     fn relieve(&self, peer: NodeNumber, shortage: Shortage) {
         eviction::relieve(&self.node, peer, shortage);
+    }
+
+    fn lease_left(&self) -> Duration {
+        self.node.member().and_then(|member| member.lease.remaining(Instant::now())).unwrap_or(Duration::MAX)
+    }
+
+    fn replica_reads(&self) -> ReplicaReads {
+        self.node.settings.replica_reads.load()
+    }
+
+    fn may_hold_leases(&self) -> bool {
+        // A node that leaves returns its leases, so that no write waits for their end.
+        let is_staying = self.node.topology.load().here().is_some_and(|here| here.standing == Standing::Up);
+        is_staying && !self.node.gates.is_draining() && self.node.has_level(READ_LEASES)
+    }
+
+    fn is_settled(&self, slot: u16) -> bool {
+        self.node.is_settled(slot)
+    }
+
+    fn has_current_reads(&self) -> bool {
+        self.node.has_current_reads()
     }
 }

@@ -61,7 +61,8 @@ pub(super) fn choose<'t>(
     if !keys.iter().all(is_settled) {
         return Ok(unsettled());
     }
-    match (session.entry_port, forward::owner(topology, keys), command.spec.split) {
+    let port = if session.is_relayed && command.reads_replicas { EntryPort::Open } else { session.entry_port };
+    match (port, forward::owner(topology, keys), command.spec.split) {
         // Another node considers this node the owner of the keys, but this node does not own them.
         (EntryPort::Peer, ..) => Ok(Route::Nowhere(Step::Misplaced { epoch: topology.epoch() })),
         (EntryPort::Open, Some(owner), _) => Ok(Route::To(owner)),

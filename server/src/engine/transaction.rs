@@ -148,7 +148,12 @@ impl Engine {
         let args = Args::from(&args[..]);
         let command = self.resolved(args);
         gates::pass(&self.node, own, command).ok().filter(|may_run| *may_run)?;
-        Some(self.run_on_keys(own, &Request { command, args, keys: Ok(&keys), topology }, reply, load_results))
+        Some(self.run_on_keys(
+            own,
+            &Request { command, args, keys: Ok(&keys), topology, turn: Default::default() },
+            reply,
+            load_results,
+        ))
     }
 
     /// True if the user may no longer call one of the commands.

@@ -177,7 +177,7 @@ impl Engine {
         reply: &mut Reply,
     ) -> Result<Prepared, CommandError> {
         let keys = std::slice::from_ref(key);
-        let request = Request { command, args, keys: Ok(keys), topology };
+        let request = Request { command, args, keys: Ok(keys), topology, turn: Default::default() };
         let mut keyspace = self.lock(keys, session);
         self.begin_changes(&request, &mut keyspace);
         if !self.node.roles.is_owned_alone(key.slot()) {
@@ -239,7 +239,9 @@ impl Engine {
         let Settled { mut recorded, revocations, has_moved, .. } = settled;
         if let Some(member) = self.node.member() {
             // The slot may have lost its replicas while the journal or the origin was written.
-            member.replication.await_missing_replicas(forebay_cluster::slot_of(key), &mut recorded);
+            let key = self.key(0, key);
+            member.replication.await_missing_replicas(key.slot(), &mut recorded);
+            session.await_older_copies(member, &key);
         }
         revocations.into_iter().for_each(|revocation| session.wait_for(revocation));
         if let (Some(member), false) = (self.node.member(), recorded.is_empty()) {

@@ -9,6 +9,7 @@ use forebay_cluster::SLOT_COUNT;
 use forebay_origin::{Groups, Rules};
 use forebay_store::{Key, Keyspace, SlotCursor};
 
+use crate::guards::Guard;
 use crate::node::Node;
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
 
@@ -40,6 +41,9 @@ pub fn mark_for_revalidation(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16
         node.roles.mark_for_revalidation(keyspace, slot);
         if let Some(member) = node.member() {
             member.hot.grants.changed_slot(slot, None);
+            if node.freshness.guards.has(Guard::Revalidations) {
+                member.replication.suspend(slot);
+            }
         }
         node.groups.has_marks.notify_one();
     }

@@ -244,8 +244,17 @@ impl Grants {
         table.keys.get(&self.hash(db, name))?.running.as_ref().map(|running| Arc::clone(&running.shared))
     }
 
+    /// True if the leases of one of the slot's keys are being revoked.
+    pub fn is_revoking(&self, slot: u16) -> bool {
+        let is_revoked = |leased: &LeasedKey| leased.slot == slot && leased.running.is_some();
+        self.has_keys_of(slot) && self.table.lock().keys.values().any(is_revoked)
+    }
+
     /// All revocations under way.
     pub fn all_under_way(&self) -> Vec<Arc<Revocation>> {
+        if self.keys.load(Relaxed) == 0 {
+            return Vec::new();
+        }
         let table = self.table.lock();
         table.keys.values().filter_map(|leased| Some(Arc::clone(&leased.running.as_ref()?.shared))).collect()
     }

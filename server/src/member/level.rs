@@ -23,6 +23,9 @@ pub const MESSAGING: Release = Release::new(0, 6);
 /// The level of users, snapshots, deadlines of hash fields, and the commands that came with them.
 pub const MOVING_IN: Release = Release::new(0, 8);
 
+/// The level of reads at replicas ([`crate::replication::read_leases`]).
+pub const READ_LEASES: Release = Release::new(0, 9);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 

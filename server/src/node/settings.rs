@@ -9,11 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering:
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use crossbeam_utils::atomic::AtomicCell;
 use forebay_cluster::peer::Password;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
 use crate::client::output_limits::OutputLimits;
+use crate::replication::read_leases::ReplicaReads;
 
 /// Run-time settings. Sizes are bytes.
 pub struct Settings {
@@ -66,6 +68,8 @@ pub struct Settings {
     /// A key is hot if other nodes forward at least this many reads of it a second. 0 if no key is
     /// ever hot.
     pub hot_key_reads: AtomicU64,
+    /// The reads that this process sends to replicas, including its own.
+    pub replica_reads: AtomicCell<ReplicaReads>,
     /// How many database changes a second are sampled to measure freshness
     /// ([`crate::freshness::meter`]). 0 for none.
     pub freshness_samples: AtomicU64,
@@ -202,6 +206,7 @@ impl Default for Settings {
             active_defrag_ignore_bytes: AtomicU64::new(defaults::WASTE_IGNORED),
             active_defrag_threshold_lower: AtomicU64::new(defaults::WASTE_PERCENT),
             hot_key_reads: AtomicU64::new(0),
+            replica_reads: AtomicCell::default(),
             freshness_samples: AtomicU64::new(0),
             tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
             announce_replicas: AtomicBool::new(false),

@@ -15,6 +15,8 @@
 
 mod reader;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use forebay_cluster::state::Position;
 use forebay_store::{EvictionScope, UnixMillis};
@@ -53,6 +55,24 @@ pub enum Record<'r> {
     /// One command has changed these slots: each record is a [`Record::Effect`]. Only nodes since
     /// release 0.4 can read this.
     Joint { effects: Vec<Record<'r>> },
+    /// The replica must forward the slot's reads. This record and the next two are sent only to a
+    /// replica that has asked for a read lease ([`super::read_leases`]).
+    Suspend { slot: u16 },
+    /// The replica may answer the slot's reads while its lease lasts.
+    Resume { slot: u16 },
+    /// The answer to [`ReplicaReply::Renew`].
+    Lease { terms: LeaseTerms },
+}
+
+/// The terms of a read lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseTerms {
+    /// Counted from the request. On the wire, this is rounded down to milliseconds.
+    pub lasts: Duration,
+    /// The time of day at the owner.
+    pub owners_time: UnixMillis,
+    /// True if the owner has a group with `reads = "current"`. It is sent in the place of the slot.
+    pub has_current_reads: bool,
 }
 
 /// A change, in a form that has the same result on every replica.
@@ -88,6 +108,13 @@ pub enum ReplicaReply {
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
     Refused { slot: u16, record: u64 },
+    /// The replica wants to answer the slot's reads. Only nodes since release 0.9 can read this reply
+    /// and the next two.
+    Want { slot: u16 },
+    /// The replica no longer answers the slot's reads.
+    Return { slot: u16 },
+    /// The replica asks for a longer read lease.
+    Renew,
 }
 
 /// A replica's request to the owner to evict entries, because the replica's node is short of
@@ -140,10 +167,16 @@ enum Kind {
     Refused = 11,
     Together = 12,
     Joint = 13,
+    Suspend = 14,
+    Resume = 15,
+    Lease = 16,
+    Want = 17,
+    Return = 18,
+    Renew = 19,
 }
 
 impl Kind {
-    const ALL: [Kind; 14] = [
+    const ALL: [Kind; 20] = [
         Kind::Follow,
         Kind::Begin,
         Kind::Entry,
@@ -158,6 +191,12 @@ impl Kind {
         Kind::Refused,
         Kind::Together,
         Kind::Joint,
+        Kind::Suspend,
+        Kind::Resume,
+        Kind::Lease,
+        Kind::Want,
+        Kind::Return,
+        Kind::Renew,
     ];
 }
 
@@ -261,7 +300,10 @@ impl<'r> Record<'r> {
     pub fn slot(&self) -> u16 {
         match self {
             Record::Joint { effects } => effects.first().map_or(0, Record::slot),
-            Record::Follow { slot, .. }
+            Record::Lease { .. } => 0,
+            Record::Suspend { slot }
+            | Record::Resume { slot }
+            | Record::Follow { slot, .. }
             | Record::Begin { slot, .. }
             | Record::Entry { slot, .. }
             | Record::End { slot, .. }
@@ -270,13 +312,19 @@ impl<'r> Record<'r> {
         }
     }
 
+    /// False for the records that are neither counted nor acknowledged, because nothing waits for
+    /// them.
+    pub(super) fn is_numbered(&self) -> bool {
+        !matches!(self, Record::Resume { .. } | Record::Lease { .. })
+    }
+
     /// A database that the record names, and for which `exists` returns false.
     pub fn unknown_db(&self, exists: &dyn Fn(u16) -> bool) -> Option<u16> {
         match self {
             Record::Entry { db, .. } => Some(*db).filter(|db| !exists(*db)),
             Record::Effect { effect, .. } => effect.unknown_db(exists),
             Record::Joint { effects } => effects.iter().find_map(|effect| effect.unknown_db(exists)),
-            Record::Follow { .. } | Record::Begin { .. } | Record::End { .. } | Record::Digest { .. } => None,
+            _ => None,
         }
     }
 
@@ -312,6 +360,12 @@ impl<'r> Record<'r> {
                 effects.iter().for_each(|effect| effect.write(writer.out));
                 writer
             }
+            Record::Suspend { slot } => Writer::new(out, Kind::Suspend, *slot),
+            Record::Resume { slot } => Writer::new(out, Kind::Resume, *slot),
+            Record::Lease { terms: LeaseTerms { lasts, owners_time, has_current_reads } } => {
+                let writer = Writer::new(out, Kind::Lease, u16::from(*has_current_reads));
+                writer.number(lasts.as_millis() as u64).time(*owners_time)
+            }
         };
         writer.finish();
     }
@@ -345,7 +399,15 @@ impl<'r> Record<'r> {
                 horizon: reader.time()?,
                 digest: u64::from_le_bytes(reader.array()?),
             },
-            Kind::Processed | Kind::Diverged | Kind::Refused => return Err(MalformedRecord),
+            Kind::Suspend => Record::Suspend { slot },
+            Kind::Resume => Record::Resume { slot },
+            Kind::Lease => {
+                let (lasts, owners_time) = (Duration::from_millis(reader.number()?), reader.time()?);
+                Record::Lease { terms: LeaseTerms { lasts, owners_time, has_current_reads: slot != 0 } }
+            }
+            Kind::Processed | Kind::Diverged | Kind::Refused | Kind::Want | Kind::Return | Kind::Renew => {
+                return Err(MalformedRecord);
+            }
         };
         reader.end(record)
     }
@@ -457,6 +519,9 @@ impl ReplicaReply {
             }
             ReplicaReply::Diverged { slot } => Writer::new(out, Kind::Diverged, slot),
             ReplicaReply::Refused { slot, record } => Writer::new(out, Kind::Refused, slot).number(record),
+            ReplicaReply::Want { slot } => Writer::new(out, Kind::Want, slot),
+            ReplicaReply::Return { slot } => Writer::new(out, Kind::Return, slot),
+            ReplicaReply::Renew => Writer::new(out, Kind::Renew, 0),
         }
         .finish();
     }
@@ -474,6 +539,9 @@ impl ReplicaReply {
             },
             Kind::Diverged => ReplicaReply::Diverged { slot },
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
+            Kind::Want => ReplicaReply::Want { slot },
+            Kind::Return => ReplicaReply::Return { slot },
+            Kind::Renew => ReplicaReply::Renew,
             _ => return Err(MalformedRecord),
         };
         reader.end(reply)

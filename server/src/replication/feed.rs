@@ -16,6 +16,7 @@ use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
 use super::full_sync::FullSyncs;
 use super::peer::Peer;
+use super::read_leases::ReadLease;
 use super::{EffectStream, Host, Replication};
 
 /// The pause before a feed is opened again, after it could not be opened or has ended. The pause
@@ -60,15 +61,16 @@ impl Replication {
             self.restart(peer);
         }
         let EffectStream { outgoing, incoming } = feed;
-        let base = peer.outbox.base();
+        let (base, lease) = (peer.outbox.base(), ReadLease::new(peer));
         tokio::select! {
             () = self.send_records(host, peer, outgoing) => {}
-            ended = self.read_replies(host, peer, base, incoming) => {
+            ended = self.read_replies(host, peer, (base, &lease), incoming) => {
                 if let Err(error) = ended {
                     tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
                 }
             }
         }
+        lease.close();
         // The outbox is restarted now, so that it collects the effects until the next feed opens. A
         // replica that has missed nothing so far can then continue without a full sync.
         if !peer.is_retired() {
@@ -119,14 +121,18 @@ impl Replication {
         &self,
         host: &dyn Host,
         peer: &Arc<Peer>,
-        base: u64,
+        (base, lease): (u64, &Arc<ReadLease>),
         mut incoming: mpsc::Receiver<Bytes>,
     ) -> Result<(), MalformedRecord> {
         let (mut assembler, mut last_removal) = (Assembler::default(), 0);
         while let Some(mut frame) = incoming.recv().await {
             while let Some(reply) = assembler.next(&mut frame)? {
                 let reply = ReplicaReply::read(&reply)?;
-                self.handle_reply(peer, base, reply);
+                if matches!(reply, ReplicaReply::Want { .. } | ReplicaReply::Return { .. } | ReplicaReply::Renew) {
+                    // These can concern thousands of slots.
+                    inline::go_home().await;
+                }
+                self.handle_reply(host, peer, (base, lease), reply);
                 if let ReplicaReply::Processed { shortage: Some(shortage), .. } = reply
                     && peer.processed() >= last_removal
                 {
@@ -139,7 +145,7 @@ impl Replication {
         Ok(())
     }
 
-    fn handle_reply(&self, peer: &Arc<Peer>, base: u64, reply: ReplicaReply) {
+    fn handle_reply(&self, host: &dyn Host, peer: &Peer, (base, lease): (u64, &Arc<ReadLease>), reply: ReplicaReply) {
         match reply {
             ReplicaReply::Processed { records, has_readers, .. } => {
                 peer.outbox.set_has_readers(has_readers);
@@ -147,7 +153,11 @@ impl Replication {
                 if slots.into_iter().any(|slot| self.is_newly_complete(slot, peer.number)) {
                     self.completed.notify_one();
                 }
+                self.note_processed(host, lease, base.saturating_add(records));
             }
+            ReplicaReply::Want { slot } => self.add_reader_of(host, lease, slot),
+            ReplicaReply::Return { slot } => self.remove_reader_of(lease, slot),
+            ReplicaReply::Renew => self.renew(host, lease),
             ReplicaReply::Diverged { slot } => {
                 if let Some(replica) = self.log(slot).lock().replica(peer.number) {
                     replica.request_sync(slot);

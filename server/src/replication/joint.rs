@@ -88,7 +88,7 @@ impl Replication {
         for SlotRecord { changes, log, .. } in &slots {
             let ticket = |replica: &Replica| {
                 let peer = peers.iter().find(|peer| peer.is_for(replica)).filter(|_| replica.is_sent_effects());
-                peer.and_then(|peer| peer.ticket)
+                peer.and_then(|peer| peer.ticket).inspect(|ticket| replica.last_sent.set(*ticket))
             };
             recorded.note(changes[0].key.slot(), log, log.replicas.iter().map(ticket));
         }
@@ -106,6 +106,7 @@ impl Replication {
             return None;
         }
         changes.iter().for_each(|change| self.grants.changed(slot, change.key.db(), change.key.bytes()));
+        self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
         if log.replicas.is_empty() {
             return None;

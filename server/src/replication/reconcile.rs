@@ -10,6 +10,7 @@ use forebay_store::{Garbage, Keyspace};
 use super::peer::Peer;
 use super::slot_log::{Duty, Replica, ReplicaState, SlotLog};
 use super::{Host, Replication};
+use crate::guards::Guard;
 
 impl Replication {
     /// Applies a cluster state. `old` is the state that was applied before. For each slot that has
@@ -77,6 +78,7 @@ impl Replication {
 
     fn apply_slot(&self, keyspace: &mut Keyspace<'_>, slot: u16, here: NodeNumber, listed: &Slot, epoch: u64) {
         let mut log = self.log(slot).lock();
+        self.end_read_leases(&mut log, slot, here, listed);
         let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
         if log.is_restored && listed.owner.is_some_and(|owner| owner != here) {
             keyspace.forget_slot(slot);
@@ -94,6 +96,24 @@ impl Replication {
         } else {
             keyspace.forget_slot(slot);
             *log = SlotLog::default();
+        }
+    }
+
+    /// Ends the slot's read leases if its owner changes, and this node's own if it is no longer in
+    /// sync.
+    fn end_read_leases(&self, log: &mut SlotLog, slot: u16, here: NodeNumber, listed: &Slot) {
+        let stays_owner =
+            listed.owner == Some(here) && matches!(log.duty, Duty::Owner { since, .. } if since == listed.owned_since);
+        if !stays_owner {
+            // The feed may live on, and renew the lease for other slots.
+            if self.guards.has(Guard::Handovers) {
+                self.suspend_in(log, slot);
+            }
+            log.readers = None;
+        }
+        let duty = Duty::Replica { owner: listed.owner, since: listed.owned_since };
+        if log.duty != duty || !listed.replicas.contains(&here) {
+            self.readable.forget(slot);
         }
     }
 

@@ -18,6 +18,7 @@ use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
 use super::slot_log::SlotLog;
 use crate::changes::{KeyChange, Replay};
+use crate::guards::Guard;
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is
 /// sent and replicas run it, if the command has one key and is less than half as long as the value.
@@ -63,7 +64,7 @@ impl Replication {
         let by_key = changes.chunk_by(|one, next| one.key.is_same(&next.key));
         let keys: SmallVec<[_; 4]> = by_key.map(|changes| ChangedKey { key: changes[0].key, changes }).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
-        let may_join = keys.len() > 1 && !self.splits_records.load(Relaxed);
+        let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
         if may_join && share_slot && self.sends_together.load(Relaxed) {
             self.record_together(keyspace, &keys, recorded);
         } else if may_join && !share_slot && self.sends_joint.load(Relaxed) {
@@ -80,17 +81,20 @@ impl Replication {
     /// never wrong, because the value can be loaded again. The owner keeps the value, so digests
     /// would then show a divergence, and cause a full sync while a replica is already far behind.
     /// So the replicas get no digests until their next full sync.
-    pub fn record_fill(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
+    ///
+    /// `was_missing` is true if the key had no entry that reads could use. Then no replica answers
+    /// with one either, so no reply has to wait for a suspension.
+    pub fn record_fill(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, was_missing: bool) {
         let mut log = self.log(key.slot()).lock();
-        let is_pressed = log.is_pressed();
-        if is_pressed {
+        if log.is_pressed() {
             log.skip_digests();
+            drop(log);
+            return self.record_removal(key.slot(), key.db(), key.bytes());
         }
-        drop(log);
-        match is_pressed {
-            true => self.record_removal(key.slot(), key.db(), key.bytes()),
-            false => self.record_key(keyspace, key, &mut Recorded::default()),
+        if !was_missing {
+            self.suspend_in(&mut log, key.slot());
         }
+        self.send_change(keyspace, &mut log, &ChangedKey { key: *key, changes: &[] }, &mut Recorded::default());
     }
 
     /// Sends the present entry of a key to the replicas, or the key's removal if it has no entry.
@@ -98,7 +102,7 @@ impl Replication {
     /// must process, as [`Self::record`] does.
     pub fn record_entry(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Recorded {
         let mut recorded = Recorded::default();
-        self.record_key(keyspace, key, &mut recorded);
+        self.record_change(keyspace, &ChangedKey { key: *key, changes: &[] }, &mut recorded);
         recorded
     }
 
@@ -125,6 +129,7 @@ impl Replication {
             let is_flushed = serves(slot) && log.is_owner();
             if is_flushed {
                 self.grants.changed_slot(slot, db);
+                self.suspend_in(&mut log, slot);
                 log.send_effect(slot, Effect::Flush { db }, |_, _| ());
                 if !log.replicas.is_empty() {
                     replicated.insert(slot);
@@ -137,16 +142,26 @@ impl Replication {
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {
         self.grants.changed(slot, db, key);
-        self.log(slot).lock().send_effect(slot, Effect::Remove { db, key }, |_, _| ());
-    }
-
-    fn record_key(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, recorded: &mut Recorded) {
-        self.record_change(keyspace, &ChangedKey { key: *key, changes: &[] }, recorded);
+        let mut log = self.log(slot).lock();
+        self.suspend_in(&mut log, slot);
+        log.send_effect(slot, Effect::Remove { db, key }, |_, _| ());
     }
 
     fn record_change(&self, keyspace: &mut Keyspace<'_>, change: &ChangedKey<'_>, recorded: &mut Recorded) {
+        let mut log = self.log(change.key.slot()).lock();
+        self.suspend_in(&mut log, change.key.slot());
+        self.send_change(keyspace, &mut log, change, recorded);
+    }
+
+    #[inline]
+    fn send_change(
+        &self,
+        keyspace: &mut Keyspace<'_>,
+        log: &mut SlotLog,
+        change: &ChangedKey<'_>,
+        recorded: &mut Recorded,
+    ) {
         let key = &change.key;
-        let mut log = self.log(key.slot()).lock();
         if !log.is_owner() {
             return;
         }
@@ -158,7 +173,7 @@ impl Replication {
         self.counts.recorded.fetch_add(1, Relaxed);
         with_scratch(|record| {
             let large = write_effect(keyspace, change, sequence, record);
-            send(&log, key.slot(), (record, large), recorded);
+            send(log, key.slot(), (record, large), recorded);
         });
     }
 
@@ -170,6 +185,7 @@ impl Replication {
             return;
         }
         changes.iter().for_each(|change| self.grants.changed(slot, change.key.db(), change.key.bytes()));
+        self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
         if log.replicas.is_empty() {
             return;
@@ -300,7 +316,7 @@ fn is_larger_than(value: ValueRef<'_>, limit: usize) -> bool {
     value.size() > MANY_ELEMENTS.max(limit) || value.content_bytes(MANY_ELEMENTS) > limit
 }
 
-fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+pub(super) fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {
     let mut scratch = SCRATCH.take();
     scratch.clear();
     let result = act(&mut scratch);

@@ -1,9 +1,10 @@
 //! The replica's end of a [`EffectStream`]: applies the records that an owner of slots sends to this node.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::Assembler;
 use super::outbox::{FEW_BYTES, FEW_RECORDS};
+use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
 use super::{EffectStream, Host, Replication};
 
@@ -65,22 +67,33 @@ impl Replication {
     async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) -> Result<(), FeedError> {
         let EffectStream { outgoing, mut incoming } = feed;
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
+        let mut holder = LeaseHolder::new(self, feed);
+        let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            let next_renewal = holder.next_renewal();
+            if let Some(at) = next_renewal.filter(|at| renewal.deadline().into_std() != *at) {
+                renewal.as_mut().reset(at.into());
+            }
             let mut frame = tokio::select! {
                 biased;
                 frame = incoming.recv() => match frame {
                     Some(frame) => frame,
                     None => return Ok(()),
                 },
-                () = self.is_short.notified() => Bytes::new(),
+                () = self.has_request.notified() => Bytes::new(),
+                () = &mut renewal, if next_renewal.is_some() => Bytes::new(),
             };
             let (mut replies, before) = (Vec::new(), records);
-            let has_readers = self.has_readers();
+            let has_readers = self.has_readers() || holder.is_active();
             if !has_readers || frame.len() > FEW_BYTES {
                 inline::go_home().await;
             }
             while let Some(bytes) = assembler.next(&mut frame)? {
                 let record = Record::read(&bytes)?;
+                if holder.take(host, &record) {
+                    records += u64::from(record.is_numbered());
+                    continue;
+                }
                 if records - before >= FEW_RECORDS || bytes.len() > FEW_BYTES || !is_quick(&record) {
                     inline::go_home().await;
                 }
@@ -101,6 +114,13 @@ impl Replication {
                 // counts them as processed.
                 ReplicaReply::Processed { records, has_readers, shortage }.write(&mut replies);
                 outgoing.send(Bytes::from(replies)).await.map_err(|_| FeedError::Disconnected)?;
+            }
+            if holder.next_renewal().is_some_and(|at| at <= Instant::now()) {
+                inline::go_home().await;
+                let requests = holder.renew(host);
+                if !requests.is_empty() {
+                    outgoing.send(Bytes::from(requests)).await.map_err(|_| FeedError::Disconnected)?;
+                }
             }
         }
     }
@@ -173,6 +193,11 @@ impl Replication {
                 true => log.state_in(feed).and(Err(DIVERGED)),
                 false => apply_to_slot(host, &mut keyspace, &mut log, (from, feed), record, bytes),
             };
+            match record {
+                Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
+                Record::Digest { .. } if done.is_ok() => {}
+                _ => self.readable.forget(slot),
+            }
             let fault = match done {
                 Ok(()) => None,
                 Err(ApplyError::Malformed) => return Err(MalformedRecord.into()),
@@ -194,6 +219,18 @@ impl Replication {
             host.reclaim(garbage);
         }
         Ok(replies)
+    }
+
+    /// Counts the clients' writes in an effect. Fills and removals do not count: most come from the
+    /// database or from eviction, so no client's write waits for them.
+    fn count_writes(&self, host: &dyn Host, slot: u16, effect: &Effect<'_>) {
+        match effect {
+            Effect::Put { entry, .. } if forebay_store::is_loaded_entry(entry) => {}
+            Effect::Put { .. } | Effect::Run { .. } | Effect::Together { .. } => {
+                self.readable.count_write(slot, || host.replica_reads() == ReplicaReads::Auto)
+            }
+            Effect::Remove { .. } | Effect::Flush { .. } => {}
+        }
     }
 
     fn count(&self, record: &Record<'_>, fault: &Option<Fault>) {
@@ -320,8 +357,10 @@ fn apply_to_slot(
                 return Err(DIVERGED);
             }
         }
-        // The caller applies the record of each slot.
-        Record::Joint { .. } => return Err(ApplyError::Malformed),
+        // The caller applies the record of each slot, and those of the read lease.
+        Record::Joint { .. } | Record::Suspend { .. } | Record::Resume { .. } | Record::Lease { .. } => {
+            return Err(ApplyError::Malformed);
+        }
     }
     Ok(())
 }
@@ -369,8 +408,9 @@ fn apply_effect(
                 resync.skip(&key);
                 return Ok(());
             }
-            // The command has the owner's time, at which the key may still have been live.
-            let is_lost = keyspace.may_have_expired_since(&key);
+            // The command has the owner's time, at which the key may still have been live. Or this node
+            // may have evicted the key.
+            let is_lost = keyspace.may_have_expired_since(&key) || log.skips_digests && keyspace.peek(&key).is_none();
             host.run(keyspace, *db, Args::from(&args[..]));
             let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);
             if matches!(log.state, ReplicaState::Following { .. }) && (is_lost || left != Some(*size)) {

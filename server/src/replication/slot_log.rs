@@ -2,6 +2,7 @@
 //! replicas to which an owner sends changes. [`crate::replication`] explains effects, feeds and
 //! full syncs.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use forebay_cluster::NodeNumber;
@@ -12,6 +13,7 @@ use smallvec::SmallVec;
 use super::effect::{Effect, Record};
 use super::outbox::Shared;
 use super::peer::Peer;
+use super::read_leases::SlotReaders;
 use super::resync::Resync;
 
 /// The replication state of one slot. It has its own lock. Code that also uses the slot's entries
@@ -30,6 +32,8 @@ pub(super) struct SlotLog {
     pub(super) inherited: Option<u64>,
     /// The replicas on other nodes, if this node owns the slot.
     pub(super) replicas: SmallVec<[Replica; 2]>,
+    /// The replicas that answer the slot's reads, if this node owns it.
+    pub(super) readers: Option<Box<SlotReaders>>,
     /// The state of this node's replica, if it has one.
     pub(super) state: ReplicaState,
     /// Eviction has removed entries from this node's replica. So its digest differs from the
@@ -67,6 +71,8 @@ pub(super) struct Replica {
     generation: u64,
     /// The number of the last `Follow` or `Begin` record that it was sent.
     offered: u64,
+    /// The number of the last record of the slot that it was sent.
+    pub(super) last_sent: Cell<u64>,
     /// The owner has sent the replica the removal of an entry that the owner keeps
     /// ([`Replication::record_fill`](super::Replication::record_fill)). So their digests differ,
     /// and the owner sends this replica no digests until its next full sync.
@@ -134,7 +140,7 @@ impl Replica {
     }
 
     fn push(&self, record: &Shared<'_>) -> Option<u64> {
-        self.peer.outbox.push(self.generation, record)
+        self.peer.outbox.push(self.generation, record).inspect(|ticket| self.last_sent.set(*ticket))
     }
 
     /// True if the replica is complete, and has processed record `ticket`.
@@ -214,6 +220,16 @@ impl SlotLog {
         self.position.sequence
     }
 
+    /// True if the replica at `reader` may show the slot's present state when it has read the records
+    /// under way. That state must survive the owner: `needed` replicas in sync must have it.
+    pub(super) fn is_readable_at(&self, reader: NodeNumber, needed: usize) -> bool {
+        let in_sync = || self.replicas.iter().filter(|replica| replica.in_sync);
+        let is_reader = |replica: &Replica| replica.peer.number == reader;
+        let has_all = |replica: &&Replica| is_reader(replica) || replica.has_processed(replica.last_sent.get());
+        in_sync().any(|replica| is_reader(replica) && replica.is_following())
+            && (needed <= 1 || in_sync().filter(has_all).count() >= needed)
+    }
+
     /// True if any replica is far behind.
     pub(super) fn is_pressed(&self) -> bool {
         self.replicas.iter().any(|replica| replica.is_sent_effects() && replica.peer.outbox.is_pressed())
@@ -278,6 +294,7 @@ impl SlotLog {
             assigned_at,
             generation,
             offered: 0,
+            last_sent: Cell::new(0),
             skips_digests,
             stage,
         });

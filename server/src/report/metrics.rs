@@ -14,6 +14,7 @@ use prometheus::{Encoder, TextEncoder};
 
 use crate::command::table::Table;
 use crate::hot::Hot;
+use crate::member::LocalMember;
 use crate::node::Node;
 use crate::node::freshness::meter::{AGES, Place, Verdict};
 use crate::system::{memory, process};
@@ -40,6 +41,7 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
     cluster::collect(node, &mut families);
     if let Some(member) = node.member() {
         hot(&member.hot, &mut families);
+        replica_reads(node, member, &mut families);
     }
     if let Some(origin) = &node.origin {
         let status = origin.status();
@@ -330,6 +332,13 @@ fn snapshots(node: &Node, families: &mut Families) {
         "Time since the snapshot last had all data of this node. 0 without --save.",
         age as f64 / 1000.0,
     );
+}
+
+fn replica_reads(node: &Node, member: &LocalMember, families: &mut Families) {
+    let help = "Reads of a key that a replica of this node has answered in its owner's place.";
+    families.counter("forebay_replica_reads_total", help, node.store.counters().replica_reads);
+    let help = "Slots for which this node has a read lease. Their writes wait for this node.";
+    families.gauge("forebay_replica_read_slots", help, member.replication.readable.leased().count() as f64);
 }
 
 fn hot(hot: &Hot, families: &mut Families) {

@@ -353,6 +353,7 @@ fn settings(config: &Config, access: &Access) -> Settings {
     settings.maxmemory.store(config.maxmemory, Relaxed);
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
+    settings.replica_reads.store(config.replica_reads);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
     settings.announce_replicas.store(config.announce_replicas, Relaxed);
     settings.announce_cluster_ports.store(config.announce_cluster_ports, Relaxed);

@@ -114,6 +114,8 @@ impl App {
         node.writes.behind.close();
         remove_at_the_end(&node).await;
         if let Some(member) = node.member() {
+            // Other nodes may take over the slots as soon as they have the report.
+            member.replication.suspend_all(0..SLOT_COUNT).await;
             // From here on, this node acknowledges no writes to slots of which it has replicas.
             // Without this report, the slots' owners would still wait for its acknowledgements.
             member.membership.report_end().await;

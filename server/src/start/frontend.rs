@@ -28,6 +28,7 @@ use crate::command::acl;
 use crate::config::FrontendConfig;
 use crate::member::{Cluster, Participant};
 use crate::node::Node;
+use crate::reads;
 use crate::system::thread::RuntimeThread;
 
 /// Creates the [`Cluster`] of a frontend. The frontend looks for a member as soon as
@@ -44,7 +45,14 @@ pub(crate) fn as_frontend(config: &FrontendConfig, workers: usize, access: &Acce
     let watched = Arc::clone(&watcher);
     let peers = Peers::new(thread.handle().clone(), workers, access.clone(), move || watched.is_in_touch());
     let participant = Participant::Frontend(watcher);
-    Ok(Cluster { participant, peers, thread, forwarded: Default::default(), former_slots: Default::default() })
+    Ok(Cluster {
+        participant,
+        peers,
+        thread,
+        forwarded: Default::default(),
+        former_slots: Default::default(),
+        reads: Default::default(),
+    })
 }
 
 /// Starts the tasks that follow the cluster. They end with `tasks`.
@@ -55,6 +63,8 @@ pub(crate) fn follow_as_frontend(node: &Arc<Node>, tasks: &mut JoinSet<()>, back
     let (watching, following) = (Arc::clone(watcher), follow(Arc::clone(node), Arc::clone(watcher)));
     tasks.spawn_on(async move { match watching.watch().await {} }, background);
     tasks.spawn_on(async move { match following.await {} }, background);
+    let reporting = reads::report(Arc::clone(node));
+    tasks.spawn_on(async move { match reporting.await {} }, background);
 }
 
 /// Routes requests by the newest state of the cluster, for ever.

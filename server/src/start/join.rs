@@ -119,6 +119,7 @@ pub(crate) async fn join(
         thread,
         forwarded: Default::default(),
         former_slots: Default::default(),
+        reads: Default::default(),
     };
     let data_dir = config.identity.data_dir.clone();
     Ok((JoiningMember { membership, peer: listeners.peer, access: access.clone(), is_alone, data_dir }, parts))
@@ -225,6 +226,8 @@ fn start_tasks(
     tasks.spawn_on(feeding, background);
     let watching = crate::cluster::health::watch(node());
     tasks.spawn_on(async move { match watching.await {} }, background);
+    let reporting_reads = crate::reads::report(node());
+    tasks.spawn_on(async move { match reporting_reads.await {} }, background);
     let revoking = revoke(node());
     tasks.spawn_on(async move { match revoking.await {} }, background);
     let audited = replication();

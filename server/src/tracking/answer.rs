@@ -29,6 +29,10 @@ pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
                 Some(one) => one.fetch().await,
                 None => None,
             };
+            // The client may read the key again by a connection that does not track.
+            if let Some(member) = node.member() {
+                member.older_copies_ended().await;
+            }
             answer.unwrap_or_else(message::unknown)
         }
         Some(SubscriptionRequest::Drain { token }) => {

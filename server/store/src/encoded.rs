@@ -86,6 +86,11 @@ impl std::error::Error for Malformed {}
 /// own, so the string keeps no other message in memory.
 const NOT_COPIED: usize = 1 << 20;
 
+/// True if the encoded entry was loaded from the origin.
+pub fn is_loaded_entry(encoded: &[u8]) -> bool {
+    matches!(encoded, [VERSION, _, fields, ..] if fields & FILLED != 0)
+}
+
 /// Appends the encoded entry to `out`.
 pub(crate) fn encode(entry: &Entry, out: &mut Vec<u8>) {
     encode_head(entry, out);

@@ -271,6 +271,14 @@ impl Entry {
         Some(deadline.saturating_add(i64::from(self.stale_for_ms())).min(NEVER - 1))
     }
 
+    /// The first time at which the entry or one of its fields expires, or its refresh is due.
+    #[inline]
+    pub(crate) fn stays_until(&self) -> UnixMillis {
+        let refresh_at = self.head().has(REFRESH).then(|| self.fill()?.refresh_at).flatten();
+        let field = self.timed_hash().and_then(|hash| hash.next_deadline());
+        [self.deadline(), refresh_at, field].into_iter().flatten().min().unwrap_or(UnixMillis::MAX)
+    }
+
     /// Returns true if the entry is due for a refresh. Later calls return false, so that only one
     /// caller refreshes the entry.
     #[inline]

@@ -47,6 +47,8 @@ pub(crate) struct Shard {
     pub(crate) pass: Option<SlotPass>,
     /// The latest deadline of the entries and hash fields that were found expired.
     pub(crate) expired_through: UnixMillis,
+    /// The same, of hash fields alone.
+    pub(crate) fields_expired_through: UnixMillis,
     pub(crate) watch: Arc<Watch>,
     pub(crate) watched_keys: WatchedKeys,
 }
@@ -107,6 +109,7 @@ impl Shard {
             scratch: Vec::new(),
             pass: None,
             expired_through: UnixMillis::MIN,
+            fields_expired_through: UnixMillis::MIN,
             watch,
             watched_keys: WatchedKeys::default(),
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use forebay_cluster::TopologyNode as Member;
 use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
+use forebay_resp::Reply;
 
 /// The states of the next requests, in order, and the bundles that were sent for them. A bundle has
 /// the requests that were sent to one owner together.
@@ -15,6 +16,8 @@ use forebay_cluster::state::Incarnation;
 pub(crate) struct Ahead {
     pub(crate) order: VecDeque<RequestState>,
     pub(crate) bundles: Vec<Bundle>,
+    /// The replies of [`RequestState::Read`], in order.
+    pub(crate) read: Reply,
 }
 
 /// The state of a request.
@@ -25,6 +28,8 @@ pub(crate) enum RequestState {
     Sent(usize),
     /// The request was answered from a cached reply, and not sent.
     Cached(Bytes),
+    /// A replica of this node has answered the request, with a reply of this length.
+    Read(usize),
 }
 
 pub(crate) struct Bundle {
@@ -52,37 +57,13 @@ impl Sent {
 }
 
 impl Ahead {
-    /// The number of requests that have a state here.
-    pub(crate) fn len(&self) -> usize {
-        self.order.len()
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    pub(crate) fn add_local(&mut self) {
-        self.order.push_back(RequestState::Local);
-    }
-
-    /// Notes that a request is sent in the bundle with this index. The caller adds the bundle later
-    /// ([`Self::add_bundle`]).
-    pub(crate) fn add_sent(&mut self, bundle: usize) {
-        self.order.push_back(RequestState::Sent(bundle));
-    }
-
-    /// Notes that a request was answered from a cached reply.
-    pub(crate) fn add_cached(&mut self, reply: Bytes) {
-        self.order.push_back(RequestState::Cached(reply));
-    }
-
-    /// True if the request at this index was sent.
+    /// True if the request at this index has run, or was sent.
     pub(crate) fn is_sent(&self, at: usize) -> bool {
-        matches!(self.order.get(at), Some(RequestState::Sent(_)))
-    }
-
-    pub(crate) fn bundles(&self) -> usize {
-        self.bundles.len()
+        matches!(self.order.get(at), Some(RequestState::Sent(_) | RequestState::Read(_)))
     }
 
     /// Adds the next bundle. `call` is `None` if the bundle could not be sent, because this node
@@ -90,12 +71,6 @@ impl Ahead {
     pub(crate) fn add_bundle(&mut self, call: Option<PeerCall>, sent: Sent) {
         let alone = || BundleState::Failed(CallError::Unreachable("this node has no cluster".to_owned()));
         self.bundles.push(Bundle { sent, state: call.map_or_else(alone, BundleState::Waiting) });
-    }
-
-    /// True if a bundle to `owner` is still unanswered. An owner keeps the order of requests only
-    /// within a bundle, so another bundle might overtake the first.
-    pub(crate) fn is_awaited(&self, owner: Incarnation) -> bool {
-        self.bundles.iter().any(|bundle| bundle.sent.to == owner && matches!(bundle.state, BundleState::Waiting(_)))
     }
 
     /// True if any bundle is still unanswered.

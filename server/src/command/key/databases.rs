@@ -92,7 +92,7 @@ fn flush(call: &mut Call<'_>, db: Option<u16>) -> Result<Flow, CommandError> {
         if !recorded.is_empty() {
             call.session.wrote_here(member, &recorded, false);
         }
-        member.hot.grants.all_under_way().into_iter().for_each(|revocation| call.session.wait_for(revocation));
+        call.session.await_all_older_copies(member);
     }
     if elsewhere {
         call.node.reclaimer.take_over(&mut garbage);

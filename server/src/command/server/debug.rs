@@ -150,10 +150,9 @@ fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     };
     let is_on = call.integer(3)? != 0;
     call.node.freshness.guards.set(guard, is_on);
-    match (guard, call.node.member()) {
-        (Guard::Revocations, Some(member)) => member.hot.grants.listen(is_on),
-        (Guard::Record, Some(member)) => member.replication.splits_records.store(!is_on, Relaxed),
-        _ => {}
+    if let Some(member) = call.node.member() {
+        member.replication.guards.set(guard, is_on);
+        member.hot.grants.listen(member.replication.guards.has(Guard::Revocations));
     }
     call.reply.ok();
     Ok(Flow::Continue)

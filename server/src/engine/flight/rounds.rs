@@ -6,7 +6,7 @@ use std::sync::atomic::{Ordering, Ordering::Relaxed};
 use std::time::Instant;
 
 use forebay_origin::{GroupId, LoadError, Loaded, Rules, Value, WriteStrategy};
-use forebay_store::{Fence, FillOutcome, Key, Keyspace, UnixMillis};
+use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
 
 use super::admission::Candidate;
 use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
@@ -145,6 +145,7 @@ impl Inner {
         };
         let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
+        let was_missing = keyspace.presence(key) == Presence::Missing;
         let stored = match has_seen_all {
             _ if is_other_spelling => {
                 let _kept_out = keyspace.end_load(key, fence);
@@ -159,6 +160,9 @@ impl Inner {
         };
         if stored == FillOutcome::Stored {
             self.finish_load(&mut keyspace, key, loaded, rules.keeps());
+            if let Some(member) = self.node.member() {
+                member.replication.record_fill(&mut keyspace, key, was_missing);
+            }
             flight.round.store(CLOSED, Ordering::Release);
         }
         drop(keyspace);
@@ -229,8 +233,8 @@ impl Inner {
         gone.map_err(|_| LoadError::Timeout { limit })
     }
 
-    /// Remembers which load the key's entry came from, and sends the replicas the key's present
-    /// state. Called if no fence has rejected the loaded value. If the value is not kept, this
+    /// Remembers which load the key's entry came from.
+    /// Called if no fence has rejected the loaded value. If the value is not kept, this
     /// removes an older entry of the key, because that entry may lack a change that the load has
     /// seen.
     fn finish_load(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, loaded: &Loaded, is_kept: bool) {
@@ -243,9 +247,6 @@ impl Inner {
                     keyspace.discard(key);
                 }
             }
-        }
-        if let Some(member) = self.node.member() {
-            member.replication.record_fill(keyspace, key);
         }
     }
 

@@ -209,7 +209,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     /// [`SMALL_UNFINISHED`] bytes of a request. If messages for the client arrive first, they are
     /// written into the reply buffer.
     async fn receive(&mut self) -> Result<Received, End> {
-        let Connection { stream, session, buffers, protocol, decoder, unfinished, has_waker, .. } = self;
+        let Connection { stream, session, engine, buffers, protocol, decoder, unfinished, has_waker, .. } = self;
         std::future::poll_fn(|context| {
             let client = &session.client;
             let mut taken = buffers.take().unwrap_or_else(|| Buffers::take_with(&std::mem::take(unfinished)));
@@ -241,10 +241,9 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
                     match client.ordered() {
                         Order::Nothing | Order::Leave if client.has_pushes() => {
                             debug_assert!(session.ahead.is_none(), "all decoded requests are answered");
-                            session.had_pushes = true;
                             let woken = buffers.get_or_insert_with(|| Buffers::take_with(&std::mem::take(unfinished)));
                             woken.reply.set_protocol(*protocol);
-                            session.client.write_pushes(&mut woken.reply);
+                            session.write_pushes(engine.node().member(), &mut woken.reply);
                             Poll::Ready(Ok(Received::Pushes))
                         }
                         Order::Nothing | Order::Leave => Poll::Pending,

@@ -38,7 +38,6 @@ pub(super) fn run_batch<'r>(
             break;
         }
     }
-    batch.send_ahead(session, reply.protocol());
     batch.prefetch(session);
     let few_bytes = engine.node().settings.output_limits.allowed().min(FLUSH_BYTES - 1);
     let mut clock = engine.node().clock.instant();
@@ -86,8 +85,7 @@ pub(super) fn after_request(
     // request may have a value from before the change that a message announces. So the reply must
     // come first.
     if session.client.has_pushes() && session.ahead.is_none() {
-        session.had_pushes = true;
-        session.client.write_pushes(reply);
+        session.write_pushes(engine.node().member(), reply);
     }
     Ok(if unsent >= FLUSH_BYTES || session.is_unsure { Progress::Flush } else { Progress::Done })
 }

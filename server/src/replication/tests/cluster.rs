@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::changes::RunChanges;
+use crate::replication::read_leases::ReplicaReads;
 use crate::replication::{Duty, EffectStream, Host, Recorded, Replication, Shortage};
 
 /// The time that all clocks show at first.
@@ -53,6 +54,26 @@ impl Host for Node {
 
     fn relieve(&self, _peer: NodeNumber, _shortage: Shortage) {
         unreachable!("these nodes have no memory limit");
+    }
+
+    fn lease_left(&self) -> std::time::Duration {
+        std::time::Duration::MAX
+    }
+
+    fn replica_reads(&self) -> ReplicaReads {
+        ReplicaReads::Always
+    }
+
+    fn may_hold_leases(&self) -> bool {
+        true
+    }
+
+    fn is_settled(&self, _slot: u16) -> bool {
+        true
+    }
+
+    fn has_current_reads(&self) -> bool {
+        false
     }
 }
 

@@ -79,6 +79,7 @@ impl Shard {
     fn report_fields(&mut self, key: &Key<'_>, expired: ExpiredFields, is_removed: bool) {
         self.counters.expired_fields += expired.count as u64;
         self.expired_through = self.expired_through.max(expired.latest);
+        self.fields_expired_through = self.fields_expired_through.max(expired.latest);
         self.watched_keys.written(key);
         self.watch.changed(key.slot(), key.bytes());
         self.watch.fields_expired(key, is_removed);

@@ -25,6 +25,7 @@ use crate::client::session::EntryPort;
 use crate::node::Node;
 use crate::node::freshness::meter::MOST_SAMPLES;
 use crate::node::identity::DebugCommands;
+use crate::replication::read_leases::ReplicaReads;
 use crate::system::memory;
 
 /// The limits of the C types that Redis uses for numbers.
@@ -158,6 +159,11 @@ static WITH_EFFECT: &[Parameter] = &[
         },
     ),
     Parameter::new("proto-max-bulk-len", size(1 << 20, LONG_SIZE), Effect::Size(|s| &s.proto_max_bulk_len)),
+    Parameter::new(
+        "replica-reads",
+        Kind::Word(&["auto", "always", "off"]),
+        Effect::Custom { read: replica_reads, write: set_replica_reads },
+    ),
     Parameter::new("requirepass", TEXT, Effect::Custom { read: password, write: set_password }).access(Access::Secret),
     Parameter::new("acllog-max-len", integer(0, LONG), Effect::Size(|s| &s.acllog_max_len)),
     Parameter::new(
@@ -409,6 +415,14 @@ fn effective_save_points(node: &Node) -> String {
 
 fn compress_over(node: &Node) -> String {
     node.store.settings().compress_over().unwrap_or(0).to_string()
+}
+
+fn replica_reads(node: &Node) -> String {
+    node.settings.replica_reads.load().as_str().to_owned()
+}
+
+fn set_replica_reads(node: &Node, value: &Value) {
+    node.settings.replica_reads.store(ReplicaReads::of(&value.to_string()).unwrap_or_default());
 }
 
 fn set_compress_over(node: &Node, value: &Value) {

@@ -1,0 +1,239 @@
+//! Sends the rest of a batch to other nodes, when its first request must go there. So the whole
+//! pipeline is under way at once, in one bundle for each node ([`crate::engine::forward`]).
+//!
+//! **Invariant.** *A client's requests for one slot take effect in their order. With the placement
+//! `together`, all of its requests do.*
+//!
+//! 1. A node runs a bundle in order, and no bundle is sent while an earlier one is under way.
+//! 2. The requests that must stay in order share a *lane*. If one of a lane's requests needs the
+//!    owner, all of them go there.
+//! 3. Otherwise a replica of this node answers the lane's reads at once, until it cannot answer one.
+//!    That read and the later ones leave the node.
+//! 4. The reads of a slot that leave all go to the same node, because the routes are read once.
+//! 5. Requests for this node's own keys wait for their turn.
+
+use std::sync::Arc;
+
+use arc_swap::Guard;
+use forebay_resp::{Protocol, Reply};
+use forebay_store::Key;
+use smallvec::SmallVec;
+
+use super::Batch;
+use crate::call::command::Command;
+use crate::client::session::Session;
+use crate::client::session::ahead::{Ahead, RequestState, Sent};
+use crate::command::acl::screen;
+use crate::engine::forward::{self, PackedRequests, Target};
+use crate::engine::{FirstRun, Request, Step, Wait, gates};
+use crate::hot::Found;
+use crate::member::reads::{ReadRoutes, RemoteReads};
+use crate::system::clock::Instant;
+
+/// Slots share this many lanes. A read that shares the lane of an unrelated write only takes a longer
+/// way.
+const LANES: u16 = 2048;
+
+/// When the replies of this node's replicas take more bytes, further reads go to the owners, which
+/// limit their answers themselves.
+const MOST_READ_BYTES: usize = 256 * 1024;
+
+/// The requests of a batch that have been given a way so far.
+struct Plan<'p, 's, 'b> {
+    batch: &'p Batch<'s, 'b>,
+    /// The index of the first request in the batch.
+    first: usize,
+    protocol: Protocol,
+    ahead: Box<Ahead>,
+    bundles: SmallVec<[(Target<'p>, PackedRequests); 4]>,
+    /// `None` if no replica answers the session's reads.
+    lanes: Option<Lanes<'p>>,
+}
+
+struct Lanes<'p> {
+    /// The lanes with a request that needs the owner.
+    need_owner: LaneSet,
+    /// The lanes of which a read was sent to another node.
+    have_left: LaneSet,
+    reads: &'p RemoteReads,
+    routes: Guard<Arc<ReadRoutes>>,
+    /// With the placement `together`: the slot that stands for all others.
+    only_slot: Option<u16>,
+}
+
+#[derive(Default)]
+struct LaneSet([u64; LANES as usize / 64]);
+
+impl<'b> Batch<'_, 'b> {
+    /// Sends the later requests ahead, if request `at` must be forwarded or waits for loads.
+    #[inline(never)]
+    pub(super) fn wait_in_pipeline(
+        &self,
+        at: usize,
+        mut request: Request<'_>,
+        wait: Wait,
+        (session, reply, clock): (&mut Session, &mut Reply, &mut Instant),
+    ) -> Step {
+        let is_here = |key: &Key<'_>| self.topology.is_here(key.slot());
+        match wait {
+            Wait::Ahead => {
+                self.send_ahead(at, session, reply.protocol());
+                request.turn.is_in_pipeline = false;
+                let taken = self.engine.take_ahead(session, request.command, request.args, reply, clock);
+                taken.unwrap_or_else(|| self.engine.admit(session, &request, reply, clock))
+            }
+            Wait::Loads(_) if request.keys.unwrap_or_default().iter().all(is_here) && !self.topology.is_alone() => {
+                self.send_ahead(at + 1, session, reply.protocol());
+                Step::Wait(wait)
+            }
+            wait => Step::Wait(wait),
+        }
+    }
+
+    /// Stops at the first request that must wait for its turn, because later requests might overtake
+    /// it. A request must wait if it does not run on keys, if a check such as that for `CLIENT PAUSE`
+    /// stops it ([`gates`]), or if no single node owns its keys.
+    fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
+        let lanes = Lanes::new(self, first, session);
+        let mut plan = Plan { batch: self, first, protocol, ahead: Box::default(), bundles: SmallVec::new(), lanes };
+        plan.ahead.order.reserve(self.requests.len() - first);
+        plan.ahead.read.set_protocol(protocol);
+        for at in first..self.requests.len() {
+            let Some(state) = plan.place(at, session) else { break };
+            plan.ahead.order.push_back(state);
+        }
+        let Plan { mut ahead, bundles, .. } = plan;
+        for (Target { node, .. }, requests) in bundles {
+            let sent = Sent::now_to(node);
+            ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &node.peer_address), sent);
+        }
+        session.ahead = (!ahead.is_empty()).then_some(ahead);
+    }
+
+    /// The command and keys of request `at`. `None` unless it can be sent ahead.
+    #[inline]
+    fn keyed(&self, at: usize) -> Option<(&'static Command, &[Key<'b>])> {
+        self.requests[at].command.zip(self.keys_of(&self.requests[at]))
+    }
+}
+
+impl<'p> Plan<'p, '_, '_> {
+    /// Finds the way of request `at`. `None` if it must wait for its turn.
+    #[inline]
+    fn place(&mut self, at: usize, session: &mut Session) -> Option<RequestState> {
+        let (batch, node) = (self.batch, &self.batch.engine.node);
+        let ((command, keys), args) = (batch.keyed(at)?, batch.requests[at].args);
+        let may_run =
+            screen::would_pass(node, session, command, args) && gates::pass(node, session, command) == Ok(true);
+        if !may_run || session.is_relayed && !command.reads_replicas {
+            return None;
+        }
+        if keys.iter().all(|key| batch.topology.is_here(key.slot())) {
+            return Some(RequestState::Local);
+        }
+        let mut target = Target::owner(forward::owner(&batch.topology, keys)?);
+        if let Some(lanes) = self.lanes.as_ref().filter(|lanes| !lanes.need_owner.contains(lanes.of(&keys[0]))) {
+            if !lanes.have_left.contains(lanes.of(&keys[0]))
+                && let Some(length) = self.read_here(at, session)
+            {
+                return Some(RequestState::Read(length));
+            }
+            target = self.lanes.as_mut()?.leave(batch, &keys[0], session).unwrap_or(target);
+        }
+        let found = match batch.engine.find_cached_reply(session, command, args, self.protocol) {
+            Found::Reply(reply) if !self.has_unanswered(at) => return Some(RequestState::Cached(reply)),
+            found => found,
+        };
+        let bundle = self.bundle_to(target, session);
+        let requests = &mut self.bundles[bundle].1;
+        requests.add_args(command, args);
+        batch.engine.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
+        if let Found::Ended { served } = found {
+            let _reported_or_lost = requests.report_served(served);
+        }
+        Some(RequestState::Sent(bundle))
+    }
+
+    /// Lets a replica of this node answer read `at`, and returns the length of the reply.
+    fn read_here(&mut self, at: usize, session: &mut Session) -> Option<usize> {
+        let Batch { engine, topology, began, .. } = self.batch;
+        let ((command, keys), read) = (self.batch.keyed(at)?, &mut self.ahead.read);
+        let (replication, slot, now) = (&engine.node.member()?.replication, keys[0].slot(), (*began)?);
+        if !replication.readable.is_readable(slot, now) || read.len() > MOST_READ_BYTES {
+            if topology.holds_whole(slot) {
+                replication.readable.count_reads(slot, 1);
+                replication.note_demand(slot, now);
+            }
+            return None;
+        }
+        let turn = FirstRun { began: *began, is_in_pipeline: true };
+        let request = Request { command, args: self.batch.requests[at].args, keys: Ok(keys), topology, turn };
+        let (mark, before) = (read.mark(), read.len());
+        if matches!(engine.run_on_keys(session, &request, read, &[]), Ok(Step::Done)) {
+            return Some(read.len() - before);
+        }
+        read.rewind(mark);
+        None
+    }
+
+    fn bundle_to(&mut self, target: Target<'p>, session: &Session) -> usize {
+        self.bundles.iter().position(|(known, _)| known.is_same(&target)).unwrap_or_else(|| {
+            self.bundles.push((target, PackedRequests::of(session, self.protocol).to(target)));
+            self.bundles.len() - 1
+        })
+    }
+
+    /// True if an earlier request was sent, and may have a key in common with request `at`. Then a
+    /// cached reply must not be used: it might lack the earlier request's write, or be older than the
+    /// value that the earlier request returns.
+    fn has_unanswered(&self, at: usize) -> bool {
+        let keys_at = |at: usize| self.batch.keyed(at).map(|(_, keys)| keys).unwrap_or_default();
+        let is_shared = |key: &Key<'_>| keys_at(at).iter().any(|own| own.bytes() == key.bytes());
+        (self.first..at).any(|at| self.ahead.is_sent(at - self.first) && keys_at(at).iter().any(is_shared))
+    }
+}
+
+impl<'p> Lanes<'p> {
+    /// Finds the lanes that have a write, or another request that needs the owner.
+    fn new(batch: &'p Batch<'_, '_>, first: usize, session: &Session) -> Option<Lanes<'p>> {
+        let cluster =
+            batch.engine.node.cluster.as_ref().filter(|_| batch.began.is_some() && session.reads_replicas())?;
+        let requests = || (first..batch.requests.len()).map_while(|at| batch.keyed(at));
+        let is_read = |(command, keys): &(&Command, &[Key<'_>])| command.reads_replicas && keys.len() == 1;
+        let (_, keys) = requests().find(is_read)?;
+        let only_slot = batch.topology.is_together().then(|| keys[0].slot());
+        let reads = &cluster.reads;
+        let (need_owner, have_left) = Default::default();
+        let mut lanes = Lanes { need_owner, have_left, reads, routes: reads.routes(), only_slot };
+        for key in requests().filter(|request| !is_read(request)).flat_map(|(_, keys)| keys) {
+            lanes.need_owner.insert(lanes.of(key));
+        }
+        Some(lanes)
+    }
+
+    /// Notes that a read leaves this node, and returns the replica that gets it, if any.
+    fn leave(&mut self, batch: &'p Batch<'_, '_>, key: &Key<'_>, session: &Session) -> Option<Target<'p>> {
+        self.have_left.insert(self.of(key));
+        // A request is forwarded twice at most.
+        if session.is_relayed {
+            return None;
+        }
+        self.reads.count(key.slot());
+        Some(Target { node: self.routes.node_for(&batch.topology, [self.of(key)])?, has_replicas: true })
+    }
+
+    /// The slot that decides the key's lane.
+    fn of(&self, key: &Key<'_>) -> u16 {
+        self.only_slot.unwrap_or(key.slot())
+    }
+}
+
+impl LaneSet {
+    fn contains(&self, slot: u16) -> bool {
+        self.0[usize::from(slot % LANES / 64)] & 1 << (slot % 64) != 0
+    }
+
+    fn insert(&mut self, slot: u16) {
+        self.0[usize::from(slot % LANES / 64)] |= 1 << (slot % 64);
+    }
+}

@@ -1,0 +1,211 @@
+//! The owner's part of read leases ([`super`]): it grants them, suspends slots and resumes them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Instant;
+
+use forebay_cluster::SLOT_COUNT;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use super::{LONGEST, ReadLease, Suspensions};
+use crate::guards::Guard;
+use crate::replication::effect::{LeaseTerms, Record};
+use crate::replication::slot_log::SlotLog;
+use crate::replication::{Host, Replication};
+
+/// The read leases that this node has granted.
+pub(in crate::replication) struct GrantedLeases {
+    all: Mutex<Vec<Arc<ReadLease>>>,
+    /// The length of `all`.
+    count: AtomicUsize,
+    /// For each slot, true if it may have suspensions that are not over. A read of the slot locks its
+    /// log only then.
+    is_pending: Box<[AtomicBool]>,
+}
+
+/// The replicas that have asked to answer the reads of a slot.
+#[derive(Default)]
+pub(in crate::replication) struct SlotReaders {
+    readers: SmallVec<[Reader; 2]>,
+    /// The suspensions that the slot's latest change waits for.
+    pending: Suspensions,
+}
+
+struct Reader {
+    lease: Arc<ReadLease>,
+    is_resumed: bool,
+}
+
+impl Default for GrantedLeases {
+    fn default() -> Self {
+        GrantedLeases {
+            all: Mutex::default(),
+            count: AtomicUsize::new(0),
+            is_pending: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
+        }
+    }
+}
+
+impl GrantedLeases {
+    fn add(&self, lease: &Arc<ReadLease>) {
+        let mut all = self.all.lock();
+        if !all.iter().any(|known| Arc::ptr_eq(known, lease)) {
+            all.retain(|known| !known.is_closed() || known.lasts());
+            all.push(Arc::clone(lease));
+            self.count.store(all.len(), Release);
+        }
+    }
+
+    fn set_pending(&self, slot: u16, is_pending: bool) {
+        self.is_pending[usize::from(slot)].store(is_pending, Release);
+    }
+}
+
+impl Replication {
+    /// Suspends slots that are not [settled](Host::is_settled), and waits until no replica answers
+    /// their reads.
+    pub async fn suspend_all(&self, slots: impl Iterator<Item = u16>) {
+        if self.guards.has(Guard::Handovers) {
+            slots.for_each(|slot| self.suspend(slot));
+            self.all_suspensions().over().await;
+        }
+    }
+
+    /// Suspends a slot at the replicas that answer its reads, until it is [settled](Host::is_settled).
+    pub fn suspend(&self, slot: u16) {
+        self.suspend_in(&mut self.log(slot).lock(), slot);
+    }
+
+    /// Call this before a change of the slot is sent, under the lock of the slot's shard.
+    #[inline]
+    pub(in crate::replication) fn suspend_in(&self, log: &mut SlotLog, slot: u16) {
+        let Some(SlotReaders { readers, pending }) = log.readers.as_deref_mut() else { return };
+        for reader in readers.iter_mut().filter(|reader| reader.is_resumed) {
+            reader.is_resumed = false;
+            self.granted.set_pending(slot, true);
+            pending.send(&reader.lease, slot);
+        }
+    }
+
+    /// True if [`Self::add_suspensions`] may find some.
+    #[inline]
+    pub fn may_have_suspensions(&self, slot: u16) -> bool {
+        self.granted.is_pending[usize::from(slot)].load(Acquire)
+    }
+
+    /// Adds the suspensions that must be over before a client learns the slot's present state.
+    pub fn add_suspensions(&self, slot: u16, to: &mut Suspensions) {
+        let mut log = self.log(slot).lock();
+        self.prune(&mut log, slot);
+        if let Some(readers) = &log.readers {
+            to.absorb(&readers.pending);
+        }
+    }
+
+    /// The suspensions of all slots that are not over.
+    pub fn all_suspensions(&self) -> Suspensions {
+        let mut suspensions = Suspensions::default();
+        if self.granted.count.load(Acquire) > 0 {
+            self.granted.all.lock().iter().for_each(|lease| suspensions.add_latest(lease));
+            suspensions.prune();
+        }
+        suspensions
+    }
+
+    /// Lets no node show a run's change of the slot before the `earlier` suspensions are over. Call it
+    /// after the run's changes were recorded, under the same locks. `is_settled` is as for
+    /// [`Host::is_settled`].
+    pub fn order_change(&self, slot: u16, earlier: &Suspensions, is_settled: bool) {
+        let mut log = self.log(slot).lock();
+        if self.guards.has(Guard::WriteOrder) {
+            log.readers.get_or_insert_default().pending.inherit(slot, earlier);
+        }
+        self.resume(&mut log, slot, is_settled);
+    }
+
+    /// Lets the lease's replica answer the reads of a slot, as soon as that is safe.
+    pub(in crate::replication) fn add_reader_of(&self, host: &dyn Host, lease: &Arc<ReadLease>, slot: u16) {
+        let _shard = host.store().lock(slot, host.now());
+        let mut log = self.log(slot).lock();
+        if log.is_owner() {
+            let readers = &mut log.readers.get_or_insert_default().readers;
+            if !readers.iter().any(|reader| Arc::ptr_eq(&reader.lease, lease)) {
+                readers.push(Reader { lease: Arc::clone(lease), is_resumed: false });
+            }
+            self.resume(&mut log, slot, host.is_settled(slot));
+        }
+    }
+
+    /// Notes that the lease's replica has stopped answering the reads of a slot.
+    pub(in crate::replication) fn remove_reader_of(&self, lease: &Arc<ReadLease>, slot: u16) {
+        let mut log = self.log(slot).lock();
+        if let Some(SlotReaders { readers, .. }) = log.readers.as_deref_mut() {
+            readers.retain(|reader| !Arc::ptr_eq(&reader.lease, lease));
+        }
+        self.prune(&mut log, slot);
+    }
+
+    /// Answers a renewal.
+    pub(in crate::replication) fn renew(&self, host: &dyn Host, lease: &Arc<ReadLease>) {
+        self.granted.add(lease);
+        let began = Instant::now();
+        let lasts = host.lease_left().min(LONGEST);
+        lease.extend(began + lasts);
+        let terms = LeaseTerms { lasts, owners_time: host.now(), has_current_reads: host.has_current_reads() };
+        lease.push(&Record::Lease { terms });
+        self.resume_all(host, lease.take_postponed().iter());
+    }
+
+    /// Notes that the lease's replica has processed the records up to number `through`.
+    pub(in crate::replication) fn note_processed(&self, host: &dyn Host, lease: &ReadLease, through: u64) {
+        self.resume_all(host, lease.acknowledge(through).into_iter());
+    }
+
+    fn resume_all(&self, host: &dyn Host, slots: impl Iterator<Item = u16>) {
+        for slot in slots {
+            if self.is_resumed_everywhere(slot) {
+                continue;
+            }
+            // The lock keeps a `Resume` from getting between a suspension and its change. Nothing
+            // expires without a lookup, so the time does not matter.
+            let _shard = host.store().lock(slot, 0);
+            self.resume(&mut self.log(slot).lock(), slot, host.is_settled(slot));
+        }
+    }
+
+    fn is_resumed_everywhere(&self, slot: u16) -> bool {
+        let mut log = self.log(slot).lock();
+        self.prune(&mut log, slot);
+        log.readers.as_ref().is_none_or(|all| all.readers.iter().all(|reader| reader.is_resumed))
+    }
+
+    /// Resumes the slot at each replica that may show its present state. Call it under the lock of the
+    /// slot's shard.
+    fn resume(&self, log: &mut SlotLog, slot: u16, is_settled: bool) {
+        self.prune(log, slot);
+        let Some(mut all) = log.readers.take() else { return };
+        let SlotReaders { readers, pending } = &mut *all;
+        let is_guarded = self.guards.has(Guard::Resumes);
+        for Reader { lease, is_resumed } in readers.iter_mut().filter(|reader| !reader.is_resumed) {
+            let is_last = !is_guarded || pending.are_only_of(lease) && !self.grants.is_revoking(slot);
+            let is_safe = is_settled && is_last && log.is_readable_at(lease.holder(), self.needed_replicas());
+            *is_resumed = is_safe && lease.lasts() && lease.push(&Record::Resume { slot }).is_some();
+            if !*is_resumed {
+                lease.postpone(slot);
+            }
+        }
+        log.readers = Some(all);
+    }
+
+    /// Forgets the suspensions that are over, and the readers that will never answer again.
+    fn prune(&self, log: &mut SlotLog, slot: u16) {
+        if let Some(SlotReaders { readers, pending }) = log.readers.as_deref_mut() {
+            pending.prune();
+            readers.retain(|Reader { lease, is_resumed }| !lease.is_closed() || *is_resumed && lease.lasts());
+        }
+        self.granted.set_pending(slot, log.readers.as_ref().is_some_and(|all| !all.pending.is_empty()));
+        log.readers.take_if(|all| all.readers.is_empty() && all.pending.is_empty());
+    }
+}

@@ -1,0 +1,210 @@
+//! A read lease as its owner sees it, and the suspensions that replies wait for.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use forebay_cluster::NodeNumber;
+use forebay_cluster::state::SlotSet;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use tokio::sync::Notify;
+
+use crate::replication::effect::Record;
+use crate::replication::outbox::Shared;
+use crate::replication::peer::Peer;
+
+/// Suspensions that must be over before a change may be shown. Each lease has one at most, because a
+/// replica reads its feed in order.
+#[derive(Clone, Default)]
+pub struct Suspensions(SmallVec<[Suspension; 2]>);
+
+#[derive(Clone)]
+struct Suspension {
+    lease: Arc<ReadLease>,
+    /// The number of the `Suspend` record, or [`NOT_SENT`].
+    ticket: u64,
+}
+
+/// The ticket of a suspension whose feed has ended. Only the end of the lease ends it.
+const NOT_SENT: u64 = u64::MAX;
+
+/// The read lease of one feed.
+pub(in crate::replication) struct ReadLease {
+    peer: Arc<Peer>,
+    /// The feed's generation of the peer's outbox.
+    generation: u64,
+    /// The reference point of `until`.
+    base: Instant,
+    /// The end of the lease, in microseconds.
+    until: AtomicU64,
+    /// The last record that the peer has acknowledged in this feed. The peer's own count also covers
+    /// records that were dropped with a feed.
+    processed: AtomicU64,
+    last_suspension: AtomicU64,
+    is_closed: AtomicBool,
+    progress: Notify,
+    /// The slots that wait for this lease's suspensions, each with the ticket.
+    due: Mutex<VecDeque<(u64, u16)>>,
+    /// The slots that could not be resumed. The next renewal tries again.
+    postponed: Mutex<SlotSet>,
+}
+
+impl Suspensions {
+    /// True if there is nothing to wait for.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds further suspensions.
+    pub fn absorb(&mut self, others: &Suspensions) {
+        for Suspension { lease, ticket } in &others.0 {
+            self.add(lease, *ticket);
+        }
+    }
+
+    /// Waits until all are over. That takes at most two leases, because a replica renews its lease
+    /// only after it has read the answer to its last renewal.
+    pub async fn over(&self) {
+        for suspension in &self.0 {
+            loop {
+                let progress = suspension.lease.progress.notified();
+                let Some(end) = suspension.pending_until() else { break };
+                let _ended = tokio::time::timeout_at(end.into(), progress).await;
+            }
+        }
+    }
+
+    /// Returns false if a known suspension covers this one.
+    fn add(&mut self, lease: &Arc<ReadLease>, ticket: u64) -> bool {
+        match self.0.iter_mut().find(|known| Arc::ptr_eq(&known.lease, lease)) {
+            Some(known) if known.ticket >= ticket => return false,
+            Some(known) => known.ticket = ticket,
+            None => self.0.push(Suspension { lease: Arc::clone(lease), ticket }),
+        }
+        true
+    }
+
+    /// Suspends a slot at the lease's replica. These must be the slot's suspensions.
+    pub(super) fn send(&mut self, lease: &Arc<ReadLease>, slot: u16) {
+        let ticket = lease.push(&Record::Suspend { slot }).unwrap_or(NOT_SENT);
+        lease.last_suspension.fetch_max(ticket, Release);
+        self.add_for(slot, lease, ticket);
+    }
+
+    /// As [`Self::absorb`], for the suspensions of `slot`.
+    pub(super) fn inherit(&mut self, slot: u16, earlier: &Suspensions) {
+        for Suspension { lease, ticket } in earlier.0.iter().filter(|earlier| !earlier.is_acknowledged()) {
+            self.add_for(slot, lease, *ticket);
+        }
+    }
+
+    fn add_for(&mut self, slot: u16, lease: &Arc<ReadLease>, ticket: u64) {
+        if self.add(lease, ticket) && !lease.is_closed() {
+            lease.due.lock().push_back((ticket, slot));
+        }
+    }
+
+    /// Adds the latest suspension of a lease.
+    pub(super) fn add_latest(&mut self, lease: &Arc<ReadLease>) {
+        self.add(lease, lease.last_suspension.load(Acquire));
+    }
+
+    /// Removes the suspensions that are over.
+    pub(super) fn prune(&mut self) {
+        self.0.retain(|suspension| suspension.pending_until().is_some());
+    }
+
+    /// True if no other lease has a suspension here.
+    pub(super) fn are_only_of(&self, lease: &Arc<ReadLease>) -> bool {
+        self.0.iter().all(|suspension| Arc::ptr_eq(&suspension.lease, lease))
+    }
+}
+
+impl Suspension {
+    fn is_acknowledged(&self) -> bool {
+        self.lease.processed.load(Acquire) >= self.ticket
+    }
+
+    /// The present end of the lease. `None` if the suspension is over.
+    fn pending_until(&self) -> Option<Instant> {
+        if self.is_acknowledged() {
+            return None;
+        }
+        Some(self.lease.end()).filter(|end| Instant::now() < *end)
+    }
+}
+
+impl ReadLease {
+    /// The lease of a feed that begins now. It lasts only after a renewal.
+    pub(in crate::replication) fn new(peer: &Arc<Peer>) -> Arc<ReadLease> {
+        Arc::new(ReadLease {
+            peer: Arc::clone(peer),
+            generation: peer.outbox.generation(),
+            base: Instant::now(),
+            until: AtomicU64::new(0),
+            processed: AtomicU64::new(0),
+            last_suspension: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
+            progress: Notify::new(),
+            due: Mutex::default(),
+            postponed: Mutex::default(),
+        })
+    }
+
+    pub(super) fn holder(&self) -> NodeNumber {
+        self.peer.number
+    }
+
+    /// Sends a record in this lease's feed, and returns its number. `None` if the feed has ended.
+    pub(super) fn push(&self, record: &Record<'_>) -> Option<u64> {
+        crate::replication::recording::with_scratch(|bytes| {
+            record.write(bytes);
+            self.peer.outbox.push(self.generation, &Shared::new(bytes, record.is_numbered().into()))
+        })
+    }
+
+    /// Call this before the replica learns of the new end.
+    pub(super) fn extend(&self, end: Instant) {
+        // Rounded up.
+        self.until.fetch_max(end.saturating_duration_since(self.base).as_micros() as u64 + 1, SeqCst);
+    }
+
+    fn end(&self) -> Instant {
+        self.base + Duration::from_micros(self.until.load(SeqCst))
+    }
+
+    pub(super) fn lasts(&self) -> bool {
+        Instant::now() < self.end()
+    }
+
+    /// Notes the end of the feed. The lease still lasts until its time is over.
+    pub(in crate::replication) fn close(&self) {
+        self.is_closed.store(true, Relaxed);
+        *self.due.lock() = VecDeque::new();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Relaxed)
+    }
+
+    /// Notes an acknowledgement, and returns the slots that have waited for it.
+    pub(super) fn acknowledge(&self, through: u64) -> SmallVec<[u16; 32]> {
+        self.processed.fetch_max(through, Release);
+        self.progress.notify_waiters();
+        let mut due = self.due.lock();
+        let acknowledged = due.iter().take_while(|(ticket, _)| *ticket <= through).count();
+        due.drain(..acknowledged).map(|(_, slot)| slot).collect()
+    }
+
+    pub(super) fn postpone(&self, slot: u16) {
+        self.postponed.lock().insert(slot);
+    }
+
+    pub(super) fn take_postponed(&self) -> SlotSet {
+        std::mem::take(&mut self.postponed.lock())
+    }
+}
