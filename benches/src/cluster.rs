@@ -31,6 +31,9 @@ const CLIENTS: usize = 50;
 /// The size of a value in bytes.
 const VALUE_BYTES: usize = 64;
 
+/// The length of each route's first turn, which is not counted.
+const LEARNING: Duration = Duration::from_secs(1);
+
 /// Measures the CPU time of all nodes for a request of plain clients at one node, compared with a
 /// single node and with twemproxy. Takes four minutes.
 #[derive(Args, Debug, Clone)]
@@ -91,6 +94,10 @@ fn measure(
     progress.step(format!("{case}: the servers start"))?;
     let routes = case.start_routes(forebay, options, &Placement::apart(0))?;
     let tape = case.tape(options.keys);
+    // Replicas begin to answer a slot after some reads. Without a pipeline, that takes seconds.
+    let point = Point { clients: CLIENTS, pipeline: 64 };
+    let learning = Turn { tape: &tape, point, warm_up: LEARNING, duration: LEARNING / 10 };
+    routes.iter().try_for_each(|route| route.round(&learning).map(drop))?;
     for point in options.points() {
         progress.step(format!("{case}: {} clients, pipeline {}", point.clients, point.pipeline))?;
         let [warm_up, duration] = [options.warm_up, options.seconds].map(Duration::from_secs_f64);

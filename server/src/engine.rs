@@ -52,6 +52,7 @@ use forebay_store::Key;
 
 use crate::call::command::Command;
 use crate::call::spec::InvalidKeyCount;
+use crate::client::session::ahead::RequestState;
 use crate::client::session::{Session, Unacknowledged};
 use crate::command::acl::screen;
 use crate::command::table::Table;
@@ -90,8 +91,8 @@ struct Request<'r> {
     turn: FirstRun,
 }
 
-/// The ways to keys of other nodes that only the first run of a batch's request has. A request that
-/// has waited goes to the owner of its keys, by itself.
+/// Only the first run of a request may use replicas, or be forwarded with its pipeline. After a
+/// wait, the request goes to the owner of its keys by itself.
 #[derive(Clone, Copy, Default)]
 struct FirstRun {
     /// A time after the request's arrival, if replicas may answer it.
@@ -177,7 +178,13 @@ impl Engine {
                     Step::Done
                 }
             },
-            Ok(false) => Step::Wait(Wait::Gate),
+            Ok(false) => {
+                // The request begins again after the wait, and must not take the next one's state.
+                if let Some(ahead) = &mut session.ahead {
+                    ahead.order.push_front(RequestState::Local);
+                }
+                Step::Wait(Wait::Gate)
+            }
             Err(error) => {
                 self.reject(session, request.command, &error, reply);
                 session.abort_transaction();
@@ -214,9 +221,9 @@ impl Engine {
     }
 
     /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
-    /// other node answers from an older copy. False if that takes too long, or if this node
-    /// no longer owns the keys: then the replies must not be sent.
-    /// Also waits until other nodes have the session's messages and subscriptions.
+    /// other node answers from an older copy. False if that takes too long, or if this node no
+    /// longer owns the keys: then the replies must not be sent. Also waits until other nodes have
+    /// the session's messages and subscriptions.
     pub(crate) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
         if replicated.messages {
             self.node.channels.delivered().await;

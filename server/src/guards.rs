@@ -50,8 +50,8 @@ pub enum Guard {
     Suspensions,
     /// A replica shows a change only when no other node answers from an older state.
     Resumes,
-    /// A change is shown only after the other changes of its command, and after its client's earlier
-    /// ones.
+    /// A change is shown only after the other changes of its command, and after its client's
+    /// earlier ones.
     WriteOrder,
     /// A replica answers reads only while it has a read lease.
     ReadLease,

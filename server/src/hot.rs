@@ -34,7 +34,7 @@
 //!    only if no earlier request of the same client for that key is still unanswered
 //!    (`engine/batch.rs`).
 //!
-//! Commands about all keys (DBSIZE, SCAN, RANDOMKEY) do not wait for revocations. SWAPDB exchanges
+//! Commands about all keys (DBSIZE, SCAN, RANDOMKEY) wait for all revocations. SWAPDB exchanges
 //! keys without reporting a change of each key, so it is refused in a cluster of several nodes.
 //!
 //! Lock order: the shard's lock, then that of [`Grants`].

@@ -152,8 +152,8 @@ impl Node {
         self.settings.replica_reads.load() != ReplicaReads::Off
     }
 
-    /// True if replicas may answer the reads of this node's slot, as far as its role and the groups are
-    /// concerned. Call it under the lock of the slot's shard.
+    /// True if replicas may answer the reads of this node's slot, as far as its role and the groups
+    /// are concerned. Call it under the lock of the slot's shard.
     pub fn is_settled(&self, slot: u16) -> bool {
         let may_have_former = self.roles.needs_revalidation(slot) && self.freshness.guards.has(Guard::Revalidations);
         self.roles.get(slot).serves() && !may_have_former && !self.gates.is_draining()

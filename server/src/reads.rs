@@ -1,11 +1,11 @@
 //! Tells other nodes about the reads that they do not see, and learns where replicas answer reads.
 //! Nothing here affects a reply: a wrong route costs one more hop.
 //!
-//! - An owner evicts and refreshes by the uses of its keys. So a node reports a sample of the keys that
-//!   its replicas have read.
-//! - A process without a replica of a slot prefers one of the slot's nodes ([`nearest`]). It reports
-//!   its reads of the slot to that node, which counts them towards a read lease. When the node names the
-//!   slot as leased, the process sends the reads there.
+//! - An owner evicts and refreshes by the uses of its keys. So a node reports a sample of the keys
+//!   that its replicas have read.
+//! - A process without a replica of a slot prefers one of the slot's nodes ([`nearest`]). It
+//!   reports its reads of the slot to that node, which counts them towards a read lease. When the
+//!   node names the slot as leased, the process sends the reads there.
 //!
 //! The reads of a hot slot still go to its owner, which lets this node cache the replies
 //! ([`crate::hot`]).
@@ -40,13 +40,13 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// A node that has not answered a report after this time gets no reads for its replicas.
 const TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The most uses that a round reports. They cost the nodes 0.2 % of a CPU. Eviction needs more of them,
-/// from half of the memory limit on.
+/// The most uses that a round reports. They cost the nodes 0.2 % of a CPU. Eviction needs more of
+/// them, from half of the memory limit on.
 const USES: usize = 1024;
 const USES_FOR_EVICTION: usize = 8 * USES;
 
-/// A node gets a report about forwarded reads only after this many, so that a large cluster does not
-/// spend more on reports than on the reads.
+/// A node gets a report about forwarded reads only after this many, so that a large cluster does
+/// not spend more on reports than on the reads.
 const LEAST_READS: u32 = 16;
 
 /// A hot slot has this many times the mean reads of a slot, and enough for `--hot-key-reads`.

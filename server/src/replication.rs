@@ -105,6 +105,8 @@ pub struct Replication {
     pub(crate) sends_together: AtomicBool,
     /// True once all nodes can read changes of several slots in one record ([`joint`]).
     pub(crate) sends_joint: AtomicBool,
+    /// True once all nodes can read [`effect::Record::Thinned`].
+    pub(crate) sends_thinned: AtomicBool,
     /// The same switches as the node's own.
     pub(crate) guards: Guards,
     /// The read leases of this node's replicas.
@@ -212,6 +214,7 @@ impl Replication {
             grants,
             sends_together: AtomicBool::new(false),
             sends_joint: AtomicBool::new(false),
+            sends_thinned: AtomicBool::new(false),
             guards: Guards::default(),
             readable: ReadableSlots::default(),
             granted: GrantedLeases::default(),

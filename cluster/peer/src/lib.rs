@@ -42,7 +42,7 @@ pub use queue::{gather_on_this_thread, send_gathered};
 pub use serve::{Answer, Caller, PeerHandler, PeerService};
 pub use sockets::Listener;
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};
-pub use worker::{Entered, WorkerSocket, WorkerThread, enter};
+pub use worker::{Entered, WorkerSocket, WorkerThread, enter, here as worker_here, number as worker_number};
 
 /// The largest forwarded request, and the largest reply to one. A client may send 1 GiB at once
 /// (the default of `client-query-buffer-limit`). The rest is room for headers, and for further

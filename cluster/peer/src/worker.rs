@@ -66,12 +66,12 @@ impl Drop for Entered {
 
 /// The number of this thread, if it is a worker thread.
 #[inline]
-pub(crate) fn number() -> Option<usize> {
+pub fn number() -> Option<usize> {
     HERE.with_borrow(|here| here.as_ref().map(|here| here.number))
 }
 
 /// The tasks and sockets of this thread, if it is a worker thread.
-pub(crate) fn here() -> Option<Rc<dyn WorkerThread>> {
+pub fn here() -> Option<Rc<dyn WorkerThread>> {
     HERE.with_borrow(|here| here.as_ref().map(|here| Rc::clone(&here.worker)))
 }
 

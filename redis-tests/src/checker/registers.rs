@@ -1,5 +1,5 @@
-//! Checks that plain keys are linearizable while replicas answer their reads. Clients read and write at
-//! all nodes and at a frontend, while faults are injected.
+//! Checks that plain keys are linearizable while replicas answer their reads. Clients read and
+//! write at all nodes and at a frontend, while faults are injected.
 
 use std::fmt;
 use std::time::{Duration, Instant};

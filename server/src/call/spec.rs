@@ -422,8 +422,8 @@ impl Spec {
             && !self.tips.contains(&"nondeterministic_output")
     }
 
-    /// True if a replica with the owner's entries gives the owner's reply. A command with several keys
-    /// must work across owners, too, or else its errors would depend on the leases.
+    /// True if a replica with the owner's entries gives the owner's reply. A command with several
+    /// keys must work across owners, too, or else its errors would depend on the leases.
     pub fn reads_replicas(&self) -> bool {
         let needs_owner = Flags::OTHER_KEYS | Flags::MAY_REPLICATE | Flags::INTERNAL | Flags::AT_OWNER;
         self.flags.contains(Flags::READONLY)

@@ -66,8 +66,8 @@ pub struct Session {
     pub(crate) transaction: Option<Box<Transaction>>,
     /// The requests come from this node itself, or from another node.
     pub(crate) is_internal: bool,
-    /// Another process has sent these reads to this node's replicas. The node forwards those that it
-    /// cannot answer.
+    /// Another process has sent these reads to this node's replicas. The node forwards those that
+    /// it cannot answer.
     pub(crate) is_relayed: bool,
     /// The requests repeat an owner's writes on its replica.
     pub(crate) is_replaying: bool,
@@ -227,6 +227,12 @@ impl Session {
         }
     }
 
+    /// True if the next replies have to wait.
+    #[inline]
+    pub(crate) fn has_unacknowledged(&self) -> bool {
+        self.replicated.as_ref().is_some_and(|replicated| !replicated.unacknowledged.is_empty())
+    }
+
     /// Takes the conditions that the next replies have to wait for, if there are any.
     #[inline]
     pub(crate) fn take_unacknowledged(&mut self) -> Option<Unacknowledged> {
@@ -269,8 +275,8 @@ impl Session {
         Some(&self.replicated.as_ref()?.unacknowledged.suspensions).filter(|suspensions| !suspensions.is_empty())
     }
 
-    /// Writes the client's messages. The client may read a key because of a message, so they wait like
-    /// the reply to a read of any key.
+    /// Writes the client's messages. The client may read a key because of a message, so they wait
+    /// like the reply to a read of any key.
     pub(crate) fn write_pushes(&mut self, member: Option<&LocalMember>, reply: &mut Reply) {
         self.had_pushes = true;
         self.client.write_pushes(reply);
@@ -279,8 +285,8 @@ impl Session {
         }
     }
 
-    /// True if replicas may answer the session's reads. The owner must see the reads of a client that
-    /// tracks or watches keys, and the node's own requests are meant for owners.
+    /// True if replicas may answer the session's reads. The owner must see the reads of a client
+    /// that tracks or watches keys, and the node's own requests are meant for owners.
     #[inline]
     pub(crate) fn reads_replicas(&self) -> bool {
         let is_plain_client = self.entry_port == EntryPort::Open && !self.is_internal && !self.is_part;
@@ -337,7 +343,11 @@ impl Session {
 
     /// Creates a session for one part of a request of this session, such as one key of an MSET.
     pub fn for_a_part(&self, entry_port: EntryPort, now: UnixMillis) -> Session {
-        let part = Session::new(Arc::clone(&self.client), self.worker, true, entry_port);
+        let mut part = Session::new(Arc::clone(&self.client), self.worker, true, entry_port);
+        if let Some(suspensions) = self.suspensions() {
+            // The part's changes must not be shown before the session's earlier ones.
+            part.replicated.get_or_insert_default().unacknowledged.suspensions.absorb(suspensions);
+        }
         let is_internal = self.is_internal || part.is_internal;
         let (tracks, account) = (self.tracks.clone(), self.account.clone());
         Session { db: self.db, no_touch: self.no_touch, is_internal, is_part: true, now, tracks, account, ..part }
@@ -404,9 +414,9 @@ impl Session {
 
     /// True if requests may be sent to their owners before their turn, in bundles
     /// ([`crate::engine`]). In a transaction, requests are queued instead. With OPTIN or OPTOUT,
-    /// they may not be sent, because a bundle has one tracking flag for all of its requests. Bundles
-    /// are sent only when no earlier one is under way, because an owner keeps the order of requests
-    /// only within a bundle.
+    /// they may not be sent, because a bundle has one tracking flag for all of its requests.
+    /// Bundles are sent only when no earlier one is under way, because an owner keeps the order of
+    /// requests only within a bundle.
     #[inline]
     pub(crate) fn sends_ahead(&self) -> bool {
         let allows = |tracks: &Tracks| !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);

@@ -203,10 +203,8 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if (call.node.topology.load().epoch() as i64) < epoch {
         return Err(CommandError::text("CLUSTERDOWN the node has not reached this epoch"));
     }
-    // The invalidation of a group has revoked the leases of its hot keys, and suspended all slots.
-    if let Some(member) = call.node.member() {
-        call.session.await_all_older_copies(member);
-    }
+    // As for any read without keys, the reply waits until other nodes have no older copies. The
+    // invalidation of a group has revoked the leases of its hot keys, and suspended all slots.
     call.reply.simple("OK");
     Ok(Flow::Continue)
 }

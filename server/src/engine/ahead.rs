@@ -1,10 +1,10 @@
 //! Requests of a pipeline for keys that other nodes own. They are sent to these owners before their
 //! turn, so that all of them are under way at the same time.
 //!
-//! Replicas of this node answer their reads at that moment, too. The replies are written in the order
-//! of the requests. A request for keys of this node waits for
-//! its turn. At the first request that can neither run here nor be forwarded to one owner, sending
-//! ahead stops, because later requests might overtake it.
+//! Replicas of this node answer their reads at that moment, too. The replies are written in the
+//! order of the requests. A request for keys of this node waits for its turn. At the first request
+//! that can neither run here nor be forwarded to one owner, sending ahead stops, because later
+//! requests might overtake it.
 
 use bytes::Buf;
 use forebay_cluster::peer::CallError;
@@ -22,8 +22,9 @@ pub(super) enum Next {
     Run,
     /// Wait: the owner has not answered its bundle yet.
     Wait,
-    /// Update only the session and the statistics. The request has run, and its reply was already added
-    /// to the client's replies. `by` is `None` for this node. `failed` is true for an error reply.
+    /// Update only the session and the statistics. The request has run, and its reply was already
+    /// added to the client's replies. `by` is `None` for this node. `failed` is true for an error
+    /// reply.
     Replied { by: Option<Incarnation>, failed: bool },
     /// Handle this outcome: a reply that was not added to the client's replies yet, or the reason
     /// why there is none. With a [`Grant`], this node may cache the reply. The last field is the

@@ -158,10 +158,12 @@ impl<'b> Batch<'_, 'b> {
     #[inline(never)]
     fn prefetch_own_keys(&self) {
         let Some(member) = self.engine.node.member() else { return };
-        let leased_at = self.began.filter(|_| self.categories.contains(Categories::READ));
-        let is_leased = |slot| leased_at.is_some_and(|now| member.replication.readable.is_leased(slot, now));
-        let is_own = |key: &&Key<'_>| self.topology.is_here(key.slot()) | is_leased(key.slot());
-        self.prefetch_keys(&self.keys.iter().filter(is_own).copied().collect::<Keys<'_>>());
+        let is_leased = |slot| self.began.is_some_and(|now| member.replication.readable.is_leased(slot, now));
+        let is_own = |key: &Key<'_>| is_leased(key.slot()) | self.topology.is_here(key.slot());
+        if self.keys.iter().all(is_own) {
+            return self.prefetch_keys(self.keys);
+        }
+        self.prefetch_keys(&self.keys.iter().copied().filter(is_own).collect::<Keys<'_>>());
     }
 
     #[inline]

@@ -116,6 +116,7 @@ enum Synced {
 }
 
 /// True if the key's group has `reads = "current"`.
+#[inline]
 pub(super) fn is_current(node: &Node, key: &Key<'_>) -> bool {
     node.has_current_reads()
         && node.origin.as_ref().is_some_and(|origin| current_group(&origin.groups(), key).is_some())

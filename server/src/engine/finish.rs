@@ -184,6 +184,8 @@ impl Engine {
                 let is_settled = self.wait_for_epoch(epoch, patience).await;
                 session.now = self.node.clock.unix_millis();
                 match (is_settled, session.entry_port) {
+                    // The client's own process screens the read again, and asks the owner.
+                    (true, _) if session.is_relayed => Step::Misplaced { epoch: 0 },
                     (true, _) => self.run_again(session, args, reply, load_results),
                     (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
                         self.answer_error(session, &CommandError::text(NO_REPLICAS), reply);

@@ -1,8 +1,9 @@
 //! Requests for keys that other nodes own: how they are packed, sent and answered.
 //!
-//! A *bundle* is some requests of one client for one owner, in order, sent as one message. The
-//! owner runs them in that order, and answers them in one message. After a request that it does not
-//! run, it runs none of the rest, so that no request overtakes another of the same client.
+//! A *bundle* is some requests of one client for one node, in order, sent as one message. That node
+//! owns the keys, or has replicas for the reads. It runs them in that order, and answers them in
+//! one message. After a request that it does not run, it runs none of the rest, so that no request
+//! overtakes another of the same client.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,6 +1,6 @@
 //! Serves other nodes: the requests that they forward, the changes of slots that this node has a
-//! replica of, and the messages of hot keys, reads at replicas, pub/sub, client tracking, the freshness meter and the
-//! console.
+//! replica of, and the messages of hot keys, reads at replicas, pub/sub, client tracking, the
+//! freshness meter and the console.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler};
+use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler, worker_here, worker_number};
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
@@ -105,8 +105,9 @@ impl PeerRequests {
 
     fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
         let received = ReceivedBundle::read(content)?;
+        let worker = worker_number().unwrap_or_default();
         let mut session =
-            Session::new(Arc::clone(&self.client), 0, caller.credentials.may_administer(), EntryPort::Peer);
+            Session::new(Arc::clone(&self.client), worker, caller.credentials.may_administer(), EntryPort::Peer);
         session.db = received.db;
         session.no_touch = received.no_touch;
         session.is_relayed = received.is_for_replicas;
@@ -185,13 +186,13 @@ impl PeerHandler for PeerRequests {
             // connection.
             Progress::Done | Progress::Broken => None,
         };
-        let recorded = bundle.session.take_unacknowledged();
-        if waits.is_none() && recorded.is_none() {
+        if waits.is_none() && !bundle.session.has_unacknowledged() {
             bundle.send(&self.engine, answer);
             return bundle.buffers.recycle();
         }
         let engine = Arc::clone(&self.engine);
-        self.runtime.spawn(async move {
+        let has_run = waits.is_none();
+        let rest = async move {
             if let Some((wait, at)) = waits {
                 let is_attempt = matches!(wait, super::Wait::Attempt { .. });
                 let finished = bundle.finish(&engine, wait, at);
@@ -205,15 +206,20 @@ impl PeerHandler for PeerRequests {
                     finished.await;
                 }
             }
-            for recorded in recorded.into_iter().chain(bundle.session.take_unacknowledged()) {
-                if !engine.acknowledged(&recorded).await {
-                    // Answer as if this node had crashed: it is unknown whether the writes will
-                    // last.
-                    return answer.send(&[]);
-                }
+            if let Some(recorded) = bundle.session.take_unacknowledged()
+                && !engine.acknowledged(&recorded).await
+            {
+                // Answer as if this node had crashed: it is unknown whether the writes will last.
+                return answer.send(&[]);
             }
             bundle.send(&engine, answer);
-        });
+        };
+        // Most such bundles only wait for a replica's acknowledgement. Waking another thread for
+        // that would cost more than their requests.
+        match worker_here().filter(|_| has_run) {
+            Some(worker) => worker.spawn(Box::pin(rest)),
+            None => drop(self.runtime.spawn(rest)),
+        }
     }
 
     fn feed(&self, caller: &Caller, feed: PeerFeed) -> Result<(), String> {
@@ -300,6 +306,7 @@ impl Bundle {
             }
         }
         batch.prefetch(&self.session);
+        self.misplaced = self.misplaced.or(self.has_former_users(engine));
         let mut clock = engine.node().clock.instant();
         for (at, request) in requests.iter().enumerate().take(batch.count()) {
             let served = if self.next == self.received.served.0 { self.received.served.1 } else { 0 };
@@ -342,13 +349,23 @@ impl Bundle {
             let Request { frame, bytes: own } = std::mem::take(&mut self.buffers.requests[at]);
             let args = frame.shared_args(&bytes);
             let step = engine.finish(&mut self.session, args, &mut self.buffers.reply, wait).await;
-            let step = self.unless_moved(engine, Some(engine.resolved(args)), step);
+            let mut step = self.unless_moved(engine, Some(engine.resolved(args)), step);
+            if let Some(epoch) = self.has_former_users(engine) {
+                self.buffers.reply.clear();
+                step = Step::Misplaced { epoch };
+            }
             self.answered(&step, own.len());
             match self.run(engine) {
                 Progress::Waits { wait: next, at: next_at } => (wait, at) = (next, next_at),
                 Progress::Done | Progress::Broken => return,
             }
         }
+    }
+
+    /// The epoch of the users, if they have changed since the sender screened these reads. This
+    /// node would forward them with its own epoch, which hides that from the owner.
+    fn has_former_users(&self, engine: &Engine) -> Option<u64> {
+        Some(engine.node().users.changed_at()).filter(|epoch| self.session.is_relayed && self.epoch < *epoch)
     }
 
     /// A write about all keys counts only if the topology did not change. Otherwise a slot may have

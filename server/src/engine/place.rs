@@ -46,8 +46,13 @@ impl Engine {
         let is_plain = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()))
             && !(flags.contains(Flags::WRITE) && (self.node.writes_to_origin() || self.node.has_parts()))
             && !self.node.has_current_reads();
-        if !is_plain && let Some(step) = self.check_place(session, request, keys, keyspace, reply)? {
-            return Ok(Some(step));
+        if !is_plain {
+            if flags.contains(Flags::READONLY) && self.is_plain_read(session, request, keys, keyspace) {
+                return Ok(None);
+            }
+            if let Some(step) = self.check_place(session, request, keys, keyspace, reply)? {
+                return Ok(Some(step));
+            }
         }
         if flags.contains(Flags::WRITE)
             && self.node.snapshots.may_delay_writes(session.now)
@@ -59,6 +64,26 @@ impl Engine {
             return self.place_other_keys(session, request, keyspace, reply);
         }
         Ok(None)
+    }
+
+    /// True if a read in a cluster needs no further check: a replica here may answer it, or this
+    /// node owns its key, and has checked its lease for an earlier request.
+    #[inline(never)]
+    fn is_plain_read(
+        &self,
+        session: &mut Session,
+        request: &Request<'_>,
+        keys: &[Key<'_>],
+        keyspace: &mut Keyspace<'_>,
+    ) -> bool {
+        match keys {
+            [key] if self.node.roles.is_shared(key.slot()) => {
+                session.by_lease
+                    && !self.node.has_current_reads()
+                    && !request.command.spec.flags.contains(Flags::OTHER_KEYS)
+            }
+            keys => self.reads_own_replicas(session, request, keys, keyspace),
+        }
     }
 
     /// As [`Self::place`], for the keys that a command does not declare. With the placement
@@ -96,9 +121,6 @@ impl Engine {
     ) -> Result<Option<Step>, CommandError> {
         let writes = request.command.spec.flags.contains(Flags::WRITE);
         if !keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot())) {
-            if self.reads_own_replicas(session, request, keys, keyspace) {
-                return Ok(None);
-            }
             if let Some(step) = self.route_request(session, request, keys, keyspace, reply)? {
                 return Ok(Some(step));
             }

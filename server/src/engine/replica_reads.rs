@@ -19,8 +19,8 @@ impl Engine {
         self.node.reads_replicas().then(now)
     }
 
-    /// True if the request may run here, although other nodes own some of its keys. Call it under the
-    /// locks of the keys.
+    /// True if the request may run here, although other nodes own some of its keys. Call it under
+    /// the locks of the keys.
     #[inline]
     pub(super) fn reads_own_replicas(
         &self,
@@ -34,7 +34,7 @@ impl Engine {
         };
         match keys {
             [key] if self.node.roles.get(key.slot()) == Role::Replica && self.may_read(member, key, now, keyspace) => {
-                self.count_read(session, key, keyspace);
+                self.count_read(session, key);
                 true
             }
             [] | [_] => false,
@@ -62,7 +62,7 @@ impl Engine {
             session.by_lease = true;
             sweep::look_through_keys(&self.node, keyspace, keys, false);
         }
-        replicated().for_each(|key| self.count_read(session, key, keyspace));
+        replicated().for_each(|key| self.count_read(session, key));
         true
     }
 
@@ -82,15 +82,15 @@ impl Engine {
     }
 
     #[inline]
-    fn count_read(&self, session: &Session, key: &Key<'_>, keyspace: &mut Keyspace<'_>) {
-        keyspace.count_replica_read(key);
+    fn count_read(&self, session: &Session, key: &Key<'_>) {
+        self.node.telemetry.workers.of(session.worker).read_replica();
         if let Some(cluster) = self.node.cluster.as_ref().filter(|_| !session.no_touch) {
             cluster.reads.note_use(key);
         }
     }
 
-    /// The node nearby whose replicas answer a read that this process must forward. `None` if the read
-    /// goes to the owners. Counts the read towards a lease there.
+    /// The node nearby whose replicas answer a read that this process must forward. `None` if the
+    /// read goes to the owners. Counts the read towards a lease there.
     #[inline]
     pub(super) fn replica_for<'r>(
         &self,

@@ -145,7 +145,12 @@ impl Engine {
     ) -> Result<Flow, CommandError> {
         let now = session.now;
         let Request { command, args, .. } = *request;
-        handler(&mut Call { command, args, keys: &[], session, reply, node: &self.node, now })
+        let flow = handler(&mut Call { command, args, keys: &[], session, reply, node: &self.node, now });
+        // A read without keys, such as SCAN, may show the change of any key.
+        if let Some(member) = self.node.member().filter(|_| command.spec.flags.contains(Flags::READONLY)) {
+            session.await_all_older_copies(member);
+        }
+        flow
     }
 
     /// Runs a request under the locks of its keys, if this node serves them. If the result is not

@@ -104,6 +104,10 @@ impl Engine {
     pub(super) async fn write_to_origin(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply) -> Step {
         let command = self.resolved(args);
         let (mark, mut clock) = (reply.mark(), self.node.clock.instant());
+        // This write does not pass the commit of a run, so it inherits no suspensions.
+        if let Some(earlier) = session.suspensions().cloned() {
+            earlier.over().await;
+        }
         let done = self.write_in_turn(session, command, args, reply).await;
         session.now = self.node.clock.unix_millis();
         if let (Some(events), Ok(None)) = (session.events.take(), &done) {

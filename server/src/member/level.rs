@@ -43,6 +43,7 @@ impl LocalMember {
             let _unchanged = self.level.fetch_update(|level| (state.level() > level).then(|| state.level()));
         }
         self.replication.sends_joint.store(state.level() >= Placement::SINCE, Relaxed);
+        self.replication.sends_thinned.store(state.level() >= READ_LEASES, Relaxed);
         self.replication.is_together.store(state.placement() == Placement::Together, Relaxed);
     }
 

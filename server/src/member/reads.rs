@@ -1,5 +1,5 @@
-//! This process's reads of other nodes' slots: where it sends them, and the counts and samples that it
-//! reports ([`crate::reads`]).
+//! This process's reads of other nodes' slots: where it sends them, and the counts and samples that
+//! it reports ([`crate::reads`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +17,8 @@ const LONGEST_REPORTED_KEY: usize = 1024;
 /// The state that requests share with the task that reports their reads.
 pub struct RemoteReads {
     routes: ArcSwap<ReadRoutes>,
-    /// For each slot, the forwarded reads since the last report. Threads may lose each other's counts.
+    /// For each slot, the forwarded reads since the last report. Threads may lose each other's
+    /// counts.
     forwarded: Box<[AtomicU16]>,
     uses: Mutex<Uses>,
     /// The uses that the next report still has room for.
@@ -111,8 +112,8 @@ impl RemoteReads {
         }
     }
 
-    /// Takes the counts of the slots with forwarded reads, and the uses. From now on, up to `room` uses
-    /// are noted.
+    /// Takes the counts of the slots with forwarded reads, and the uses. From now on, up to `room`
+    /// uses are noted.
     pub fn take(&self, room: usize) -> (Vec<(u16, u16)>, Uses) {
         self.has_reads.store(false, Relaxed);
         let counted = (0..).zip(&self.forwarded).filter(|(_, count)| count.load(Relaxed) > 0);

@@ -75,6 +75,12 @@ impl Roles {
         self.by_slot[usize::from(slot)].load(Relaxed) == Role::Owned as u8
     }
 
+    /// As [`Self::is_owned_alone`], for [`Role::Shared`].
+    #[inline]
+    pub fn is_shared(&self, slot: u16) -> bool {
+        self.by_slot[usize::from(slot)].load(Relaxed) == Role::Shared as u8
+    }
+
     /// True if this node serves every slot. That stays valid while all shards are locked.
     pub fn serves_all(&self) -> bool {
         self.unserved.load(Relaxed) == 0

@@ -1,5 +1,5 @@
-//! A process's report of its reads ([`super`]), and the answer. The report is sent in the same way as a
-//! forwarded request.
+//! A process's report of its reads ([`super`]), and the answer. The report is sent in the same way
+//! as a forwarded request.
 
 use bytes::{Buf, BufMut};
 use forebay_cluster::SLOT_COUNT;
@@ -11,8 +11,8 @@ pub const READS: u8 = 0x86;
 /// The bytes of a slot and its count.
 const COUNT_BYTES: usize = size_of::<u16>() + size_of::<u8>();
 
-/// A report for one node. On the wire, [`READS`] is followed by `reads` and the length of `slots` as
-/// u32, and then by `slots` and `uses`. All numbers are little endian.
+/// A report for one node. On the wire, [`READS`] is followed by `reads` and the length of `slots`
+/// as u32, and then by `slots` and `uses`. All numbers are little endian.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadReport {
     /// The forwarded reads of all slots for which the sender prefers the node.

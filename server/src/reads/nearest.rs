@@ -1,8 +1,8 @@
 //! Chooses one of each slot's nodes for this process's reads.
 //!
 //! All slots are judged by the same order of the nodes: those of the own zone come first, because
-//! traffic between zones costs money and time. So the first nodes get most slots, and a pipeline goes to
-//! few of them. Each process begins its order at another node, which spreads the load.
+//! traffic between zones costs money and time. So the first nodes get most slots, and a pipeline
+//! goes to few of them. Each process begins its order at another node, which spreads the load.
 
 use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode};
 

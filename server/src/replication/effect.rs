@@ -55,6 +55,9 @@ pub enum Record<'r> {
     /// One command has changed these slots: each record is a [`Record::Effect`]. Only nodes since
     /// release 0.4 can read this.
     Joint { effects: Vec<Record<'r>> },
+    /// The owner keeps an entry whose removal follows. So the replica's data will be incomplete, as
+    /// after an eviction of its own. Only nodes since release 0.9 can read this.
+    Thinned { slot: u16 },
     /// The replica must forward the slot's reads. This record and the next two are sent only to a
     /// replica that has asked for a read lease ([`super::read_leases`]).
     Suspend { slot: u16 },
@@ -108,8 +111,8 @@ pub enum ReplicaReply {
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
     Refused { slot: u16, record: u64 },
-    /// The replica wants to answer the slot's reads. Only nodes since release 0.9 can read this reply
-    /// and the next two.
+    /// The replica wants to answer the slot's reads. Only nodes since release 0.9 can read this
+    /// reply and the next two.
     Want { slot: u16 },
     /// The replica no longer answers the slot's reads.
     Return { slot: u16 },
@@ -173,10 +176,11 @@ enum Kind {
     Want = 17,
     Return = 18,
     Renew = 19,
+    Thinned = 20,
 }
 
 impl Kind {
-    const ALL: [Kind; 20] = [
+    const ALL: [Kind; 21] = [
         Kind::Follow,
         Kind::Begin,
         Kind::Entry,
@@ -197,6 +201,7 @@ impl Kind {
         Kind::Want,
         Kind::Return,
         Kind::Renew,
+        Kind::Thinned,
     ];
 }
 
@@ -301,7 +306,8 @@ impl<'r> Record<'r> {
         match self {
             Record::Joint { effects } => effects.first().map_or(0, Record::slot),
             Record::Lease { .. } => 0,
-            Record::Suspend { slot }
+            Record::Thinned { slot }
+            | Record::Suspend { slot }
             | Record::Resume { slot }
             | Record::Follow { slot, .. }
             | Record::Begin { slot, .. }
@@ -360,6 +366,7 @@ impl<'r> Record<'r> {
                 effects.iter().for_each(|effect| effect.write(writer.out));
                 writer
             }
+            Record::Thinned { slot } => Writer::new(out, Kind::Thinned, *slot),
             Record::Suspend { slot } => Writer::new(out, Kind::Suspend, *slot),
             Record::Resume { slot } => Writer::new(out, Kind::Resume, *slot),
             Record::Lease { terms: LeaseTerms { lasts, owners_time, has_current_reads } } => {
@@ -399,6 +406,7 @@ impl<'r> Record<'r> {
                 horizon: reader.time()?,
                 digest: u64::from_le_bytes(reader.array()?),
             },
+            Kind::Thinned => Record::Thinned { slot },
             Kind::Suspend => Record::Suspend { slot },
             Kind::Resume => Record::Resume { slot },
             Kind::Lease => {

@@ -87,7 +87,7 @@ impl Replication {
     pub fn record_fill(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, was_missing: bool) {
         let mut log = self.log(key.slot()).lock();
         if log.is_pressed() {
-            log.skip_digests();
+            log.skip_digests(key.slot(), self.sends_thinned.load(Relaxed));
             drop(log);
             return self.record_removal(key.slot(), key.db(), key.bytes());
         }

@@ -195,7 +195,7 @@ impl Replication {
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
-                Record::Digest { .. } if done.is_ok() => {}
+                Record::Digest { .. } | Record::Thinned { .. } if done.is_ok() => {}
                 _ => self.readable.forget(slot),
             }
             let fault = match done {
@@ -357,6 +357,10 @@ fn apply_to_slot(
                 return Err(DIVERGED);
             }
         }
+        Record::Thinned { .. } => {
+            log.state_in(feed)?;
+            log.skips_digests = true;
+        }
         // The caller applies the record of each slot, and those of the read lease.
         Record::Joint { .. } | Record::Suspend { .. } | Record::Resume { .. } | Record::Lease { .. } => {
             return Err(ApplyError::Malformed);
@@ -408,8 +412,8 @@ fn apply_effect(
                 resync.skip(&key);
                 return Ok(());
             }
-            // The command has the owner's time, at which the key may still have been live. Or this node
-            // may have evicted the key.
+            // The command has the owner's time, at which the key may still have been live. Or the
+            // replica may lack an entry that the owner has.
             let is_lost = keyspace.may_have_expired_since(&key) || log.skips_digests && keyspace.peek(&key).is_none();
             host.run(keyspace, *db, Args::from(&args[..]));
             let left = keyspace.peek(&key).map(|entry| entry.value().lasting_size() as u64);

@@ -36,8 +36,8 @@ pub(super) struct SlotLog {
     pub(super) readers: Option<Box<SlotReaders>>,
     /// The state of this node's replica, if it has one.
     pub(super) state: ReplicaState,
-    /// Eviction has removed entries from this node's replica. So its digest differs from the
-    /// owner's, and is not compared.
+    /// This node's replica lacks entries that the owner has, because of an eviction here or a
+    /// [`Record::Thinned`]. So its digest differs from the owner's, and is not compared.
     pub(super) skips_digests: bool,
     /// The data comes from this node's snapshot, and the slot has had no owner since.
     pub(super) is_restored: bool,
@@ -220,8 +220,9 @@ impl SlotLog {
         self.position.sequence
     }
 
-    /// True if the replica at `reader` may show the slot's present state when it has read the records
-    /// under way. That state must survive the owner: `needed` replicas in sync must have it.
+    /// True if the replica at `reader` may show the slot's present state when it has read the
+    /// records under way. That state must survive the owner: `needed` replicas in sync must have
+    /// it.
     pub(super) fn is_readable_at(&self, reader: NodeNumber, needed: usize) -> bool {
         let in_sync = || self.replicas.iter().filter(|replica| replica.in_sync);
         let is_reader = |replica: &Replica| replica.peer.number == reader;
@@ -255,8 +256,15 @@ impl SlotLog {
     }
 
     /// Sends no digests to the present replicas until their next full syncs. Call this before the
-    /// replicas are sent the removal of an entry that the owner keeps.
-    pub(super) fn skip_digests(&mut self) {
+    /// replicas are sent the removal of an entry that the owner keeps. If `tells` is true, they
+    /// learn that they lack entries.
+    pub(super) fn skip_digests(&mut self, slot: u16, tells: bool) {
+        let untold = |replica: &&Replica| tells && replica.is_sent_effects() && !replica.skips_digests;
+        for replica in self.replicas.iter().filter(untold) {
+            let mut record = Vec::new();
+            Record::Thinned { slot }.write(&mut record);
+            replica.push(&Shared::new(&mut record, 1));
+        }
         self.replicas.iter_mut().for_each(|replica| replica.skips_digests = true);
     }
 

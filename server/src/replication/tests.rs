@@ -5,6 +5,7 @@ mod cluster;
 mod expiring;
 mod joint;
 mod repair;
+mod thinned;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -68,7 +69,7 @@ fn change_something(node: &Arc<Node>, tag: &str, random: &mut Random) {
             let given = (random.below(3) > 0).then_some(FillValue::String(&value));
             let fill = Fill { deadline: Some(START * 2), stale_for_ms: 5, filled_at: START, ..Fill::default() };
             keyspace.fill(&key, given, fill, &fence);
-            node.replication.record_fill(&mut keyspace, &key);
+            node.replication.record_fill(&mut keyspace, &key, false);
         }
         18 => {
             let mut keyspace = node.store.lock(slot, node.now());

@@ -336,7 +336,7 @@ fn snapshots(node: &Node, families: &mut Families) {
 
 fn replica_reads(node: &Node, member: &LocalMember, families: &mut Families) {
     let help = "Reads of a key that a replica of this node has answered in its owner's place.";
-    families.counter("forebay_replica_reads_total", help, node.store.counters().replica_reads);
+    families.counter("forebay_replica_reads_total", help, node.telemetry.workers.replica_reads());
     let help = "Slots for which this node has a read lease. Their writes wait for this node.";
     families.gauge("forebay_replica_read_slots", help, member.replication.readable.leased().count() as f64);
 }

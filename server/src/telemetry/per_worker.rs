@@ -26,6 +26,7 @@ pub struct WorkerCounters {
     bytes_out: AtomicU64,
     reads: AtomicU64,
     writes: AtomicU64,
+    replica_reads: AtomicU64,
 }
 
 #[derive(Default)]
@@ -114,8 +115,13 @@ impl PerWorker {
         })
     }
 
-    /// Sets all counters to zero. If a request adds to a counter at the same time, the counter may
-    /// keep its old value.
+    /// The reads of a key that this node's replicas have answered under a lease, since the start.
+    pub fn replica_reads(&self) -> u64 {
+        self.workers.iter().map(|worker| worker.replica_reads.load(Relaxed)).sum()
+    }
+
+    /// Sets all counters of requests and traffic to zero. If a request adds to a counter at the
+    /// same time, the counter may keep its old value.
     pub fn reset(&self) {
         for worker in &self.workers {
             for counter in [&worker.bytes_in, &worker.bytes_out, &worker.reads, &worker.writes] {
@@ -134,6 +140,7 @@ impl WorkerCounters {
             bytes_out: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
+            replica_reads: AtomicU64::new(0),
         }
     }
 
@@ -152,6 +159,13 @@ impl WorkerCounters {
     /// Counts a command that was refused before it ran.
     pub fn rejected(&self, command: usize) {
         add(&self.commands[command].rejected, 1);
+    }
+
+    /// Any thread may call this, because another node's request can continue on a background
+    /// thread.
+    #[inline]
+    pub fn read_replica(&self) {
+        self.replica_reads.fetch_add(1, Relaxed);
     }
 
     /// How often a socket read returned data.

@@ -15,8 +15,6 @@ pub struct StoreCounters {
     /// Reads that returned a value past its deadline, because the caller allowed stale values. They
     /// count as hits, too.
     pub stale_served: u64,
-    /// Reads of a key that a replica has answered in its owner's place.
-    pub replica_reads: u64,
     /// Entries removed because their deadline had passed.
     pub expired: u64,
     /// Hash fields whose deadline has passed.
@@ -43,7 +41,6 @@ impl AddAssign for StoreCounters {
         self.misses += other.misses;
         self.absent_hits += other.absent_hits;
         self.stale_served += other.stale_served;
-        self.replica_reads += other.replica_reads;
         self.expired += other.expired;
         self.expired_fields += other.expired_fields;
         self.evicted += other.evicted;

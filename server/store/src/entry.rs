@@ -274,9 +274,10 @@ impl Entry {
     /// The first time at which the entry or one of its fields expires, or its refresh is due.
     #[inline]
     pub(crate) fn stays_until(&self) -> UnixMillis {
+        let or_never = |at: Option<UnixMillis>| at.unwrap_or(UnixMillis::MAX);
         let refresh_at = self.head().has(REFRESH).then(|| self.fill()?.refresh_at).flatten();
         let field = self.timed_hash().and_then(|hash| hash.next_deadline());
-        [self.deadline(), refresh_at, field].into_iter().flatten().min().unwrap_or(UnixMillis::MAX)
+        or_never(self.deadline()).min(or_never(refresh_at)).min(or_never(field))
     }
 
     /// Returns true if the entry is due for a refresh. Later calls return false, so that only one

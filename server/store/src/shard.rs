@@ -229,6 +229,7 @@ impl Shard {
     }
 
     /// The key's entry of any kind.
+    #[inline]
     pub(crate) fn find(&self, key: &Key<'_>) -> Option<&Entry> {
         let table = self.table(key)?;
         table.at(table.find(key.hash(), |entry| entry.is_of(key.bytes()))?)

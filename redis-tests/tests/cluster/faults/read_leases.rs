@@ -1,5 +1,5 @@
-//! A replica with a read lease never answers with an older value than a client has seen. Each rule that
-//! ensures this has a guard, and a check that fails without it.
+//! A replica with a read lease never answers with an older value than a client has seen. Each rule
+//! that ensures this has a guard, and a check that fails without it.
 
 use std::time::{Duration, Instant};
 
@@ -28,11 +28,13 @@ const DELAY: Duration = Duration::from_millis(50);
 /// Plays a scene once, and returns true if a client has seen a wrong value.
 type Scene = fn(&mut Stage) -> bool;
 
-const SCENES: [(&str, Scene); 8] = [
+const SCENES: [(&str, Scene); 10] = [
     ("suspensions", Stage::read_after_write),
     ("suspensions", Stage::read_after_message),
+    ("suspensions", Stage::read_after_listing),
     ("resumes", Stage::read_after_read),
     ("write-order", Stage::read_after_later_write),
+    ("write-order", Stage::read_after_later_transaction),
     ("clocks", Stage::read_after_expiry),
     ("lacking", Stage::read_of_a_lost_entry),
     ("revalidations", Stage::read_after_truncate),
@@ -131,7 +133,7 @@ impl Stage {
         let key = self.key_served_by(&[self.slow]);
         let mut subscriber = self.cluster.nodes[OWNER].connect().subscribed(&format!("SSUBSCRIBE {key}"));
         self.delay_links();
-        let (_writer, value) = self.begin(&[&["SET", &key], &["SPUBLISH", &key]]);
+        let (_writer, value) = self.begin(&format!("SET {key} VALUE;SPUBLISH {key} VALUE"));
         subscriber.next_message();
         self.read(self.slow, &key) != value
     }
@@ -139,18 +141,37 @@ impl Stage {
     fn read_after_read(&mut self) -> bool {
         let key = self.key_served_by(&[self.slow, self.fast]);
         self.delay_links();
-        let (_writer, value) = self.begin(&[&["SET", &key]]);
+        let (_writer, value) = self.begin(&format!("SET {key} VALUE"));
         // A forwarded read would return only when the slow replica has the change.
         std::thread::sleep(DELAY / 5);
         assert!(eventually(TIMEOUT, || self.read(self.fast, &key) == value));
         self.read(self.slow, &key) != value
     }
 
-    /// No replica answers the reads of the second key.
+    fn read_after_listing(&mut self) -> bool {
+        let key = self.key_served_by(&[self.slow]);
+        let mut lister = Connection::open(self.cluster.nodes[OWNER].direct()).expect("the cluster port is open");
+        self.delay_links();
+        self.clients[OWNER].begin(&format!("DEL {key}"));
+        assert!(eventually(TIMEOUT, || lister.command(&format!("KEYS {key}")) == Reply::Array(Vec::new())));
+        let is_wrong = !self.read(self.slow, &key).is_nil();
+        assert_eq!(self.clients[OWNER].next_reply(), Reply::Integer(1));
+        is_wrong
+    }
+
     fn read_after_later_write(&mut self) -> bool {
+        self.read_after_flag(&["SET KEY VALUE", "SET FLAG VALUE"])
+    }
+
+    fn read_after_later_transaction(&mut self) -> bool {
+        self.read_after_flag(&["SET KEY VALUE", "MULTI", "SET FLAG VALUE", "EXEC"])
+    }
+
+    /// No replica answers the reads of the flag.
+    fn read_after_flag(&mut self, requests: &[&str]) -> bool {
         let (key, flag) = (self.key_served_by(&[self.slow]), self.key_served_by(&[]));
         self.delay_links();
-        let (_writer, value) = self.begin(&[&["SET", &key], &["SET", &flag]]);
+        let (_writer, value) = self.begin(&requests.join(";").replace("KEY", &key).replace("FLAG", &flag));
         assert!(eventually(TIMEOUT, || self.read(OWNER, &flag) == value));
         self.read(self.slow, &key) != value
     }
@@ -212,11 +233,12 @@ impl Stage {
         self.cluster.set_links_to(self.slow, LinkConditions { delay: DELAY, ..LinkConditions::default() });
     }
 
-    /// Sends a pipeline to the owner, with a new value behind each request, and does not wait.
-    fn begin(&mut self, requests: &[&[&str]]) -> (Connection, Reply) {
+    /// Sends a pipeline to the owner, and does not wait. Semicolons separate the requests, and
+    /// `VALUE` stands for a new value.
+    fn begin(&mut self, requests: &str) -> (Connection, Reply) {
         let (mut writer, value) = (self.cluster.nodes[OWNER].connect(), self.next_value());
-        let pipeline: Vec<u8> =
-            requests.iter().flat_map(|request| encode(&[request, &[&*value][..]].concat())).collect();
+        let words = |request: &str| encode(&request.split(' ').collect::<Vec<_>>());
+        let pipeline: Vec<u8> = requests.replace("VALUE", &value).split(';').flat_map(words).collect();
         writer.send(&pipeline).expect("it is connected");
         (writer, Reply::bulk(&value))
     }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
@@ -31,6 +31,7 @@ fn reads_stay_at_a_node_or_in_its_zone_while_they_outnumber_writes() {
     writes_end_the_leases(&cluster.nodes[0]);
     a_frontend_reads_in_its_zone(&cluster);
     pipelines_keep_their_order(&cluster);
+    a_paused_request_keeps_its_place_in_a_pipeline(&cluster);
     assert!(cluster.command(0, &["placement", "together"]).is_ok());
     cluster.await_settled();
     pipelines_keep_their_order(&cluster);
@@ -117,6 +118,24 @@ fn pipelines_keep_their_order(cluster: &Cluster) {
         };
         assert!(eventually(TIMEOUT, has_enough), "replicas answer too few reads of {process}");
     }
+}
+
+/// The request for the node's own key waits while its neighbours already have their answers.
+fn a_paused_request_keeps_its_place_in_a_pipeline(cluster: &Cluster) {
+    let [own, other] = [0, 1].map(|node| names().swap_remove(cluster.owned_of(node, &names())[0]));
+    let [mut client, mut here, mut there] = [0, 0, 1].map(|node| cluster.nodes[node].connect());
+    assert_eq!(client.command(&format!("SET {other} 0")), Reply::ok());
+    let forwarded = cluster.nodes[0].counter("forwarded_requests");
+    assert_eq!(there.command("CLIENT PAUSE 60000 WRITE"), Reply::ok());
+    let increment = encode(&["INCR", &other]);
+    client.send(&[&increment[..], &encode(&["SET", &own, "new"]), &increment].concat()).expect("it is connected");
+    assert!(eventually(TIMEOUT, || cluster.nodes[0].counter("forwarded_requests") == forwarded + 2));
+    assert_eq!(here.command("CLIENT PAUSE 60000 WRITE"), Reply::ok());
+    assert_eq!(there.command("CLIENT UNPAUSE"), Reply::ok());
+    assert_eq!(client.next_reply(), Reply::Integer(1));
+    assert_eq!(here.command("CLIENT UNPAUSE"), Reply::ok());
+    assert_eq!([client.next_reply(), client.next_reply()], [Reply::ok(), Reply::Integer(2)]);
+    assert_eq!(client.command(&format!("GET {own}")), Reply::bulk("new"));
 }
 
 fn a_node_can_switch_its_leases_off(cluster: &Cluster) {

@@ -81,8 +81,8 @@ bitflags::bitflags! {
         const BORROWS_LOCKS = 1 << 41;
         /// An internal command that is refused during a long script, because a client waits for it.
         const GETS_BUSY = 1 << 42;
-        /// No replica answers this read. Its reply must be in the same order as another command's, or
-        /// it is meant to count as a use.
+        /// No replica answers this read. Its reply must be in the same order as another command's,
+        /// or it is meant to count as a use.
         const AT_OWNER = 1 << 43;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;

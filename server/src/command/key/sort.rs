@@ -1,7 +1,7 @@
 //! SORT and SORT_RO.
 //!
 //! The keys that a BY or GET pattern names are known only when the elements are. So a node locks
-//! its whole store for these commands, and a cluster of several nodes refuses such patterns, as
+//! its whole store for these commands, and a cluster with several owners refuses such patterns, as
 //! Redis Cluster does. Missing keys of a pattern are not loaded from the origin.
 
 use std::cmp::Ordering;
@@ -148,6 +148,7 @@ impl<'c> Options<'c> {
 
 fn sort(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let options = Options::parse(call, keyspace, true)?;
+    await_other_keys(call, &options);
     let results = sorted(call, keyspace, &options)?;
     if !options.stores {
         write(call, &results);
@@ -164,9 +165,17 @@ fn sort(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 
 fn sort_ro(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let options = Options::parse(call, keyspace, false)?;
+    await_other_keys(call, &options);
     let results = sorted(call, keyspace, &options)?;
     write(call, &results);
     Ok(())
+}
+
+/// A pattern may show the change of any key, so the reply waits until no node has an older copy.
+fn await_other_keys(call: &mut Call<'_>, options: &Options<'_>) {
+    if let Some(member) = call.node.member().filter(|_| options.by.is_some() || !options.get.is_empty()) {
+        call.session.await_all_older_copies(member);
+    }
 }
 
 fn write(call: &mut Call<'_>, results: &[Option<Vec<u8>>]) {

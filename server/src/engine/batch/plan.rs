@@ -7,8 +7,8 @@
 //! 1. A node runs a bundle in order, and no bundle is sent while an earlier one is under way.
 //! 2. The requests that must stay in order share a *lane*. If one of a lane's requests needs the
 //!    owner, all of them go there.
-//! 3. Otherwise a replica of this node answers the lane's reads at once, until it cannot answer one.
-//!    That read and the later ones leave the node.
+//! 3. Otherwise a replica of this node answers the lane's reads at once, until it cannot answer
+//!    one. That read and the later ones leave the node.
 //! 4. The reads of a slot that leave all go to the same node, because the routes are read once.
 //! 5. Requests for this node's own keys wait for their turn.
 
@@ -30,15 +30,15 @@ use crate::hot::Found;
 use crate::member::reads::{ReadRoutes, RemoteReads};
 use crate::system::clock::Instant;
 
-/// Slots share this many lanes. A read that shares the lane of an unrelated write only takes a longer
-/// way.
+/// Slots share this many lanes. A read that shares the lane of an unrelated write is only forwarded
+/// without need.
 const LANES: u16 = 2048;
 
 /// When the replies of this node's replicas take more bytes, further reads go to the owners, which
 /// limit their answers themselves.
 const MOST_READ_BYTES: usize = 256 * 1024;
 
-/// The requests of a batch that have been given a way so far.
+/// The decisions about a batch's requests so far.
 struct Plan<'p, 's, 'b> {
     batch: &'p Batch<'s, 'b>,
     /// The index of the first request in the batch.
@@ -90,9 +90,9 @@ impl<'b> Batch<'_, 'b> {
         }
     }
 
-    /// Stops at the first request that must wait for its turn, because later requests might overtake
-    /// it. A request must wait if it does not run on keys, if a check such as that for `CLIENT PAUSE`
-    /// stops it ([`gates`]), or if no single node owns its keys.
+    /// Stops at the first request that must wait for its turn, because later requests might
+    /// overtake it. A request must wait if it does not run on keys, if a check such as that for
+    /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
         let mut plan = Plan { batch: self, first, protocol, ahead: Box::default(), bundles: SmallVec::new(), lanes };
@@ -118,7 +118,7 @@ impl<'b> Batch<'_, 'b> {
 }
 
 impl<'p> Plan<'p, '_, '_> {
-    /// Finds the way of request `at`. `None` if it must wait for its turn.
+    /// Decides where request `at` runs. `None` if it must wait for its turn.
     #[inline]
     fn place(&mut self, at: usize, session: &mut Session) -> Option<RequestState> {
         let (batch, node) = (self.batch, &self.batch.engine.node);
@@ -183,12 +183,13 @@ impl<'p> Plan<'p, '_, '_> {
         })
     }
 
-    /// True if an earlier request was sent, and may have a key in common with request `at`. Then a
-    /// cached reply must not be used: it might lack the earlier request's write, or be older than the
-    /// value that the earlier request returns.
+    /// True if an earlier request was sent that request `at` must not overtake. Then a cached reply
+    /// must not be used: it might lack the earlier request's write, or be older than the value that
+    /// the earlier request returns.
     fn has_unanswered(&self, at: usize) -> bool {
         let keys_at = |at: usize| self.batch.keyed(at).map(|(_, keys)| keys).unwrap_or_default();
-        let is_shared = |key: &Key<'_>| keys_at(at).iter().any(|own| own.bytes() == key.bytes());
+        let is_shared =
+            |key: &Key<'_>| self.batch.topology.is_together() || keys_at(at).iter().any(|own| own.slot() == key.slot());
         (self.first..at).any(|at| self.ahead.is_sent(at - self.first) && keys_at(at).iter().any(is_shared))
     }
 }

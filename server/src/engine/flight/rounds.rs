@@ -233,10 +233,9 @@ impl Inner {
         gone.map_err(|_| LoadError::Timeout { limit })
     }
 
-    /// Remembers which load the key's entry came from.
-    /// Called if no fence has rejected the loaded value. If the value is not kept, this
-    /// removes an older entry of the key, because that entry may lack a change that the load has
-    /// seen.
+    /// Remembers which load the key's entry came from. Called if no fence has rejected the loaded
+    /// value. If the value is not kept, this removes an older entry of the key, because that entry
+    /// may lack a change that the load has seen.
     fn finish_load(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, loaded: &Loaded, is_kept: bool) {
         let memory = &self.node.freshness.memory;
         match is_kept {

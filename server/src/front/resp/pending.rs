@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Buf;
 use forebay_resp::{Protocol, Reply};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tokio::io::AsyncWrite;
 
 use super::connection::{End, TURN_BYTES};
@@ -38,6 +40,9 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
         let mut messages = Reply::new();
         messages.set_protocol(protocol);
         let mut request = pin!(request);
+        // As in `Session::write_pushes`, the messages wait until no node has an older copy of a
+        // key.
+        let mut older_copies: Option<BoxFuture<'_, ()>> = None;
         let done = std::future::poll_fn(|context| {
             if stall::is_nested() && !client.awaits_script.load(Relaxed) {
                 context.waker().wake_by_ref();
@@ -53,10 +58,17 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
                 return until_killed(client, context);
             }
             // Further messages stay in the mailbox, which has a limit.
-            if client.has_pushes() && write(&mut *stream, context, &mut messages).is_ready() {
+            if older_copies.is_none() && client.has_pushes() && write(&mut *stream, context, &mut messages).is_ready() {
                 client.write_pushes(&mut messages);
+                older_copies = engine.node().member().map(|member| member.older_copies_ended().boxed());
                 // A message uses up the registered waker.
                 client.register_waker(context.waker());
+            }
+            if let Some(ended) = &mut older_copies {
+                ready!(ended.as_mut().poll(context));
+                older_copies = None;
+                // More messages may have arrived meanwhile.
+                context.waker().wake_by_ref();
             }
             if let Poll::Ready(Err(_)) = write(&mut *stream, context, &mut messages) {
                 client.unblock(Unblocked::AsTimeout);
@@ -64,6 +76,9 @@ impl<S: AsyncWrite + ClientSocket + Unpin> Pending<'_, S> {
             Poll::Pending
         })
         .await?;
+        if let Some(ended) = older_copies {
+            ended.await;
+        }
         // A message that has been sent in part must be complete before the reply.
         std::future::poll_fn(|context| match write(&mut *stream, context, &mut messages) {
             Poll::Pending => until_killed(client, context),

@@ -10,7 +10,7 @@ fn parts() -> impl Strategy<Value = Parts> {
     let bytes = prop::collection::vec(any::<u8>(), 0..200);
     let number = || prop_oneof![0..300u64, any::<u64>()];
     let numbers = (number(), number(), number(), number()).prop_map(|(a, b, c, d)| [a, b, c, d]);
-    (0..11u8, 0..16384u16, numbers, any::<u16>(), prop::collection::vec(bytes, 2..10))
+    (0..15u8, 0..16384u16, numbers, any::<u16>(), prop::collection::vec(bytes, 2..10))
 }
 
 fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
@@ -42,6 +42,13 @@ fn record((kind, slot, [a, b, c, d], db, bytes): &Parts) -> Record<'_> {
                 Record::Effect { slot: slot ^ 1, sequence: *d, effect: Effect::Remove { db, key } },
             ],
         },
+        10 => Record::Thinned { slot },
+        11 => Record::Suspend { slot },
+        12 => Record::Resume { slot },
+        13 => {
+            let lasts = Duration::from_millis(*a);
+            Record::Lease { terms: LeaseTerms { lasts, owners_time: *b as i64, has_current_reads: c % 2 == 0 } }
+        }
         _ => Record::Digest { slot, sequence: *a, horizon: *b as i64, digest: *c },
     }
 }
@@ -83,7 +90,9 @@ proptest! {
     fn replies_are_read_as_they_were_written(slot in 0..16384u16, records: u64) {
         let refused = ReplicaReply::Refused { slot, record: records };
         let shortage = Shortage::SCOPES.get(usize::from(slot % 4)).map(|&scope| Shortage { bytes: (records % 2047 + 1) * 1024, scope });
-        for reply in [ReplicaReply::Processed { records, has_readers: slot % 3 == 1, shortage }, ReplicaReply::Diverged { slot }, refused] {
+        let processed = ReplicaReply::Processed { records, has_readers: slot % 3 == 1, shortage };
+        let of_leases = [ReplicaReply::Want { slot }, ReplicaReply::Return { slot }, ReplicaReply::Renew];
+        for reply in [processed, ReplicaReply::Diverged { slot }, refused].into_iter().chain(of_leases) {
             let mut bytes = Vec::new();
             reply.write(&mut bytes);
             prop_assert_eq!(ReplicaReply::read(&Bytes::from(bytes).slice(LENGTH..)), Ok(reply));

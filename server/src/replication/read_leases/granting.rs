@@ -20,8 +20,8 @@ pub(in crate::replication) struct GrantedLeases {
     all: Mutex<Vec<Arc<ReadLease>>>,
     /// The length of `all`.
     count: AtomicUsize,
-    /// For each slot, true if it may have suspensions that are not over. A read of the slot locks its
-    /// log only then.
+    /// For each slot, true if it may have suspensions that are not over. A read of the slot locks
+    /// its log only then.
     is_pending: Box<[AtomicBool]>,
 }
 
@@ -73,7 +73,8 @@ impl Replication {
         }
     }
 
-    /// Suspends a slot at the replicas that answer its reads, until it is [settled](Host::is_settled).
+    /// Suspends a slot at the replicas that answer its reads, until it is
+    /// [settled](Host::is_settled).
     pub fn suspend(&self, slot: u16) {
         self.suspend_in(&mut self.log(slot).lock(), slot);
     }
@@ -114,8 +115,8 @@ impl Replication {
         suspensions
     }
 
-    /// Lets no node show a run's change of the slot before the `earlier` suspensions are over. Call it
-    /// after the run's changes were recorded, under the same locks. `is_settled` is as for
+    /// Lets no node show a run's change of the slot before the `earlier` suspensions are over. Call
+    /// it after the run's changes were recorded, under the same locks. `is_settled` is as for
     /// [`Host::is_settled`].
     pub fn order_change(&self, slot: u16, earlier: &Suspensions, is_settled: bool) {
         let mut log = self.log(slot).lock();
@@ -181,8 +182,8 @@ impl Replication {
         log.readers.as_ref().is_none_or(|all| all.readers.iter().all(|reader| reader.is_resumed))
     }
 
-    /// Resumes the slot at each replica that may show its present state. Call it under the lock of the
-    /// slot's shard.
+    /// Resumes the slot at each replica that may show its present state. Call it under the lock of
+    /// the slot's shard.
     fn resume(&self, log: &mut SlotLog, slot: u16, is_settled: bool) {
         self.prune(log, slot);
         let Some(mut all) = log.readers.take() else { return };

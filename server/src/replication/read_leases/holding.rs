@@ -30,8 +30,8 @@ pub(in crate::replication) struct LeaseHolder<'r> {
     held: SlotSet,
     /// The time of the last renewal.
     renewed_at: Instant,
-    /// True until the owner has answered it. Meanwhile no slot is asked for, so a `Resume` from before
-    /// a slot's return cannot count for its next request.
+    /// True until the owner has answered the last renewal. Meanwhile no slot is asked for, so a
+    /// `Resume` from before a slot's return cannot count for its next request.
     is_unanswered: bool,
     /// The renewals that are still sent without further reads.
     renewals_left: u32,
@@ -135,7 +135,7 @@ impl<'r> LeaseHolder<'r> {
         let owners_time = if guards.has(Guard::Clocks) { terms.owners_time } else { host.now() };
         let offset = |at| owners_time.saturating_sub(slots.time_of(at).0 as i64);
         let (least, greatest) = (offset(now), offset(self.renewed_at));
-        slots.set_offsets(self.feed, Some(least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN)));
+        slots.set_offsets(self.feed, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
         let lasts = terms.lasts.min(LONGEST);
         let end = match guards.has(Guard::ReadLease) {
             true => (self.renewed_at + lasts - lasts / DRIFT).min(now + host.lease_left().min(LONGEST)),
@@ -156,6 +156,5 @@ impl Drop for LeaseHolder<'_> {
         if self.replication.guards.has(Guard::ReadLease) {
             self.held.iter().for_each(|slot| self.slots().release(slot, self.feed));
         }
-        self.slots().set_offsets(self.feed, None);
     }
 }

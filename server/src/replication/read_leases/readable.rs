@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::UnixMillis;
@@ -20,13 +20,14 @@ pub struct ReadableSlots {
     /// For each slot: [`RESUMED`], the end of the lease, and the feed's tag. 0 if no feed has asked
     /// for the slot. The tag keeps the feed of a former owner from renewing the next owner's lease.
     leases: Box<[AtomicU64]>,
-    /// For each slot: [`WAS_READ`], and a credit that reads raise and writes lower. Threads may lose
-    /// each other's updates, which only delays a decision.
+    /// For each slot: [`WAS_READ`], and a credit that reads raise and writes lower. Threads may
+    /// lose each other's updates, which only delays a decision.
     credits: Box<[AtomicU8]>,
     /// When a read last found a slot that deserves a lease and has none.
     wanted_at: AtomicU64,
-    /// For each feed, the limits of its owner's time of day, minus the [`LeaseTime`].
-    offsets: Mutex<HashMap<u64, RangeInclusive<i64>>>,
+    /// For each feed, the limits of its owner's time of day minus the [`LeaseTime`], and when they
+    /// were set.
+    offsets: Mutex<HashMap<u64, (RangeInclusive<i64>, Instant)>>,
     least_offset: AtomicI64,
     greatest_offset: AtomicI64,
 }
@@ -34,11 +35,12 @@ pub struct ReadableSlots {
 /// The reads that a node sends to replicas, including its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReplicaReads {
-    /// Those of slots with at least [`READS_PER_WRITE`] reads for each write.
+    /// The reads of slots that have at least two reads for each write.
     #[default]
     Auto,
-    /// Those of all slots that are read.
+    /// The reads of all slots.
     Always,
+    /// No reads.
     Off,
 }
 
@@ -53,16 +55,20 @@ const TAG: u64 = (1 << TAG_BITS) - 1;
 /// The slot was read since the last renewal.
 const WAS_READ: u8 = 1 << 7;
 
-/// A write takes the credit of this many reads. It waits for a round trip and causes one more message,
-/// which costs about as much as forwarding two reads.
+/// A write takes the credit of this many reads. It waits for a round trip and causes one more
+/// message, which costs about as much as forwarding two reads.
 const READS_PER_WRITE: u8 = 2;
 
-/// With this credit, the replica asks for a slot. It returns the slot when no credit is left. With as
-/// many writes as reads, one slot of fifty reaches this by chance.
+/// With this credit, the replica asks for a slot. It returns the slot when no credit is left. With
+/// as many writes as reads, one slot of fifty reaches this by chance.
 const ENOUGH_CREDIT: u8 = 8;
 
 /// The most credit. It limits the writes that still wait after the reads of a slot have ended.
 const MOST_CREDIT: u8 = 32;
+
+/// An owner's clock offset counts for much longer than its lease, so that it still holds for a read
+/// that has just found its slot readable.
+const OFFSETS_KEPT: Duration = Duration::from_secs(10);
 
 impl Default for ReadableSlots {
     fn default() -> Self {
@@ -174,8 +180,8 @@ impl ReadableSlots {
         self.lease(slot).store(0, Release);
     }
 
-    /// Gives the slot to a feed, suspended and without a lease. Call it under the lock of the slot's
-    /// log, if the replica follows this feed.
+    /// Gives the slot to a feed, suspended and without a lease. Call it under the lock of the
+    /// slot's log, if the replica follows this feed.
     pub(super) fn claim(&self, slot: u16, feed: u64) {
         self.lease(slot).store(tag_of(feed), Release);
     }
@@ -196,21 +202,15 @@ impl ReadableSlots {
         self.change(slot, feed, |lease| lease & (RESUMED | TAG) | (end.0 << TAG_BITS) & !RESUMED);
     }
 
-    /// Sets the limits of a feed's clock offset. Call it before the feed's leases are extended, and
-    /// with `None` after they were released.
-    pub(super) fn set_offsets(&self, feed: u64, offsets: Option<RangeInclusive<i64>>) {
-        let mut all = self.offsets.lock();
-        match offsets {
-            Some(offsets) => all.insert(feed, offsets),
-            None => all.remove(&feed),
-        };
-        // Without feeds, the last limits stay for a read that has just found its slot readable.
-        if let Some((least, greatest)) =
-            all.values().map(|it| *it.start()).min().zip(all.values().map(|it| *it.end()).max())
-        {
-            self.least_offset.store(least, Relaxed);
-            self.greatest_offset.store(greatest, Relaxed);
-        }
+    /// Sets the limits of a feed's clock offset. Call it before the feed's leases are extended.
+    pub(super) fn set_offsets(&self, feed: u64, offsets: RangeInclusive<i64>) {
+        let (mut all, now) = (self.offsets.lock(), Instant::now());
+        all.retain(|other, (_, set_at)| *other != feed && now - *set_at < OFFSETS_KEPT);
+        let least = all.values().map(|(other, _)| *other.start()).fold(*offsets.start(), i64::min);
+        let greatest = all.values().map(|(other, _)| *other.end()).fold(*offsets.end(), i64::max);
+        self.least_offset.store(least, Relaxed);
+        self.greatest_offset.store(greatest, Relaxed);
+        all.insert(feed, (offsets, now));
     }
 
     fn change(&self, slot: u16, feed: u64, change: impl Fn(u64) -> u64) {

@@ -16,8 +16,8 @@ use crate::replication::effect::Record;
 use crate::replication::outbox::Shared;
 use crate::replication::peer::Peer;
 
-/// Suspensions that must be over before a change may be shown. Each lease has one at most, because a
-/// replica reads its feed in order.
+/// Suspensions that must be over before a change may be shown. Each lease has one at most, because
+/// a replica reads its feed in order.
 #[derive(Clone, Default)]
 pub struct Suspensions(SmallVec<[Suspension; 2]>);
 
@@ -40,8 +40,8 @@ pub(in crate::replication) struct ReadLease {
     base: Instant,
     /// The end of the lease, in microseconds.
     until: AtomicU64,
-    /// The last record that the peer has acknowledged in this feed. The peer's own count also covers
-    /// records that were dropped with a feed.
+    /// The last record that the peer has acknowledged in this feed. The peer's own count also
+    /// covers records that were dropped with a feed.
     processed: AtomicU64,
     last_suspension: AtomicU64,
     is_closed: AtomicBool,

@@ -115,6 +115,7 @@ impl Node {
         let replication = Arc::new(Replication::new(Arc::default()));
         replication.sends_together.store(true, Relaxed);
         replication.sends_joint.store(true, Relaxed);
+        replication.sends_thinned.store(true, Relaxed);
         Arc::new(Node {
             number,
             incarnation,

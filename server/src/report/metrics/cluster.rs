@@ -21,7 +21,7 @@ pub(super) fn collect(node: &Node, families: &mut Families) {
     families.gauge("forebay_cluster_in_touch", help, f64::from(u8::from(cluster.is_in_touch())));
     members(&state, families);
     unsettled_slots(&state, families);
-    let help = "Requests that were forwarded to the owner of their keys.";
+    let help = "Requests that were forwarded to the owner of their keys, or to a replica.";
     families.counter("forebay_forwarded_requests_total", help, cluster.forwarded.load(Relaxed));
     peers(&cluster.peers.counts(), families);
     if let Some(member) = cluster.member() {

@@ -80,22 +80,17 @@ impl Keyspace<'_> {
     }
 
     /// True if the key has an entry that reads the same at each of these times, and at this view's
-    /// own. So a node whose clock shows such a time has the same value. False if the entry is due for
-    /// a refresh by then.
+    /// own. So a node whose clock shows such a time has the same value. False if the entry is due
+    /// for a refresh by then.
     #[inline]
     pub fn is_same_during(&self, key: &Key<'_>, times: RangeInclusive<UnixMillis>) -> bool {
         let shard = self.shard(key);
         let Some(entry) = shard.find(key) else { return false };
-        // An entry does not show whether it has lost a field that is still there at the earliest time.
+        // An entry does not show whether it has lost a field that is still there at the earliest
+        // time.
         let may_lack_field =
             shard.fields_expired_through >= *times.start() && matches!(entry.value(), ValueView::Collection(_));
         !may_lack_field && entry.stays_until() > self.now().max(*times.end())
-    }
-
-    /// Counts that a replica answers a read of the key.
-    #[inline]
-    pub fn count_replica_read(&mut self, key: &Key<'_>) {
-        self.shard_mut(key).counters.replica_reads += 1;
     }
 
     /// Removes the key's entry. Replicas apply their owner's removals in this way. Unlike

@@ -35,7 +35,7 @@ pub(super) fn forebay(report: &mut Report<'_>) {
     if let Some(member) = report.node.member() {
         let counts = member.replication.counts();
         report.fields([
-            ("replica_reads", store.replica_reads),
+            ("replica_reads", report.node.telemetry.workers.replica_reads()),
             ("replica_read_slots", member.replication.readable.leased().count() as u64),
             ("effects_recorded", counts.recorded.load(Relaxed)),
             ("effects_carried_out", counts.carried_out.load(Relaxed)),
