@@ -20,7 +20,9 @@ mod quota;
 mod replicas;
 mod together;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+
+use arrayvec::ArrayVec;
 
 use crate::ring::Ring;
 use crate::slot::SLOT_COUNT;
@@ -52,14 +54,16 @@ pub fn assign(previous: &SlotTable, nodes: &[AssignableNode], copies: usize) -> 
     let present = candidates.placements(previous);
     let owners = owners::choose(&candidates, &present);
     let replicas = replicas::choose(&candidates, &present, &owners, copies.clamp(1, MAX_COPIES) - 1);
-    let holders = owners.iter().zip(&replicas).map(|(owner, replicas)| candidates.holders(*owner, replicas));
-    SlotTable::new(holders.collect())
+    SlotTable::new(|slot| candidates.holders(owners[usize::from(slot)], &replicas[usize::from(slot)]))
 }
+
+/// Nodes of one slot, as indexes of [`Candidates`].
+type Nodes = ArrayVec<usize, MAX_COPIES>;
 
 /// The present placement of one slot.
 struct Placement {
     /// The nodes that store the slot and are candidates: the owner first, if it is one of them.
-    nodes: Vec<usize>,
+    nodes: Nodes,
     has_owner: bool,
 }
 
@@ -72,6 +76,8 @@ struct Candidates<'s> {
     shares: Vec<usize>,
     /// The zone of each node, as a number: the index of the first node in that zone.
     zones: Vec<Option<Zone>>,
+    /// The zones of the nodes on the ring, each once.
+    ring_zones: Vec<Option<Zone>>,
 }
 
 type Zone = usize;
@@ -83,8 +89,10 @@ impl<'s> Candidates<'s> {
         let zone_of = |node: &AssignableNode| {
             node.zone.as_ref().map(|zone| (0..).zip(nodes).find(|(_, other)| other.zone.as_ref() == Some(zone)))
         };
-        let zones = nodes.iter().map(|node| zone_of(node).flatten().map(|(first, _)| first)).collect();
-        Candidates { nodes, ring, shares: quota::shares(&weights, usize::from(SLOT_COUNT)), zones }
+        let zones: Vec<_> = nodes.iter().map(|node| zone_of(node).flatten().map(|(first, _)| first)).collect();
+        let on_ring = zones.iter().zip(nodes).filter(|(_, node)| node.weight > 0).map(|(zone, _)| *zone);
+        let ring_zones = BTreeSet::from_iter(on_ring).into_iter().collect();
+        Candidates { nodes, ring, shares: quota::shares(&weights, usize::from(SLOT_COUNT)), zones, ring_zones }
     }
 
     fn placements(&self, table: &SlotTable) -> Vec<Placement> {

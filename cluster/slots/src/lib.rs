@@ -9,11 +9,13 @@
 //! optimized in debug builds, too.
 
 pub mod assignment;
+mod per_slot;
 pub mod release;
 pub mod ring;
 pub mod slot;
 pub mod slots;
 pub mod state;
+mod steps;
 pub mod topology;
 
 pub use assignment::{AssignableNode, assign};
@@ -24,4 +26,4 @@ pub use state::{
     Applied, ClusterId, ClusterState, Description, Incarnation, Member, Placement, Position, Refusal, Slot, SlotSet,
     Standing, StateChange,
 };
-pub use topology::{NodeId, Topology, TopologyNode};
+pub use topology::{NodeId, Topology, TopologyBuilder, TopologyNode};

@@ -13,6 +13,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::slot::SLOT_COUNT;
+use crate::steps;
 use crate::topology::NodeId;
 
 /// Points of a node of weight 1.0.
@@ -49,7 +50,7 @@ impl Ring {
         let first = self.points.partition_point(|(point, _)| *point < position);
         let (before, behind) = self.points.split_at(first);
         let mut seen = vec![false; self.by_node.len()];
-        let in_order = behind.iter().chain(before).map(|(_, node)| *node);
+        let in_order = behind.iter().chain(before).map(|(_, node)| *node).inspect(|_| steps::count());
         let distinct = in_order.filter(move |node| !std::mem::replace(&mut seen[*node], true));
         // Stops after the last node, instead of going once around the circle.
         distinct.take(self.by_node.iter().filter(|points| !points.is_empty()).count())
@@ -58,6 +59,7 @@ impl Ring {
     /// The distance from a slot to a node's next point. If a node can take only one of two slots,
     /// it takes the one with the smaller distance. `None` for a node without points.
     pub fn distance(&self, slot: u16, node: usize) -> Option<u64> {
+        steps::count();
         let (position, points) = (position_of(slot), &self.by_node[node]);
         let next = points.partition_point(|point| *point < position);
         let point = points.get(next).or_else(|| points.first())?;

@@ -12,6 +12,7 @@
 
 mod apply;
 mod change;
+mod fixed_point;
 mod invalidations;
 mod level;
 mod moves;
@@ -22,17 +23,20 @@ mod slot_set;
 mod snapshots;
 mod succession;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 use serde::{Deserialize, Serialize};
 
-use crate::slots::{MAX_COPIES, NodeNumber, PerSlot, SlotTable};
+use crate::per_slot::PerSlot;
+use crate::slots::{MAX_COPIES, NodeNumber, SlotTable};
+use crate::steps;
 use crate::topology::{NodeId, address};
+use fixed_point::FixedPoint;
 
-pub use apply::MAX_WEIGHT;
+pub use apply::{MAX_MEMBERS, MAX_WEIGHT, SUPPORTED_MEMBERS};
 pub use change::{Applied, Refusal, StateChange};
 pub use invalidations::Invalidations;
 pub use placement::Placement;
@@ -144,8 +148,8 @@ pub struct GroupsText {
     pub text: String,
 }
 
-/// The state of the cluster. A clone and its original share the memory of the slots until either of
-/// the two states changes a slot.
+/// The state of the cluster. A clone and its original share their memory, and a change copies only
+/// the part that it alters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     cluster: ClusterId,
@@ -153,17 +157,21 @@ pub struct ClusterState {
     copies: u8,
     /// The highest number that was ever assigned to a node.
     last_number: u32,
-    members: BTreeMap<NodeNumber, Member>,
+    #[serde(with = "shared")]
+    members: Arc<BTreeMap<NodeNumber, Member>>,
     #[serde(with = "shared")]
     slots: Arc<PerSlot<Slot>>,
     #[serde(with = "shared")]
     target: Arc<SlotTable>,
     /// The positions that replicas have reported for slots without an owner.
-    reports: BTreeMap<u16, Vec<(NodeNumber, Position)>>,
+    #[serde(with = "shared")]
+    reports: Arc<BTreeMap<u16, Vec<(NodeNumber, Position)>>>,
     groups: Option<GroupsText>,
     #[serde(with = "shared")]
     invalidations: Arc<Invalidations>,
     feed_leader: Option<NodeNumber>,
+    #[serde(skip)]
+    fixed_point: FixedPoint,
 }
 
 impl ClusterState {
@@ -175,13 +183,14 @@ impl ClusterState {
             epoch: 0,
             copies: copies.clamp(1, MAX_COPIES as u8),
             last_number: 0,
-            members: BTreeMap::new(),
+            members: Arc::default(),
             slots: Arc::new(PerSlot::all(Slot::default())),
             target: Arc::new(SlotTable::vacant()),
-            reports: BTreeMap::new(),
+            reports: Arc::default(),
             groups: None,
             invalidations: Arc::default(),
             feed_leader: None,
+            fixed_point: FixedPoint::default(),
         }
     }
 
@@ -218,11 +227,15 @@ impl ClusterState {
         if down.is_empty() || needed < 2 || up < needed {
             return Vec::new();
         }
-        let is_missed = |number: &NodeNumber| {
-            let mut planned = self.target.iter().map(|(_, holders)| holders).filter(|holders| holders.contains(number));
-            planned.any(|holders| holders.iter().filter(|holder| !down.contains(holder)).count() < needed)
-        };
-        down.iter().copied().filter(is_missed).collect()
+        let is_down = |number: &&NodeNumber| down.binary_search(number).is_ok();
+        let mut missed = BTreeSet::new();
+        for (_, holders) in self.target.iter() {
+            steps::count();
+            if holders.iter().filter(|holder| !is_down(holder)).count() < needed {
+                missed.extend(holders.iter().filter(is_down).copied());
+            }
+        }
+        missed.into_iter().collect()
     }
 
     /// True if the cluster has two members. Only one of them votes, so it cannot be replaced.
@@ -254,6 +267,18 @@ impl ClusterState {
     /// Every slot, in ascending order.
     pub fn slots(&self) -> impl Iterator<Item = (u16, &Slot)> {
         self.slots.iter()
+    }
+
+    /// The slots that differ from those of `other`, in ascending order. If one state derives from
+    /// the other, the time depends only on the number of changed slots.
+    pub fn changed_slots(&self, other: &ClusterState) -> impl Iterator<Item = u16> {
+        self.slots.unshared(&other.slots).filter(|slot| self.slot(*slot) != other.slot(*slot))
+    }
+
+    /// True if one state derives from the other, and no change since has touched the members or the
+    /// planned placement.
+    pub(crate) fn shares_members_and_target(&self, other: &ClusterState) -> bool {
+        Arc::ptr_eq(&self.members, &other.members) && Arc::ptr_eq(&self.target, &other.target)
     }
 
     /// The planned placement of the slots.

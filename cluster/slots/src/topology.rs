@@ -1,14 +1,20 @@
 //! The immutable view of the cluster by which every request is routed.
 
+mod builder;
+
 use std::fmt;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 use serde::{Deserialize, Serialize};
 
+use crate::per_slot::PerSlot;
 use crate::slot::SLOT_COUNT;
-use crate::slots::{MAX_COPIES, NodeNumber, PerSlot};
-use crate::state::{ClusterState, Description, Incarnation, Member, Placement, Slot, Standing};
+use crate::slots::{MAX_COPIES, NodeNumber};
+use crate::state::{ClusterState, Description, Incarnation, Member, Placement, Standing};
+use crate::steps;
+
+pub use builder::TopologyBuilder;
 
 /// A node's identity: 40 lowercase hexadecimal digits, as `CLUSTER NODES` shows them. It survives
 /// restarts and changes of address.
@@ -52,7 +58,7 @@ pub struct TopologyNode {
 pub struct Topology {
     epoch: u64,
     /// In the order of their numbers.
-    nodes: Vec<TopologyNode>,
+    nodes: Arc<[TopologyNode]>,
     /// For each slot the owner's index in `nodes`, or [`NO_OWNER`].
     owners: Box<[NodeIndex]>,
     /// This node's index in `nodes`, or [`NOT_A_MEMBER`].
@@ -86,7 +92,7 @@ impl Topology {
     pub fn solo(node: TopologyNode) -> Topology {
         Topology {
             epoch: 1,
-            nodes: vec![node],
+            nodes: Arc::new([node]),
             owners: vec![0; usize::from(SLOT_COUNT)].into(),
             here: 0,
             copies: PerSlot::all(Copies::default()),
@@ -96,21 +102,21 @@ impl Topology {
 
     /// The topology that follows from a state. `here` is this process's number, if it is a member.
     pub fn of(state: &ClusterState, here: Option<NodeNumber>) -> Topology {
-        let nodes: Vec<_> = state.members().map(TopologyNode::of).collect();
-        let index = |number: NodeNumber| index_of(&nodes, number);
-        let copies_of = |(number, slot): (u16, &Slot)| Copies {
-            replicas: slot.replicas.iter().copied().filter_map(index).collect(),
-            syncing: slot.syncing.iter().copied().filter_map(index).collect(),
-            heir: state.target().owner(number).and_then(index),
-        };
+        let nodes: Arc<[_]> = state.members().map(TopologyNode::of).collect();
         Topology {
             epoch: state.epoch(),
-            owners: state.slots().map(|(_, slot)| slot.owner.and_then(index).unwrap_or(NO_OWNER)).collect(),
-            here: here.and_then(index).unwrap_or(NOT_A_MEMBER),
-            copies: PerSlot::collect(state.slots().map(copies_of)),
+            owners: (0..SLOT_COUNT).map(|slot| owner_in(&nodes, state, slot)).collect(),
+            here: here.and_then(|number| index_of(&nodes, number)).unwrap_or(NOT_A_MEMBER),
+            copies: PerSlot::from_fn(|slot| Copies::of(&nodes, state, slot)),
             placement: state.placement(),
             nodes,
         }
+    }
+
+    /// Takes one slot from a state with the same members.
+    fn update_slot(&mut self, state: &ClusterState, slot: u16) {
+        self.owners[usize::from(slot)] = owner_in(&self.nodes, state, slot);
+        *self.copies.get_mut(slot) = Copies::of(&self.nodes, state, slot);
     }
 
     /// The version, which rises by one with every change.
@@ -214,6 +220,22 @@ impl Topology {
     fn at(&self, index: NodeIndex) -> Option<&TopologyNode> {
         self.nodes.get(usize::from(index))
     }
+}
+
+impl Copies {
+    fn of(nodes: &[TopologyNode], state: &ClusterState, slot: u16) -> Copies {
+        steps::count();
+        let (listed, index) = (state.slot(slot), |number: NodeNumber| index_of(nodes, number));
+        Copies {
+            replicas: listed.replicas.iter().copied().filter_map(index).collect(),
+            syncing: listed.syncing.iter().copied().filter_map(index).collect(),
+            heir: state.target().owner(slot).and_then(index),
+        }
+    }
+}
+
+fn owner_in(nodes: &[TopologyNode], state: &ClusterState, slot: u16) -> NodeIndex {
+    state.slot(slot).owner.and_then(|owner| index_of(nodes, owner)).unwrap_or(NO_OWNER)
 }
 
 fn index_of(nodes: &[TopologyNode], number: NodeNumber) -> Option<NodeIndex> {

@@ -32,7 +32,7 @@ pub fn assign_together(planned: &SlotTable, held: &SlotTable, nodes: &[Assignabl
         chosen.push(replica);
     }
     holders.extend(chosen.into_iter().map(Candidate::number));
-    SlotTable::new(vec![holders; usize::from(crate::SLOT_COUNT)])
+    SlotTable::new(|_| holders.clone())
 }
 
 /// A node, and the number of slots that it has now or should have.

@@ -4,16 +4,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{
-    Applied, ClusterState, Description, GroupsText, Incarnation, Member, Placement, Position, Refusal, Slot, SlotSet,
-    Standing, StateChange, snapshots,
+    Applied, ClusterState, Description, FixedPoint, GroupsText, Incarnation, Member, Placement, Position, Refusal,
+    Slot, SlotSet, Standing, StateChange, snapshots,
 };
 use crate::assignment::{AssignableNode, assign, assign_together};
 use crate::slot::SLOT_COUNT;
 use crate::slots::{Holders, MAX_COPIES, NodeNumber, SlotTable};
 
-/// The largest number of members. With more, Raft's state machine would take too long to compute
-/// the assignment of the slots.
-const MAX_MEMBERS: usize = 1_000;
+/// The number of members above which a join is refused. All releases must have the same number,
+/// because each node decides on the join itself.
+pub const MAX_MEMBERS: usize = 1_000;
+
+/// The largest cluster that is supported. The Raft leader calls every member from one thread, and
+/// that thread limits the size (docs/internals/scaling.md).
+pub const SUPPORTED_MEMBERS: usize = 100;
 
 /// The largest weight, in thousandths: a node with a hundred times the usual capacity. Such a node
 /// has 15,000 points on the consistent-hash ring, and a usual one 150.
@@ -90,7 +94,8 @@ impl ClusterState {
         };
         let (number, standing, since_epoch) = (NodeNumber(next), Standing::Up, self.epoch);
         self.last_number = next;
-        self.members.insert(number, Member { number, incarnation, description, standing, since_epoch });
+        Arc::make_mut(&mut self.members)
+            .insert(number, Member { number, incarnation, description, standing, since_epoch });
         self.assign_and_settle();
         Ok(true)
     }
@@ -111,7 +116,7 @@ impl ClusterState {
         if member.incarnation != incarnation {
             self.take_all_from(number);
         }
-        if let Some(member) = self.members.get_mut(&number) {
+        if let Some(member) = Arc::make_mut(&mut self.members).get_mut(&number) {
             member.incarnation = incarnation;
             member.description = description;
         }
@@ -194,7 +199,7 @@ impl ClusterState {
             Standing::Up | Standing::Leaving | Standing::Draining => return Err(Refusal::HoldsSlots(number)),
         }
         self.unmark_snapshot(number);
-        self.members.remove(&number);
+        Arc::make_mut(&mut self.members).remove(&number);
         self.feed_leader = self.feed_leader.filter(|leader| *leader != number);
         self.assign_and_settle();
         Ok(true)
@@ -213,7 +218,7 @@ impl ClusterState {
         let target = Arc::clone(&self.target);
         let all = Arc::make_mut(&mut self.slots);
         fit.iter().for_each(|slot| all.get_mut(slot).complete(number, target.holders(slot)));
-        self.settle();
+        self.settle_slots(&fit);
         Ok(true)
     }
 
@@ -231,7 +236,7 @@ impl ClusterState {
         }
         let all = Arc::make_mut(&mut self.slots);
         fit.iter().for_each(|slot| all.get_mut(slot).hand_over(to, self.epoch));
-        self.settle();
+        self.settle_slots(&fit);
         Ok(true)
     }
 
@@ -244,13 +249,15 @@ impl ClusterState {
     ) -> Effect {
         self.expect_incarnation(number, incarnation)?;
         let (mut has_effect, is_awaited) = (false, self.awaits(number));
+        let mut reported_slots = SlotSet::new();
         for (slot, position) in positions.iter().filter(|(slot, _)| *slot < SLOT_COUNT) {
             let state = self.slots.get(*slot);
             let has_claim = state.replicas.contains(&number) || is_awaited && state.is_lost();
             if state.owner.is_some() || !has_claim || state.owned_since > epoch {
                 continue;
             }
-            let reports = self.reports.entry(*slot).or_default();
+            reported_slots.insert(*slot);
+            let reports = Arc::make_mut(&mut self.reports).entry(*slot).or_default();
             match reports.iter_mut().find(|(reporter, _)| *reporter == number) {
                 Some((_, reported)) => {
                     has_effect |= reported != position;
@@ -263,7 +270,7 @@ impl ClusterState {
             }
         }
         if has_effect {
-            self.settle();
+            self.settle_slots(&reported_slots);
         }
         Ok(has_effect)
     }
@@ -294,7 +301,7 @@ impl ClusterState {
 
     /// The nodes that have all data of each slot.
     fn held_slots(&self) -> SlotTable {
-        SlotTable::new(self.slots().map(|(number, slot)| self.held(number, slot)).collect())
+        SlotTable::new(|slot| self.held(slot, self.slot(slot)))
     }
 
     /// The nodes that have all data of a slot: the owner first, then the others in the order of the
@@ -357,7 +364,9 @@ impl ClusterState {
     }
 
     pub(super) fn set_standing(&mut self, number: NodeNumber, standing: Standing) {
-        if let Some(member) = self.members.get_mut(&number).filter(|member| member.standing != standing) {
+        if let Some(member) =
+            Arc::make_mut(&mut self.members).get_mut(&number).filter(|member| member.standing != standing)
+        {
             member.standing = standing;
             member.since_epoch = self.epoch;
         }
@@ -365,24 +374,33 @@ impl ClusterState {
 
     /// Removes the member from all slots, because its data is lost.
     fn take_all_from(&mut self, number: NodeNumber) {
-        let all = Arc::make_mut(&mut self.slots);
-        for (slot, state) in all.iter_mut() {
+        let stored: SlotSet =
+            self.slots().filter(|(_, slot)| slot.is_stored_by(number)).map(|(slot, _)| slot).collect();
+        let (all, reports) = (Arc::make_mut(&mut self.slots), Arc::make_mut(&mut self.reports));
+        for slot in stored.iter() {
+            let state = all.get_mut(slot);
             if state.owner == Some(number) {
                 state.owner = None;
                 state.owned_since = self.epoch;
-                self.reports.remove(&slot);
+                reports.remove(&slot);
             }
             state.replicas.retain(|replica| *replica != number);
             state.syncing.retain(|syncing| *syncing != number);
         }
-        self.reports.values_mut().for_each(|reports| reports.retain(|(reporter, _)| *reporter != number));
-        self.reports.retain(|_, reports| !reports.is_empty());
+        reports.values_mut().for_each(|reports| reports.retain(|(reporter, _)| *reporter != number));
+        reports.retain(|_, reports| !reports.is_empty());
     }
 
     /// Computes the target for the present members, and takes the slots' next step towards it.
     fn assign_and_settle(&mut self) {
         self.lose_replaced();
-        self.assign(&Arc::clone(&self.target));
+        let (nodes, is_spread) = (self.assignable_nodes(), self.placement() == Placement::Spread);
+        if !(is_spread && self.fixed_point.is(&self.target, &nodes)) {
+            let has_changed = self.assign(&Arc::clone(&self.target));
+            if is_spread && !has_changed {
+                self.fixed_point = FixedPoint::new(&self.target, nodes);
+            }
+        }
         self.settle();
     }
 
@@ -399,7 +417,7 @@ impl ClusterState {
         replaced.into_iter().for_each(|number| self.set_standing(number, Standing::Lost));
     }
 
-    fn assignable_nodes(&self) -> Vec<AssignableNode> {
+    pub(super) fn assignable_nodes(&self) -> Vec<AssignableNode> {
         let node = |member: &Member| AssignableNode {
             number: member.number,
             id: member.description.id.clone(),

@@ -1,33 +1,47 @@
 //! The work that a state requires of the owners of slots: to send data to other nodes, and to hand
 //! slots over.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::{ClusterState, Slot, SlotSet};
 use crate::slots::NodeNumber;
+use crate::steps;
+
+/// The bounds of [`ClusterState::sync_pause`], and its growth with each member. Writes that lack a
+/// replica wait up to four seconds, so the longest pause stays well below that.
+const SHORTEST_SYNC_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_SYNC_PAUSE: Duration = Duration::from_millis(500);
+const SYNC_PAUSE_PER_MEMBER: Duration = Duration::from_millis(20);
+
+/// Clusters up to this size have the shortest pause.
+const SMALL_CLUSTER: usize = 3;
 
 impl ClusterState {
     /// True if no slot has to be moved, synced or given an owner.
     pub fn is_settled(&self) -> bool {
-        let counts = self.owned();
+        let owned = LazyCell::new(|| self.owned());
+        let count = |number| owned.get(&number).copied().unwrap_or_default();
         self.slots().all(|(number, slot)| {
             let wanted = self.target.holders(number);
             let is_wanted = |holder: NodeNumber| wanted.contains(&holder);
             slot.owner.is_some()
                 && slot.syncing.is_empty()
                 && slot.holders().all(is_wanted)
-                && self.next_owner(number, slot, &counts).is_none()
+                && self.next_owner(number, slot, count).is_none()
         })
     }
 
     /// The slots that `from` owns and should hand over now, grouped by their next owner.
     pub fn handovers(&self, from: NodeNumber) -> Vec<(NodeNumber, SlotSet)> {
-        let mut counts = self.owned();
+        // Only an owner that gives up its slots needs the counts.
+        let owned = LazyCell::new(|| self.owned());
         let mut handovers = BTreeMap::<_, SlotSet>::new();
         for (number, slot) in self.slots().filter(|(_, slot)| slot.owner == Some(from)) {
-            if let Some(to) = self.next_owner(number, slot, &counts) {
+            let count = |number| owned.get(&number).unwrap_or(&0) + handovers.get(&number).map_or(0, SlotSet::len);
+            if let Some(to) = self.next_owner(number, slot, count) {
                 handovers.entry(to).or_default().insert(number);
-                *counts.entry(to).or_default() += 1;
             }
         }
         handovers.into_iter().collect()
@@ -45,8 +59,17 @@ impl ClusterState {
         to_send.into_iter().collect()
     }
 
-    /// The replica to which the owner should hand the slot over now.
-    fn next_owner(&self, number: u16, slot: &Slot, owned: &BTreeMap<NodeNumber, usize>) -> Option<NodeNumber> {
+    /// An owner's pause between two proposals of `Synced`. Replicas that become complete during the
+    /// pause share a proposal. Every member applies every proposal, and all owners propose during a
+    /// join. So the pause grows with the members, which bounds the cluster's changes per second.
+    pub fn sync_pause(&self) -> Duration {
+        let further = u32::try_from(self.members.len().saturating_sub(SMALL_CLUSTER)).unwrap_or(u32::MAX);
+        (SHORTEST_SYNC_PAUSE + SYNC_PAUSE_PER_MEMBER * further).min(LONGEST_SYNC_PAUSE)
+    }
+
+    /// The replica to which the owner should hand the slot over now. `count` returns the number of
+    /// slots that a member owns.
+    fn next_owner(&self, number: u16, slot: &Slot, count: impl Fn(NodeNumber) -> usize) -> Option<NodeNumber> {
         let owner = slot.owner?;
         let is_ready = |number: &NodeNumber| slot.replicas.contains(number) && self.is_up(*number);
         let wanted = self.target.holders(number);
@@ -66,15 +89,17 @@ impl ClusterState {
         // Here, the owner is `Up`, `Leaving` or `Draining`. Only an owner that is leaving or
         // draining hands a slot to a replica that the target does not name.
         let is_fit = |number: &NodeNumber| is_ready(number) && (wanted.contains(number) || !self.is_up(owner));
-        let count = |number: &NodeNumber| owned.get(number).copied().unwrap_or_default();
         let takers = slot.replicas.iter().copied().filter(is_fit);
-        takers.min_by_key(|number| (!wanted.contains(number), count(number), *number))
+        takers.min_by_key(|number| (!wanted.contains(number), count(*number), *number))
     }
 
     /// The number of slots that each member owns.
     fn owned(&self) -> BTreeMap<NodeNumber, usize> {
         let mut counts = BTreeMap::new();
-        self.slots().filter_map(|(_, slot)| slot.owner).for_each(|owner| *counts.entry(owner).or_default() += 1);
+        for owner in self.slots().filter_map(|(_, slot)| slot.owner) {
+            steps::count();
+            *counts.entry(owner).or_default() += 1;
+        }
         counts
     }
 }

@@ -47,7 +47,7 @@ impl ClusterState {
     /// How the slots are placed, or will be as soon as the present moves have ended.
     pub fn placement(&self) -> Placement {
         let stored = self.invalidations.checkpoint(NAME).and_then(Placement::of).unwrap_or_default();
-        if self.level() >= Placement::SINCE { stored } else { Placement::Spread }
+        if stored != Placement::Spread && self.level() >= Placement::SINCE { stored } else { Placement::Spread }
     }
 }
 

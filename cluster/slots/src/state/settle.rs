@@ -1,26 +1,53 @@
 //! The steps towards the target (the planned placement of the slots) that follow from the state
 //! alone, without work by any node. They decide which nodes begin to sync a slot, and which
 //! replicas are dropped. They also choose the new owner of a slot that has lost its owner.
+//!
+//! **Invariant.** *After each change, settling any slot again has no effect.*
+//!
+//! 1. A slot's step depends only on the slot, its reports, its target, the members' standings and
+//!    the awaited members. A second step with the same inputs changes nothing.
+//! 2. A change of the target, of a standing or of the awaited members settles all slots. The end of
+//!    a drain is the exception. But no slot lists the drained member, it was not up, and it stays
+//!    awaited while any slot lacks an owner.
+//!
+//! So `Synced`, `HandOver` and `Report` settle only their own slots, with the same result as if they
+//! settled all. Releases up to 0.8 settle all, and can be in the same cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ClusterState, Member, Slot, Standing};
+use super::{ClusterState, Member, Slot, SlotSet, Standing};
 use crate::slots::{Holders, NodeNumber};
+use crate::steps;
 
 impl ClusterState {
     /// Brings every slot one step closer to the target, if that needs no work by a node.
     pub(super) fn settle(&mut self) {
-        let awaited = self.awaited_members().map(|member| member.number).collect();
-        let running = RunningMembers { awaited, ..RunningMembers::new(&self.members, self.copies(), self.epoch) };
-        let all = Arc::make_mut(&mut self.slots);
-        for (slot, state) in all.iter_mut() {
-            let target = self.target.holders(slot);
-            if state.owner.is_none() && running.succeed(slot, state, target, self.reports.get(&slot)) {
-                self.reports.remove(&slot);
+        self.settle_slots(&SlotSet::all());
+    }
+
+    /// As [`Self::settle`], after a change that has affected only these slots.
+    pub(super) fn settle_slots(&mut self, slots: &SlotSet) {
+        let mut running = RunningMembers::new(&self.members, self.copies(), self.epoch);
+        if slots.iter().any(|slot| self.slot(slot).is_lost()) {
+            running.awaited = self.awaited_members().map(|member| member.number).collect();
+        }
+        for slot in slots.iter() {
+            steps::count();
+            let (before, target) = (self.slots.get(slot), self.target.holders(slot));
+            if before.is_in_place(target) {
+                continue;
             }
-            if state.owner.is_some() {
-                running.settle(state, target);
+            // The step works on a copy, so that a slot without a step stays shared with clones.
+            let mut state = before.clone();
+            if state.owner.is_none() && running.succeed(slot, &mut state, target, self.reports.get(&slot)) {
+                Arc::make_mut(&mut self.reports).remove(&slot);
+            }
+            if state.owner.is_some() && !state.is_in_place(target) {
+                running.settle(&mut state, target);
+            }
+            if state != *before {
+                *Arc::make_mut(&mut self.slots).get_mut(slot) = state;
             }
         }
         self.end_drains();
@@ -87,13 +114,6 @@ impl RunningMembers {
 
     /// Settles a slot that has an owner.
     fn settle(&self, slot: &mut Slot, target: &Holders) {
-        if slot.syncing.is_empty()
-            && slot.replicas.len() + 1 == target.len()
-            && slot.holders().all(|holder| target.contains(&holder))
-        {
-            // The usual case: exactly the nodes that the target names have the slot.
-            return;
-        }
         slot.syncing.retain(|number| target.contains(number) && self.is_up(*number));
         for number in target {
             if self.is_up(*number) && !slot.is_stored_by(*number) {
@@ -120,6 +140,14 @@ impl RunningMembers {
 }
 
 impl Slot {
+    /// True in the usual case: the slot has an owner, and is on exactly the nodes of the target.
+    fn is_in_place(&self, target: &Holders) -> bool {
+        self.owner.is_some()
+            && self.syncing.is_empty()
+            && self.replicas.len() + 1 == target.len()
+            && self.holders().all(|holder| target.contains(&holder))
+    }
+
     /// A syncing node has received all data of the slot and becomes a replica.
     pub(super) fn complete(&mut self, number: NodeNumber, target: &Holders) {
         self.syncing.retain(|syncing| *syncing != number);

@@ -8,6 +8,7 @@
 
 use super::{ClusterState, Member, Slot, StateChange};
 use crate::slots::NodeNumber;
+use crate::steps;
 use crate::topology::NodeId;
 
 /// The prefix of the stored names. The node's id follows, because numbers change in a recovery.
@@ -44,8 +45,7 @@ impl ClusterState {
 
     /// The members that lost slots wait for.
     pub fn awaited_members(&self) -> impl Iterator<Item = &Member> {
-        let is_marked = |member: &&Member| self.snapshot_mark(&member.description.id) == SnapshotMark::Awaited;
-        self.members().filter(is_marked)
+        self.members().filter(|member| self.is_awaited(member))
     }
 
     /// The slots that have neither an owner nor a replica.
@@ -55,7 +55,12 @@ impl ClusterState {
 
     /// True if the member must report its snapshot before lost slots get owners.
     pub fn awaits(&self, number: NodeNumber) -> bool {
-        self.awaited_members().any(|member| member.number == number && member.may_store_slots())
+        self.member(number).is_some_and(|member| member.may_store_slots() && self.is_awaited(member))
+    }
+
+    fn is_awaited(&self, member: &Member) -> bool {
+        steps::count();
+        self.snapshot_mark(&member.description.id) == SnapshotMark::Awaited
     }
 
     /// Ends the wait for a member that was drained or is being removed. True if it had a mark.

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use super::settle::RunningMembers;
 use super::{Position, Slot};
 use crate::slots::{Holders, NodeNumber};
+use crate::steps;
 
 impl RunningMembers {
     /// Gives a slot without an owner to its successor: the replica with the highest position (the
@@ -20,7 +21,12 @@ impl RunningMembers {
         reports: Option<&Vec<(NodeNumber, Position)>>,
     ) -> bool {
         let claimants = if slot.is_lost() { &self.awaited[..] } else { &slot.replicas[..] };
+        // All members may be claimants of a lost slot. The search below runs only for the last one.
+        if reports.map_or(0, Vec::len) < claimants.len() {
+            return false;
+        }
         let position = |claimant: &NodeNumber| {
+            steps::count();
             reports?.iter().find(|(reporter, _)| reporter == claimant).map(|(_, position)| *position)
         };
         let Some(positions) = claimants.iter().map(position).collect::<Option<Vec<_>>>() else { return false };

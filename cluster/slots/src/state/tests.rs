@@ -1,9 +1,11 @@
 use super::*;
 use crate::slot::SLOT_COUNT;
 
+mod growth;
 mod histories;
 mod members;
 mod placement;
+mod recorded;
 mod settling;
 mod snapshots;
 mod speed;

@@ -90,7 +90,7 @@ impl World {
         running.flat_map(|(number, _)| self.to_do_by(*number)).collect()
     }
 
-    fn to_do_by(&self, number: NodeNumber) -> Vec<StateChange> {
+    pub(super) fn to_do_by(&self, number: NodeNumber) -> Vec<StateChange> {
         let (state, epoch, incarnation) = (&self.state, self.state.epoch(), self.incarnation(number));
         let mut changes = Vec::new();
         for (holder, fed) in state.to_sync(number) {
