@@ -17,5 +17,5 @@ pub use forebay_proto::PEER_PROTOCOL;
 pub use forebay_slots::{
     Applied, AssignableNode, ClusterId, ClusterState, Description, Holders, Incarnation, MAX_COPIES, Member, NodeId,
     NodeNumber, Position, Refusal, Release, SLOT_COUNT, Slot, SlotSet, SlotTable, Standing, StateChange, Topology,
-    TopologyNode, assign, assignment, release, ring, slot, slot_of, slots, state, topology,
+    TopologyBuilder, TopologyNode, assign, assignment, release, ring, slot, slot_of, slots, state, topology,
 };

@@ -27,6 +27,7 @@ mod raft;
 mod raft_server;
 mod recovery;
 mod service;
+mod simulated;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,7 @@ pub use self::lease::Lease;
 pub use self::proposing::ProposeError;
 pub use self::recovery::{SAVED_GROUPS, Succession};
 pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
+pub use self::simulated::SimulatedLeader;
 pub use self::summary::id_of_log;
 pub use self::timing::Timing;
 pub use self::watching::Watcher;

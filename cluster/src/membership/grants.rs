@@ -2,7 +2,7 @@
 //! and which are declared down. An *incarnation* is one run of a node as a member. The module
 //! [`lease`](super::lease) proves the rules.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use forebay_proto::raft::Verdict;
@@ -11,7 +11,7 @@ use openraft::{Instant as _, ServerState};
 use super::raft::{Metrics, raft_id};
 use super::timing::Timing;
 use crate::slots::NodeNumber;
-use crate::state::{ClusterState, Incarnation, Member, Standing};
+use crate::state::{ClusterState, Incarnation, Member, Standing, StateChange};
 
 /// This node's leadership, as its Raft reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,11 @@ pub(super) struct Grants {
     /// Since when each drained member has been silent. A drained node that is stopped stays
     /// drained, and becomes neither down nor lost.
     drained_since: HashMap<NodeNumber, Instant>,
+    /// The last proposal of a `Lose` or `Remove` for each member: the epoch of the standing that it
+    /// was meant to end, and its time.
+    proposed: HashMap<NodeNumber, (u64, Instant)>,
+    /// The epoch of the state whose members the maps above have, in this term.
+    epoch: Option<u64>,
     updated: Instant,
     /// Another node may become a member soon.
     expects_others: bool,
@@ -85,6 +90,8 @@ impl Grants {
             down_since: HashMap::new(),
             lost_since: HashMap::new(),
             drained_since: HashMap::new(),
+            proposed: HashMap::new(),
+            epoch: None,
             updated: now,
             expects_others: false,
         }
@@ -100,6 +107,8 @@ impl Grants {
             self.down_since.clear();
             self.lost_since.clear();
             self.drained_since.clear();
+            self.proposed.clear();
+            self.epoch = None;
             self.expects_others = false;
         }
         // A leader whose process was suspended has received no renewals in that time, so their
@@ -108,9 +117,12 @@ impl Grants {
             self.heard.values_mut().for_each(|contact| contact.at = now);
         }
         self.updated = now;
-        if self.term.is_none() {
+        // Each renewal comes here, and there are as many as members. So the members are visited only
+        // for a new state. For the same state, the visit would change nothing.
+        if self.term.is_none() || self.epoch.replace(state.epoch()) == Some(state.epoch()) {
             return;
         }
+        self.proposed.retain(|number, _| state.member(*number).is_some());
         for member in state.members() {
             let is_known =
                 self.heard.get(&member.number).is_some_and(|contact| contact.incarnation == member.incarnation);
@@ -166,10 +178,38 @@ impl Grants {
         self.expects_others = true;
     }
 
+    /// The changes that the leader should propose now: `Down`, `Lose` and `Remove`.
+    pub(super) fn due_changes(&mut self, state: &ClusterState, min_acks: u8, now: Instant) -> Vec<StateChange> {
+        let silent = self.newly_silent(state, now).into_iter();
+        let mut changes: Vec<_> =
+            silent.map(|(number, incarnation)| StateChange::Down { number, incarnation }).collect();
+        let missed = state.missed_members(usize::from(min_acks).min(state.copies()));
+        let lost: BTreeSet<_> = self.lost(now).into_iter().chain(missed).collect();
+        let lost = lost.into_iter().map(|number| (number, StateChange::Lose { number }));
+        let forgotten = self.forgotten(now).into_iter().map(|number| (number, StateChange::Remove { number }));
+        let due = lost.chain(forgotten).filter(|(number, _)| self.begin_proposal(state, *number, now));
+        changes.extend(due.map(|(_, change)| change));
+        changes
+    }
+
+    /// Notes a proposal to end the member's standing. False if one was made less than
+    /// [`Timing::down_after`] ago. The proposals for a whole zone take many heartbeats to apply, and
+    /// repeating them at each heartbeat would fill the log.
+    fn begin_proposal(&mut self, state: &ClusterState, number: NodeNumber, now: Instant) -> bool {
+        let Some(member) = state.member(number) else { return false };
+        let is_under_way = self.proposed.get(&number).is_some_and(|(since_epoch, at)| {
+            *since_epoch == member.since_epoch && now.saturating_duration_since(*at) < self.timing.down_after
+        });
+        if !is_under_way {
+            self.proposed.insert(number, (member.since_epoch, now));
+        }
+        !is_under_way
+    }
+
     /// The members to be declared down: their leases have certainly ended, and they get no new
     /// ones. If the state still shows a member as running after [`Timing::down_after`], this
     /// function lists it again.
-    pub(super) fn newly_silent(&mut self, state: &ClusterState, now: Instant) -> Vec<(NodeNumber, Incarnation)> {
+    fn newly_silent(&mut self, state: &ClusterState, now: Instant) -> Vec<(NodeNumber, Incarnation)> {
         let may_serve = |member: &&Member| !has_ended(member) && member.standing != Standing::Drained;
         let running = state.members().filter(|member| member.number != self.me).filter(may_serve);
         let runs: Vec<_> = running.map(|member| (member.number, member.incarnation)).collect();
@@ -220,17 +260,19 @@ impl Grants {
 
     /// The members to be declared lost, because they have been down for too long. Their slots are
     /// then assigned to other nodes.
-    pub(super) fn lost(&self, now: Instant) -> Vec<NodeNumber> {
+    fn lost(&self, now: Instant) -> Vec<NodeNumber> {
         older(&self.down_since, self.timing.lose_after, now)
     }
 
     /// True if the member has been lost for so long that it would be lost in any cluster.
     pub(super) fn is_long_lost(&self, number: NodeNumber, now: Instant) -> bool {
-        older(&self.lost_since, self.timing.lose_after, now).contains(&number)
+        self.lost_since
+            .get(&number)
+            .is_some_and(|since| now.saturating_duration_since(*since) >= self.timing.lose_after)
     }
 
     /// The members to be removed, because they have been lost, or drained and silent, for too long.
-    pub(super) fn forgotten(&self, now: Instant) -> Vec<NodeNumber> {
+    fn forgotten(&self, now: Instant) -> Vec<NodeNumber> {
         let away = [&self.lost_since, &self.drained_since];
         away.into_iter().flat_map(|since| older(since, self.timing.remove_after, now)).collect()
     }
@@ -274,7 +316,7 @@ fn older(since: &HashMap<NodeNumber, Instant>, age: Duration, now: Instant) -> V
 mod tests {
     use super::super::tests::description;
     use super::*;
-    use crate::state::{Applied, ClusterId, StateChange};
+    use crate::state::{Applied, ClusterId};
 
     const LEADS: Leadership = Leadership { term: Some(1), is_sure: true, votes_alone: false };
     const FIRST: Incarnation = Incarnation(1);
@@ -397,6 +439,37 @@ mod tests {
         assert_eq!(scene.grants.lost(scene.now), []);
         scene.pass(Duration::from_millis(50));
         assert_eq!(scene.grants.lost(scene.now), [NodeNumber(2)]);
+    }
+
+    #[test]
+    fn a_loss_is_proposed_again_only_after_a_pause_or_for_a_new_failure() {
+        let (mut scene, number) = (Scene::new(), NodeNumber(2));
+        scene.grants.timing.lose_after = Duration::ZERO;
+        let proposals = |scene: &mut Scene| {
+            scene.pass(Timing::default().heartbeat);
+            let changes = scene.grants.due_changes(&scene.state, 1, scene.now);
+            changes.iter().filter(|change| **change == StateChange::Lose { number }).count()
+        };
+        scene.state.apply(StateChange::Down { number, incarnation: FIRST });
+        assert_eq!((0..30).map(|_| proposals(&mut scene)).sum::<usize>(), 2, "at once, and after 1.1 s");
+        scene.state.apply(StateChange::Join { description: description(2), incarnation: FIRST });
+        scene.state.apply(StateChange::Down { number, incarnation: FIRST });
+        assert_eq!(proposals(&mut scene), 1);
+    }
+
+    /// A visit to the members would restore the entry that this test removes.
+    #[test]
+    fn a_renewal_visits_the_other_members_only_for_a_new_state_or_term() {
+        let mut scene = Scene::new();
+        let visits = |scene: &mut Scene, leadership| {
+            scene.grants.heard.remove(&NodeNumber(1));
+            assert_eq!(scene.renew(leadership), Verdict::Granted);
+            scene.grants.heard.contains_key(&NodeNumber(1))
+        };
+        assert!(!visits(&mut scene, LEADS));
+        scene.state.apply(StateChange::SetKeeper { number: Some(NodeNumber(2)) });
+        assert!(visits(&mut scene, LEADS));
+        assert!(visits(&mut scene, Leadership { term: Some(2), ..LEADS }));
     }
 
     #[test]

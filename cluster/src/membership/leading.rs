@@ -52,13 +52,7 @@ impl LocalNode {
                 if !leadership.is_sure {
                     continue;
                 }
-                let silent = grants.newly_silent(&state, now).into_iter();
-                let down = silent.map(|(number, incarnation)| StateChange::Down { number, incarnation });
-                let missed = state.missed_members(usize::from(self.min_acks).min(state.copies()));
-                let lost: BTreeSet<_> = grants.lost(now).into_iter().chain(missed).collect();
-                let lost = lost.into_iter().map(|number| StateChange::Lose { number });
-                let forgotten = grants.forgotten(now).into_iter().map(|number| StateChange::Remove { number });
-                down.chain(lost).chain(forgotten).collect::<Vec<_>>()
+                grants.due_changes(&state, self.min_acks, now)
             };
             for change in changes {
                 self.propose_as_leader(change);
