@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{ClusterState, Slot};
-use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode as Member};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyBuilder, TopologyNode as Member};
 use forebay_store::Keyspace;
 use tracing::debug;
 
@@ -38,6 +38,7 @@ pub async fn follow(
     // The number and the state that were applied last.
     let mut before: Option<(NodeNumber, Arc<ClusterState>)> = None;
     let mut is_adopted = false;
+    let mut topologies = TopologyBuilder::default();
     loop {
         // In this order, the state is at least as new as the one that gave the node its number.
         let number = *numbers.borrow_and_update();
@@ -75,7 +76,7 @@ pub async fn follow(
         // Once this epoch is reported, the leader may grant this node a lease. With a lease and an
         // old role, the node would serve a slot that it has lost. So all roles are set before.
         membership.set_followed_epoch(state.epoch());
-        publish(&node, Topology::of(&state, number));
+        publish(&node, topologies.build(&state, number));
         // Neither channel can close, because `membership` holds both senders.
         tokio::select! {
             _ = states.changed() => {}

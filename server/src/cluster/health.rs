@@ -1,12 +1,12 @@
 //! Watches the cluster for conditions that operators must know of: slots that are not in place,
-//! and too few members.
+//! and too few or too many members.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::state::Standing;
+use forebay_cluster::state::{SUPPORTED_MEMBERS, Standing};
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
@@ -76,5 +76,9 @@ fn risks_of(member: &LocalMember, state: &ClusterState) -> Vec<String> {
     let too_few = (1..wanted).contains(&possible).then(|| {
         format!("--min-acks is {wanted}, but each slot is on only {possible} of the nodes. Writes are acknowledged with fewer copies: add nodes")
     });
-    too_few.into_iter().chain(state.is_a_pair().then(|| PAIR.to_owned())).collect()
+    let running = state.members().filter(|member| member.may_store_slots()).count();
+    let too_many = (running > SUPPORTED_MEMBERS).then(|| {
+        format!("the cluster has more than {SUPPORTED_MEMBERS} running members. The Raft leader may be too busy to renew their leases: use fewer, larger nodes")
+    });
+    too_few.into_iter().chain(too_many).chain(state.is_a_pair().then(|| PAIR.to_owned())).collect()
 }

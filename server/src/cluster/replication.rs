@@ -13,10 +13,8 @@ use tracing::debug;
 use crate::node::Node;
 use crate::replication::{EffectStream, Opener, Replication};
 
-/// The owner proposes that the cluster counts complete replicas as in sync. This is the pause
-/// between two proposals. All replicas on a node that become complete during the pause share one
-/// proposal.
-const PROPOSAL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the owner waits for the state with its proposals, before its pause begins.
+const STATE_WAIT: Duration = Duration::from_millis(20);
 
 /// Opens the streams of effects (the changes that replicas apply) to other members.
 pub struct FeedOpener {
@@ -76,8 +74,8 @@ pub async fn propose_complete_replicas(replication: Arc<Replication>, membership
             }
             // A slot leaves the list when this node has received the state that counts its replica
             // as in sync.
-            let _either = tokio::time::timeout(PROPOSAL_INTERVAL, states.changed()).await;
-            tokio::time::sleep(PROPOSAL_INTERVAL).await;
+            let _either = tokio::time::timeout(STATE_WAIT, states.changed()).await;
+            tokio::time::sleep(state.sync_pause()).await;
         }
     }
 }
