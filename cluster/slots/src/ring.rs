@@ -68,6 +68,7 @@ impl Ring {
 }
 
 fn points_of(id: &NodeId, weight: u32) -> Vec<RingPosition> {
+    steps::count();
     let number = (u64::from(weight) * u64::from(POINTS)).div_ceil(1000);
     let mut points: Vec<_> = (0..number).map(|point| xxh3_64_with_seed(id.as_str().as_bytes(), point)).collect();
     points.sort_unstable();
