@@ -25,6 +25,7 @@ mod nodes;
 mod option_values;
 mod processor;
 mod progress;
+mod simulation;
 mod snapshots;
 mod summary;
 mod train;
@@ -58,11 +59,12 @@ enum Measurement {
     Snapshots(snapshots::Options),
     Endurance(endurance::Options),
     Experiment(experiment::Options),
-    /// Runs all measurements except `hit-ratio`, `endurance` and the experiments. `compare` runs
-    /// twice: with one worker and with two.
+    /// Runs all measurements except `hit-ratio`, `simulate`, `endurance` and the experiments.
+    /// `compare` runs twice: with one worker and with two.
     All,
     HitRatio(hit_ratio::Options),
     Train(train::Options),
+    Simulate(simulation::Options),
     #[command(hide = true)]
     Floor(floor::Options),
 }
@@ -113,6 +115,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Endurance(options) => endurance::run(options),
         Measurement::Floor(options) => floor::run(options).map_err(Failure::Floor),
         Measurement::Train(options) => train::run(options),
+        Measurement::Simulate(options) => simulation::run(options),
         Measurement::All => run_all(),
         Measurement::HitRatio(options) => {
             hit_ratio::run(options);
