@@ -63,7 +63,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_cluster::state::Position;
+use forebay_cluster::state::{Position, SlotSet};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_resp::Args;
 use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
@@ -90,6 +90,9 @@ pub struct Replication {
     peers_changed: watch::Sender<u64>,
     /// The epoch of the last cluster state that was applied to `slots`.
     applied: watch::Sender<u64>,
+    /// The slots that were refused or restored, which the next state is applied to even if they have
+    /// not changed.
+    maybe_unsettled: Mutex<SlotSet>,
     /// Notified when a replica may have become complete.
     completed: Notify,
     /// Notified when this node has a request for the owners: it is short of memory, or wants read
@@ -207,6 +210,7 @@ impl Replication {
             peers: RwLock::default(),
             peers_changed: watch::Sender::new(0),
             applied: watch::Sender::new(0),
+            maybe_unsettled: Mutex::default(),
             completed: Notify::new(),
             has_request: Notify::new(),
             last_feed: AtomicU64::new(slot_log::NO_FEED),

@@ -166,6 +166,7 @@ impl Replication {
             ReplicaReply::Refused { slot, record } => {
                 if let Some(replica) = self.log(slot).lock().replica(peer.number) {
                     replica.refuse(base.saturating_add(record));
+                    self.maybe_unsettled.lock().insert(slot);
                 }
             }
         }

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use forebay_cluster::state::{ClusterState, Position, Slot};
-use forebay_cluster::{NodeNumber, SLOT_COUNT};
+use forebay_cluster::NodeNumber;
+use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
 use forebay_store::{Garbage, Keyspace};
 
 use super::peer::Peer;
@@ -29,11 +29,8 @@ impl Replication {
         changed: &mut dyn FnMut(&mut Keyspace<'_>, u16, Duty),
     ) {
         let mut garbage = Garbage::default();
-        for slot in 0..SLOT_COUNT {
+        for slot in self.slots_to_apply(old, new).iter() {
             let listed = new.slot(slot);
-            if old.is_some_and(|old| old.slot(slot) == listed) && !self.is_unsettled(slot, new.epoch()) {
-                continue;
-            }
             let mut keyspace = host.store().lock(slot, host.now());
             self.apply_slot(&mut keyspace, slot, here, listed, new.epoch());
             let duty = self.log(slot).lock().duty;
@@ -45,7 +42,7 @@ impl Replication {
             }
         }
         drop(garbage);
-        self.retire_peers();
+        self.retire_peers(here, new);
         self.applied.send_replace(new.epoch());
     }
 
@@ -66,6 +63,17 @@ impl Replication {
     /// replica that was never complete has the default position.
     pub fn positions(&self, slots: impl IntoIterator<Item = u16>) -> Vec<(u16, Position)> {
         slots.into_iter().map(|slot| (slot, self.log(slot).lock().position)).collect()
+    }
+
+    /// The slots that have changed, and those that are [unsettled](Self::is_unsettled).
+    fn slots_to_apply(&self, old: Option<&ClusterState>, new: &ClusterState) -> SlotSet {
+        let mut slots = old.map_or_else(SlotSet::all, |old| new.changed_slots(old).collect());
+        let noted = std::mem::take(&mut *self.maybe_unsettled.lock());
+        slots.extend(noted.iter().filter(|slot| self.is_unsettled(*slot, new.epoch())));
+        // A later state may have to settle them.
+        let left: SlotSet = noted.iter().filter(|slot| self.is_unsettled(*slot, u64::MAX)).collect();
+        self.maybe_unsettled.lock().extend(left.iter());
+        slots
     }
 
     /// True if a replica has refused the slot, and was added before `epoch`. The replica then gets
@@ -155,11 +163,8 @@ impl Replication {
     }
 
     /// Ends the feeds to peers that no longer have replicas of this node's slots.
-    fn retire_peers(&self) {
-        let mut assigned = HashSet::new();
-        for slot in 0..SLOT_COUNT {
-            assigned.extend(self.log(slot).lock().replicas.iter().map(|replica| replica.peer.number));
-        }
+    fn retire_peers(&self, here: NodeNumber, state: &ClusterState) {
+        let assigned: HashSet<_> = state.to_sync(here).into_iter().map(|(number, _)| number).collect();
         let mut peers = self.peers.write();
         let before = peers.len();
         peers.retain(|number, peer| {

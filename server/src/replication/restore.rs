@@ -25,6 +25,7 @@ impl Replication {
         if is_wanted {
             keyspace.forget_slot(slot);
             (log.position, log.resync, log.is_restored) = (Position::default(), None, true);
+            self.maybe_unsettled.lock().insert(slot);
         }
         is_wanted
     }
