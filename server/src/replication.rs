@@ -274,7 +274,8 @@ impl Replication {
     }
 
     /// Prefetches the logs that changes of these keys are recorded in.
-    pub fn prefetch_logs(&self, keys: &[forebay_store::Key<'_>]) {
+    #[inline]
+    pub fn prefetch_logs<'k>(&self, keys: impl IntoIterator<Item = &'k forebay_store::Key<'k>>) {
         for key in keys {
             forebay_store::prefetch_value(self.log(key.slot()));
         }

@@ -38,7 +38,7 @@ pub use forebay_inline as inline;
 pub use hello::{CallerRefusal, Hello};
 pub use link::{CallError, PeerCall};
 pub use peers::Peers;
-pub use queue::{gather_on_this_thread, send_gathered};
+pub use queue::{gather_on_this_thread, send_gathered, send_gathered_replies};
 pub use serve::{Answer, Caller, PeerHandler, PeerService};
 pub use sockets::Listener;
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};

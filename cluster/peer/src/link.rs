@@ -265,7 +265,7 @@ impl Link {
         let queue = match &calls.queue {
             Some(queue) => Arc::clone(queue),
             None => {
-                let queue = Arc::new(Queue::default());
+                let queue = Arc::new(Queue::for_requests());
                 calls.queue = Some(Arc::clone(&queue));
                 self.start_tasks(&queue);
                 queue

@@ -36,8 +36,8 @@ thread_local! {
 }
 
 /// From now on, calls that this thread sends to other nodes are queued until it calls
-/// [`send_gathered`], or until they reach `EARLY_SEND`. The thread must call [`send_gathered`] in
-/// each round of its event loop. So all calls that one round sends to a node form one batch, and
+/// [`send_gathered`], or until they reach `EARLY_SEND`. The thread must call [`send_gathered`]
+/// before it sleeps. So all calls that one round sends to a node form one batch, and
 /// the task that sends them is woken only once.
 pub fn gather_on_this_thread() {
     GATHERED.set(Some(Vec::new()));
@@ -53,6 +53,16 @@ pub fn send_gathered() {
     });
 }
 
+/// As [`send_gathered`], for replies alone. Returns true if requests are left.
+#[inline]
+pub fn send_gathered_replies() -> bool {
+    GATHERED.with_borrow_mut(|gathered| {
+        let Some(queues) = gathered.as_mut().filter(|queues| !queues.is_empty()) else { return false };
+        queues.extract_if(.., |queue| !queue.has_requests).for_each(|queue| queue.announce());
+        !queues.is_empty()
+    })
+}
+
 /// The sending end of a stream. Any thread may add calls. One task, the *sender*, takes them out in
 /// batches ([`Batches`]).
 #[derive(Default)]
@@ -60,6 +70,8 @@ pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     /// Wakes the sender.
     reader: AtomicWaker,
+    /// False if the calls are replies.
+    has_requests: bool,
 }
 
 #[derive(Default)]
@@ -160,6 +172,10 @@ impl Waiting {
 }
 
 impl Queue {
+    pub(crate) fn for_requests() -> Queue {
+        Queue { has_requests: true, ..Queue::default() }
+    }
+
     /// Adds a call. Returns false if the queue is full, or the stream has ended.
     pub(crate) fn push(self: &Arc<Self>, number: u64, content: &[u8]) -> bool {
         self.push_if(|waiting| waiting.len() < MAX_QUEUED, |waiting| waiting.add(number, content))
@@ -390,6 +406,22 @@ mod tests {
         assert!(!announced(&queue));
         assert!(queue.push(3, b"three"));
         assert!(announced(&queue), "a thread without rounds announces at once");
+    }
+
+    #[test]
+    fn replies_can_be_announced_before_requests() {
+        let [requests, replies] = [Queue::for_requests(), Queue::default()].map(Arc::new);
+        let announced = || [&requests, &replies].map(|queue| queue.waiting.lock().is_announced);
+        std::thread::scope(|scope| {
+            let gathering = || {
+                gather_on_this_thread();
+                assert!(requests.push(1, b"request") && replies.push(1, b"reply"));
+                assert_eq!((send_gathered_replies(), announced()), (true, [false, true]));
+                send_gathered();
+                assert_eq!((send_gathered_replies(), announced()), (false, [true, true]));
+            };
+            scope.spawn(gathering).join().expect("no panic");
+        });
     }
 
     #[test]

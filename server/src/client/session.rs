@@ -251,6 +251,13 @@ impl Session {
     /// Makes the next replies wait until no other node answers from an older copy of the key.
     #[inline]
     pub(crate) fn await_older_copies(&mut self, member: &LocalMember, key: &Key<'_>) {
+        if member.hot.grants.has_keys_of(key.slot()) || member.replication.may_have_suspensions(key.slot()) {
+            self.find_older_copies(member, key);
+        }
+    }
+
+    #[inline(never)]
+    fn find_older_copies(&mut self, member: &LocalMember, key: &Key<'_>) {
         if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
             self.wait_for(revocation);
         }

@@ -16,7 +16,7 @@ use forebay_cluster::Topology;
 use forebay_resp::{Args, Reply};
 use forebay_store::{Key, MAX_PREFETCHED};
 
-use super::{Engine, FirstRun, Request, Step};
+use super::{Engine, FirstRun, Request, Step, gates};
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::client::session::Session;
@@ -40,6 +40,8 @@ pub struct Batch<'s, 'b> {
     many: Vec<Key<'b>>,
     /// The categories of all commands.
     categories: Categories,
+    /// The flags of all commands.
+    flags: Flags,
     /// The time at which the batch began. `None` if no replica answers reads of this process.
     began: Option<LeaseTime>,
 }
@@ -85,6 +87,7 @@ impl Engine {
             keys,
             many: Vec::new(),
             categories: Categories::empty(),
+            flags: Flags::empty(),
         }
     }
 }
@@ -114,6 +117,7 @@ impl<'b> Batch<'_, 'b> {
         };
         self.requests.push(Prepared { args, command: Some(command), keys });
         self.categories |= command.spec.categories;
+        self.flags |= command.spec.flags;
         let keeps_session =
             matches!(command.spec.run, Run::Keys(_)) || command.spec.flags.contains(Flags::CONTINUES_BATCH);
         keeps_session && !self.requests.is_full() && !self.keys.is_full()
@@ -173,11 +177,20 @@ impl<'b> Batch<'_, 'b> {
             if self.categories.intersects(Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET)) {
                 self.engine.node.store.prefetch_collections(keys);
             }
-            if let Some(member) = self.engine.node.member().filter(|_| self.categories.contains(Categories::SCRIPTING))
-            {
-                member.replication.prefetch_logs(keys);
+            if gates::writes(self.flags) || self.categories.contains(Categories::SCRIPTING) {
+                self.prefetch_logs();
             }
         }
+    }
+
+    /// Prefetches the replication logs of the slots that the requests may change here.
+    #[inline(never)]
+    fn prefetch_logs(&self) {
+        let Some(member) = self.engine.node.member() else { return };
+        let may_write = |command: &Command| !command.spec.flags.contains(Flags::READONLY);
+        let writes = self.requests.iter().filter(|prepared| prepared.command.is_some_and(may_write));
+        let keys = writes.filter_map(|prepared| prepared.keys.ok()).flat_map(|place| self.keys_at(place));
+        member.replication.prefetch_logs(keys.take(BATCH_KEYS).filter(|key| self.topology.is_here(key.slot())));
     }
 
     /// `None` if the command is unknown, waits or names no keys, or if its keys were not hashed.

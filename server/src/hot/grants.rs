@@ -262,7 +262,7 @@ impl Grants {
     /// True if the table has a key of the slot. Without the lock of the slot's shard, the result
     /// may miss a key that another thread has just added.
     #[inline]
-    fn has_keys_of(&self, slot: u16) -> bool {
+    pub fn has_keys_of(&self, slot: u16) -> bool {
         self.keys.load(Relaxed) != 0 && self.by_slot[usize::from(slot)].load(Relaxed) != 0
     }
 

@@ -422,6 +422,13 @@ impl<'r> Record<'r> {
 }
 
 impl<'r> Record<'r> {
+    /// The slot, database and key of a record that puts or removes one entry.
+    pub(super) fn key_of(bytes: &'r [u8]) -> Option<(u16, u16, &'r [u8])> {
+        let (Kind::Put | Kind::Remove, mut reader) = FieldReader::new(bytes).ok()? else { return None };
+        let (slot, _sequence) = (reader.slot().ok()?, reader.number().ok()?);
+        Some((slot, reader.db().ok()?, reader.bytes().ok()?))
+    }
+
     /// Reads one of the changes of several slots.
     fn read_part(bytes: &'r [u8]) -> Result<Record<'r>, MalformedRecord> {
         match Kind::ALL.get(usize::from(*bytes.first().ok_or(MalformedRecord)?)) {

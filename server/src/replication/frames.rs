@@ -48,6 +48,11 @@ impl Assembler {
     }
 }
 
+/// The complete records at the beginning of `bytes`, without their lengths.
+pub(super) fn whole_records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || Some(&bytes.split_off(..record_length(bytes).ok()??)?[LENGTH..]))
+}
+
 /// The length of the record that begins here, including the bytes of the length itself. `None` if
 /// the length itself is incomplete.
 fn record_length(bytes: &[u8]) -> Result<Option<usize>, MalformedRecord> {

@@ -6,16 +6,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use arrayvec::ArrayVec;
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
-use forebay_store::{DigestLimits, Key, Keyspace};
+use forebay_store::{DigestLimits, Key, Keyspace, MAX_PREFETCHED};
 use smallvec::SmallVec;
 
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
-use super::frames::Assembler;
+use super::frames::{Assembler, whole_records};
 use super::outbox::{FEW_BYTES, FEW_RECORDS};
 use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
@@ -88,7 +89,9 @@ impl Replication {
             if !has_readers || frame.len() > FEW_BYTES {
                 inline::go_home().await;
             }
+            let mut prefetched = 0usize;
             while let Some(bytes) = assembler.next(&mut frame)? {
+                prefetched = prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch(host, &frame));
                 let record = Record::read(&bytes)?;
                 if holder.take(host, &record) {
                     records += u64::from(record.is_numbered());
@@ -123,6 +126,17 @@ impl Replication {
                 }
             }
         }
+    }
+
+    /// Prefetches the entries and logs that the next records of a frame change, so that their cache
+    /// misses overlap. Returns the number of these records.
+    fn prefetch(&self, host: &dyn Host, frame: &[u8]) -> usize {
+        let (store, records) = (host.store(), || whole_records(frame).take(MAX_PREFETCHED));
+        let named = records().filter_map(Record::key_of).filter(|(_, db, _)| store.has_database(*db));
+        let keys: ArrayVec<_, MAX_PREFETCHED> = named.map(|(slot, db, name)| store.key(db, slot, name)).collect();
+        self.prefetch_logs(&keys);
+        store.prefetch(&keys);
+        records().count()
     }
 
     /// Before a `Follow` or `Begin`, waits until this node has applied the cluster state by which

@@ -13,6 +13,7 @@
 //! There are no timers here. The tasks use the timers of the tokio runtime that the thread has
 //! entered.
 
+mod linger;
 mod nested;
 
 use std::any::Any;
@@ -42,6 +43,7 @@ use slab::{Slab, VacantEntry};
 use super::joint_prefetch;
 use super::shared_socket::{SharedReadiness, SharedSocket};
 use super::socket::{Readiness, Socket};
+use linger::Linger;
 use nested::NestedRounds;
 
 /// The most events that one round takes from the system. The next round takes the others.
@@ -145,8 +147,8 @@ impl Scheduler {
     }
 
     /// Runs on this thread until the future that `main` creates is done. Calls `end_round` after
-    /// each pass over the woken tasks. `end_round` must call [`inline::run`]. Tasks that are left
-    /// at the end are dropped.
+    /// each pass over the woken tasks, and then sends the calls to other nodes. `end_round` must
+    /// call [`inline::run`]. Tasks that are left at the end are dropped.
     ///
     /// # Errors
     /// If the system cannot report events.
@@ -171,7 +173,7 @@ impl Scheduler {
         let mut events = Events::with_capacity(EVENTS);
         let (mut woken, mut clients) = (Vec::new(), Vec::with_capacity(joint_prefetch::CONNECTIONS));
         // Returns true when the main future is done.
-        let mut poll_woken = |woken: &mut Vec<Arc<TaskWaker>>| {
+        let mut poll_woken = |woken: &mut Vec<Arc<TaskWaker>>, linger: &mut Linger| {
             for _ in 0..POLLS_PER_ROUND {
                 for task in woken.drain(..) {
                     task.is_listed.swap(false, AcqRel);
@@ -182,6 +184,7 @@ impl Scheduler {
                     }
                 }
                 end_round();
+                linger.send();
                 if !self.woken.has_any.load(Relaxed) {
                     break;
                 }
@@ -189,11 +192,13 @@ impl Scheduler {
             }
             false
         };
+        let mut linger = Linger::default();
         loop {
             if tasks.has_nested.take() {
                 tasks.wake_for(&tasks.postponed.take());
             }
-            let timeout = if self.woken.sleep_unless_any() { None } else { Some(Duration::ZERO) };
+            let timeout =
+                if !linger.is_holding() && self.woken.sleep_unless_any() { None } else { Some(Duration::ZERO) };
             match poll.borrow_mut().poll(&mut events, timeout) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
                 outcome => outcome?,
@@ -201,13 +206,14 @@ impl Scheduler {
             self.woken.take(&mut woken);
             let count = events.iter().take(QUIET_EVENTS + 1).count();
             inline::begin_round(count <= QUIET_EVENTS);
+            linger.begin_round(count > 0);
             if (2..=QUIET_EVENTS).contains(&count) {
                 // Other nodes come first, so that a read sees a change that has arrived with it.
                 tasks.handle(&events, |key, task| {
                     tasks.put(key, Entry::Task(task));
                     clients.push(key);
                 });
-                if self.woken.has_any.load(Relaxed) && poll_woken(&mut woken) {
+                if self.woken.has_any.load(Relaxed) && poll_woken(&mut woken, &mut linger) {
                     return Ok(());
                 }
                 arrivals::end_round();
@@ -217,7 +223,7 @@ impl Scheduler {
             } else {
                 tasks.handle(&events, |key, task| tasks.poll(key, task));
             }
-            if poll_woken(&mut woken) {
+            if poll_woken(&mut woken, &mut linger) {
                 return Ok(());
             }
             arrivals::end_round();

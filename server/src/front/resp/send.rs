@@ -25,7 +25,7 @@ use tracing::debug;
 use super::buffers::READ_BYTES;
 use super::connection::{End, TURN_BYTES};
 use crate::client::clients::{Client, Order};
-use crate::client::session::{Session, Unacknowledged};
+use crate::client::session::Session;
 use crate::engine::{Engine, unsure};
 use crate::node::identity::OnUnsure;
 use crate::system::memory;
@@ -61,10 +61,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     pub(super) async fn send(&mut self, reply: &mut Reply, bulk: &Semaphore) -> Result<(), End> {
         // Changes leave before their replies, because the client may read a replica next.
         inline::run();
-        let are_held = match self.session.take_unacknowledged() {
-            Some(conditions) => Box::pin(await_conditions(self.engine, conditions, reply)).await?,
-            None => true,
-        };
+        let are_held =
+            !self.session.has_unacknowledged() || Box::pin(await_conditions(self.engine, self.session, reply)).await?;
         let has_lost_lease = self.session.by_lease && !self.engine.still_owns(self.session);
         let error = match (has_lost_lease, are_held) {
             (true, _) => Some(unsure::NO_LEASE),
@@ -227,7 +225,8 @@ impl Drop for ReadAhead {
 
 /// Returns false if the replies must be withheld. No error can replace the confirmation of a
 /// subscription, so the connection ends instead.
-async fn await_conditions(engine: &Engine, conditions: Unacknowledged, reply: &mut Reply) -> Result<bool, End> {
+async fn await_conditions(engine: &Engine, session: &mut Session, reply: &mut Reply) -> Result<bool, End> {
+    let Some(conditions) = session.take_unacknowledged() else { return Ok(true) };
     let are_met = engine.acknowledged(&conditions).await;
     if !are_met && conditions.subscriptions {
         engine.node().channels.cut_off.fetch_add(1, Relaxed);

@@ -93,7 +93,6 @@ impl Workers {
                 let end_round = || {
                     engine.send_loads();
                     inline::run();
-                    send_gathered();
                 };
                 if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), end_round) {
                     tracing::error!(%error, "a worker thread stops, because it cannot wait for events on its sockets");
@@ -102,6 +101,7 @@ impl Workers {
                 // share.
                 inline::begin_round(false);
                 end_round();
+                send_gathered();
             })?;
             queues.push(queue);
             threads.push(thread);

@@ -93,7 +93,8 @@ impl Replication {
     /// True if [`Self::add_suspensions`] may find some.
     #[inline]
     pub fn may_have_suspensions(&self, slot: u16) -> bool {
-        self.granted.is_pending[usize::from(slot)].load(Acquire)
+        // No slot is resumed before its lease is listed.
+        self.granted.count.load(Acquire) > 0 && self.granted.is_pending[usize::from(slot)].load(Acquire)
     }
 
     /// Adds the suspensions that must be over before a client learns the slot's present state.

@@ -237,7 +237,7 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
         assert!(owner.replication.log(slot).lock().is_pressed());
         let fence = keyspace.begin_load(&key);
         keyspace.fill(&key, Some(FillValue::String(b"v")), Fill { filled_at: START, ..Fill::default() }, &fence);
-        owner.replication.record_fill(&mut keyspace, &key);
+        owner.replication.record_fill(&mut keyspace, &key, true);
         drop(keyspace);
         let wait = async |scene: &Scene| {
             let mut seen = Recorded::default();
