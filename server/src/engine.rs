@@ -178,6 +178,8 @@ impl Engine {
                     Step::Done
                 }
             },
+            // This node's pause or long script must not hold up reads that their owners can answer.
+            _ if session.is_relayed => Step::Misplaced { epoch: 0 },
             Ok(false) => {
                 // The request begins again after the wait, and must not take the next one's state.
                 if let Some(ahead) = &mut session.ahead {

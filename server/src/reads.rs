@@ -28,7 +28,7 @@ use crate::member::level::READ_LEASES;
 use crate::member::reads::{ReadRoutes, Uses};
 use crate::node::Node;
 use crate::node::roles::Role;
-use crate::system::memory;
+use crate::system::{memory, stall};
 use message::ReadReport;
 use nearest::Nearest;
 
@@ -81,6 +81,9 @@ pub async fn report(node: Arc<Node>) -> Infallible {
 /// Takes another process's report. The answer is empty if the report has another format.
 pub fn answer(node: &Node, request: &[u8]) -> Vec<u8> {
     let (Some(member), Some(report)) = (node.member(), ReadReport::read(request)) else { return Vec::new() };
+    if stall::is_on() || node.gates.holds(false, node.clock.unix_millis()) {
+        return message::write_offer(&SlotSet::new());
+    }
     for (db, name) in report.uses().filter(|(db, _)| *db < node.identity.databases) {
         let key = node.store.key(db, forebay_cluster::slot_of(name), name);
         node.store.lock(key.slot(), node.clock.unix_millis()).touch(&key);

@@ -60,8 +60,7 @@ pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
 
-/// The longest read lease. It is also the longest time that a write waits for a replica that does
-/// not answer.
+/// The longest read lease. A write waits at most twice as long for a replica that does not answer.
 pub const LONGEST: Duration = Duration::from_millis(400);
 
 /// The time between two renewals. A lease survives two late ones.

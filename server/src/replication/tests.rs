@@ -4,6 +4,7 @@
 mod cluster;
 mod expiring;
 mod joint;
+mod read_leases;
 mod repair;
 mod thinned;
 

@@ -185,6 +185,10 @@ fn changed(node: &Node, slot: u16, key: &[u8]) {
     let key = Bytes::copy_from_slice(key);
     readers.into_iter().for_each(|reader| invalidate(node, reader, &key, writer));
     if is_broadcast {
+        // These clients may read the key again by a connection that does not track.
+        if let Some(member) = node.member() {
+            member.replication.announce_change(slot);
+        }
         broadcast(node, &key, writer);
         node.tracking.subscribers.broadcast(&key, writer);
     }

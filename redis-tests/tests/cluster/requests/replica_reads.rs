@@ -94,6 +94,13 @@ fn a_frontend_reads_in_its_zone(cluster: &Cluster) {
     };
     assert!(eventually(TIMEOUT, stays_in_zone), "the frontend still reads in other zones");
     assert!(client.command("GET nothing").is_nil());
+
+    // A pause of the zone's node holds back only the reads of its own keys.
+    let name = &names()[cluster.owned_of(0, &names())[0]];
+    let mut paused = cluster.nodes[2].connect();
+    assert_eq!(paused.command("CLIENT PAUSE 600000 ALL"), Reply::ok());
+    assert_eq!(client.command(&format!("GET {name}")), Reply::bulk(name));
+    assert_eq!(paused.command("CLIENT UNPAUSE"), Reply::ok());
 }
 
 /// Mostly reads, so that replicas answer some requests of a pipeline, and owners the others.

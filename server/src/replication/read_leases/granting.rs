@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Instant;
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
@@ -23,6 +24,10 @@ pub(in crate::replication) struct GrantedLeases {
     /// For each slot, true if it may have suspensions that are not over. A read of the slot locks
     /// its log only then.
     is_pending: Box<[AtomicBool]>,
+    /// The slots of [`Replication::announce_change`] that have not been suspended since.
+    announced: Mutex<Option<SlotSet>>,
+    /// Held while such slots are taken and suspended, so that no other thread misses them.
+    suspending: Mutex<()>,
 }
 
 /// The replicas that have asked to answer the reads of a slot.
@@ -44,6 +49,8 @@ impl Default for GrantedLeases {
             all: Mutex::default(),
             count: AtomicUsize::new(0),
             is_pending: (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect(),
+            announced: Mutex::default(),
+            suspending: Mutex::default(),
         }
     }
 }
@@ -106,10 +113,22 @@ impl Replication {
         }
     }
 
+    /// Call this before a message about a change that is not recorded yet, under the lock of the
+    /// slot's shard. [`Self::all_suspensions`] then covers the change. This cannot suspend the slot
+    /// itself, because the caller may hold the slot's log.
+    pub fn announce_change(&self, slot: u16) {
+        if self.granted.count.load(Acquire) > 0 {
+            self.granted.announced.lock().get_or_insert_default().insert(slot);
+        }
+    }
+
     /// The suspensions of all slots that are not over.
     pub fn all_suspensions(&self) -> Suspensions {
         let mut suspensions = Suspensions::default();
         if self.granted.count.load(Acquire) > 0 {
+            let _suspending = self.granted.suspending.lock();
+            let announced = self.granted.announced.lock().take();
+            announced.iter().flat_map(SlotSet::iter).for_each(|slot| self.suspend(slot));
             self.granted.all.lock().iter().for_each(|lease| suspensions.add_latest(lease));
             suspensions.prune();
         }

@@ -87,7 +87,8 @@ impl<'r> LeaseHolder<'r> {
         let may_read = host.may_hold_leases() && host.replica_reads() != ReplicaReads::Off;
         let (mut requests, mut was_read) = (Vec::new(), false);
         for slot in self.offered.clone().iter() {
-            was_read |= self.slots().take_was_read(slot) & self.review(slot, may_read, &mut requests);
+            // A former owner's feed must leave the mark to the feed that holds the slot.
+            was_read |= self.review(slot, may_read, &mut requests) && self.slots().take_was_read(slot);
         }
         self.renewals_left = if was_read { IDLE_RENEWALS } else { self.renewals_left.saturating_sub(1) };
         if self.held.is_empty() {
