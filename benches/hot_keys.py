@@ -64,7 +64,7 @@ class Node:
         seeds = [part for other in range(count) for part in ("--join", f"127.80.0.{other + 1}:8001")] if count > 1 else []
         arguments = ["node", "--bind", self.host, "--data-dir", f"{directory}/{number}", "--insecure", "--threads", "1"]
         arguments += ["--http-port", "off", "--metrics-port", "off", "--bootstrap-expect", str(count), *seeds]
-        arguments += ["--hot-key-reads", "500" if hot else "0"]
+        arguments += ["--hot-key-reads", "500" if hot else "0", "--replica-reads", "off"]
         self.log = open(f"{directory}/{number}.log", "w")
         self.process = subprocess.Popen(
             [os.environ["FOREBAY_BIN"], *arguments], stdout=self.log, stderr=self.log, preexec_fn=self.pin if pinned else None

@@ -259,7 +259,8 @@ fn longest_delay(cluster: &Cluster, node: usize, commits: &Mutex<Vec<Instant>>, 
 #[test]
 #[ignore = "takes minutes: run it by make show-freshness"]
 fn the_freshness_meter_samples_owners_replicas_and_hot_copies() {
-    let (database, cluster) = start_with(ClusterOptions::with("--hot-key-reads 20 --freshness-samples 200"));
+    let (database, cluster) =
+        start_with(ClusterOptions::with("--hot-key-reads 20 --replica-reads off --freshness-samples 200"));
     let name = "thing:7";
     let owner = cluster.owner_of(name);
     let ends = AtomicBool::new(false);

@@ -26,7 +26,8 @@ type Fault = fn(&mut NodeProcess);
 #[test]
 #[ignore = "takes minutes: run it by make show-cluster"]
 fn a_hot_key_is_never_read_stale() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20"));
+    let mut cluster =
+        Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20 --replica-reads off"));
     let (keys, writes, rest) = (3, 0.01, Duration::from_micros(500));
     let mut registers = Registers::new(RegisterOptions { keys, writes, rest, ..options("hot") });
     let names = registers.names();
@@ -79,7 +80,7 @@ fn a_hot_key_is_never_read_stale() {
 #[test]
 #[ignore = "takes minutes: run it by make show-cluster"]
 fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
-    let cluster = Cluster::start(ClusterOptions::with("--hot-key-reads 20"));
+    let cluster = Cluster::start(ClusterOptions::with("--hot-key-reads 20 --replica-reads off"));
     let asked = &cluster.nodes[cluster.others(cluster.owner_of("key"))[0]];
     let mut client = asked.connect();
     let get = encode(&["GET", "key"]);

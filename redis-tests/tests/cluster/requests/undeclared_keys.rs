@@ -48,14 +48,17 @@ fn change_of_an_undeclared_key_reaches_every_consumer() {
     assert!(eventually(TIMEOUT, is_invalidated), "the tracking client keeps its value");
 
     let mut reader = cluster.nodes[other].connect();
-    for turn in 0..5 {
-        assert_eq!(change(&format!("SET {{a}}hot {turn}")), Reply::ok());
-        let copies = cluster.nodes[other].counter("hot_copies_served");
-        let is_copied = || {
-            read_often(&mut reader, "{a}hot", &turn.to_string());
-            cluster.nodes[other].counter("hot_copies_served") > copies
-        };
-        assert!(eventually(TIMEOUT, is_copied), "the node gets no lease for the key");
+    for (replica_reads, counter) in [("off", "hot_copies_served"), ("always", "replica_reads")] {
+        assert_eq!(reader.command(&format!("CONFIG SET replica-reads {replica_reads}")), Reply::ok());
+        for turn in 0..5 {
+            assert_eq!(change(&format!("SET {{a}}hot {turn}")), Reply::ok());
+            let copies = cluster.nodes[other].counter(counter);
+            let is_copied = || {
+                read_often(&mut reader, "{a}hot", &turn.to_string());
+                cluster.nodes[other].counter(counter) > copies
+            };
+            assert!(eventually(TIMEOUT, is_copied), "{counter}: the node gets no lease for the key");
+        }
     }
 
     cluster.nodes[owner].kill();
