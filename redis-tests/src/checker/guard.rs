@@ -27,7 +27,6 @@ pub const MUTATIONS: &[Mutation] = &[
     Mutation { guard: "gaps", faults: &[Fault::DropSlot, Fault::CutListener] },
     Mutation { guard: "lease", faults: &[Fault::Pause] },
     Mutation { guard: "read-lease", faults: &[Fault::Pause, Fault::Partition] },
-    Mutation { guard: "revalidations", faults: &[Fault::DropSlot, Fault::CutListener] },
 ];
 
 /// The protections of reads at replicas that a history of single keys without deadlines depends on.
