@@ -178,6 +178,22 @@ impl Grants {
         self.expects_others = true;
     }
 
+    /// For how long so many voters have been silent that the rest is no majority. `None` until that
+    /// has lasted for a lease.
+    ///
+    /// A majority confirms the heartbeats of a sure leader, so some of these voters are alive. Their
+    /// renewals do not arrive, for example because a firewall blocks connections to the leader. If
+    /// it declared them all down, it would take over slots whose last writes only they have.
+    pub(super) fn deaf_for(&self, state: &ClusterState, voters: &[NodeNumber], now: Instant) -> Option<Duration> {
+        let is_running = |number: &&NodeNumber| state.member(**number).is_some_and(may_serve);
+        let others = voters.iter().filter(|number| **number != self.me).filter(is_running);
+        let mut contacts: Vec<_> = others.filter_map(|number| Some(self.heard.get(number)?.at)).collect();
+        contacts.sort_unstable();
+        let may_fail = voters.len().saturating_sub(1) / 2;
+        let silence = now.saturating_duration_since(*contacts.get(may_fail)?);
+        (silence >= self.timing.lease).then_some(silence)
+    }
+
     /// The changes that the leader should propose now: `Down`, `Lose` and `Remove`.
     pub(super) fn due_changes(&mut self, state: &ClusterState, min_acks: u8, now: Instant) -> Vec<StateChange> {
         let silent = self.newly_silent(state, now).into_iter();
@@ -210,8 +226,7 @@ impl Grants {
     /// ones. If the state still shows a member as running after [`Timing::down_after`], this
     /// function lists it again.
     fn newly_silent(&mut self, state: &ClusterState, now: Instant) -> Vec<(NodeNumber, Incarnation)> {
-        let may_serve = |member: &&Member| !has_ended(member) && member.standing != Standing::Drained;
-        let running = state.members().filter(|member| member.number != self.me).filter(may_serve);
+        let running = state.members().filter(|member| member.number != self.me && may_serve(member));
         let runs: Vec<_> = running.map(|member| (member.number, member.incarnation)).collect();
         let wait = self.timing.down_after;
         runs.into_iter().filter(|run| self.is_due(*run, wait, now) && self.end_incarnation(*run, now).is_ok()).collect()
@@ -293,6 +308,10 @@ pub(super) fn has_ended(member: &Member) -> bool {
     matches!(member.standing, Standing::Down | Standing::Lost)
 }
 
+fn may_serve(member: &Member) -> bool {
+    !has_ended(member) && member.standing != Standing::Drained
+}
+
 /// True if `metrics` list the node as a voter.
 pub(super) fn is_voter(metrics: &Metrics, number: NodeNumber) -> bool {
     metrics.membership_config.voter_ids().any(|id| id == raft_id(number))
@@ -369,6 +388,21 @@ mod tests {
         scene.pass(timing.down_after);
         assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), [(NodeNumber(2), FIRST)], "proposed again");
         assert_eq!(scene.renew(LEADS), Verdict::NotNow);
+    }
+
+    #[test]
+    fn a_leader_is_deaf_if_more_voters_are_silent_than_can_have_failed() {
+        let (mut scene, lease) = (Scene::new(), Timing::default().lease);
+        scene.state.apply(StateChange::Join { description: description(3), incarnation: FIRST });
+        scene.grants.update(LEADS, &scene.state, scene.now);
+        let deaf_for = |scene: &Scene| scene.grants.deaf_for(&scene.state, &[1, 2, 3].map(NodeNumber), scene.now);
+        scene.pass(lease);
+        assert_eq!(deaf_for(&scene), Some(lease));
+        assert_eq!(scene.renew(LEADS), Verdict::Granted);
+        assert_eq!(deaf_for(&scene), None, "only node 3 is silent");
+        scene.state.apply(StateChange::Down { number: NodeNumber(3), incarnation: FIRST });
+        scene.pass(lease);
+        assert_eq!(deaf_for(&scene), None, "a node that is down renews no lease, but may vote");
     }
 
     #[test]

@@ -31,6 +31,7 @@ impl LocalNode {
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let is_changing = Arc::new(AtomicBool::new(false));
+        let mut resigned_in = None;
         loop {
             let next_round = async {
                 ticks.tick().await;
@@ -46,16 +47,26 @@ impl LocalNode {
                 let _stopped = raft_node.raft.trigger().heartbeat().await;
             }
             let state = self.state();
-            let changes = {
-                let mut grants = raft_node.grants.lock();
-                grants.update(leadership, &state, now);
-                if !leadership.is_sure {
-                    continue;
+            raft_node.grants.lock().update(leadership, &state, now);
+            if !leadership.is_sure {
+                continue;
+            }
+            let voters: Vec<_> = raft_node.metrics().membership_config.voter_ids().map(number_of).collect();
+            let deaf_for = raft_node.grants.lock().deaf_for(&state, &voters, now);
+            match deaf_for {
+                None => {
+                    let changes = raft_node.grants.lock().due_changes(&state, self.min_acks, now);
+                    changes.into_iter().for_each(|change| self.propose_as_leader(change));
                 }
-                grants.due_changes(&state, self.min_acks, now)
-            };
-            for change in changes {
-                self.propose_as_leader(change);
+                // Voters that have restarted are silent, too, until they may join after `down_after`.
+                Some(time) if time >= 2 * self.timing.down_after && resigned_in != leadership.term => {
+                    resigned_in = leadership.term;
+                    tracing::warn!(
+                        "cluster: other nodes answer this leader, but their calls do not arrive, so it hands the leadership on; hint: check that they can connect to this node"
+                    );
+                    raft_node.transfer_leadership(&state).await;
+                }
+                Some(_) => {}
             }
             // A member that was lost early, for the sake of writes, may be back soon. Until then,
             // the cluster keeps its number of votes.

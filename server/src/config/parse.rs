@@ -277,7 +277,7 @@ pub(super) fn placement(text: &str) -> Result<Placement, Complaint> {
 }
 
 pub(super) fn replica_reads(text: &str) -> Result<ReplicaReads, Complaint> {
-    let complaint = || Complaint::new(format!("`{text}` is not a mode of reads"), "write auto, always or off");
+    let complaint = || Complaint::new(format!("`{text}` is not a valid mode"), "write auto, always or off");
     ReplicaReads::of(text).ok_or_else(complaint)
 }
 

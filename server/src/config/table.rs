@@ -112,7 +112,7 @@ static SETTINGS: &[Setting] = &[
         "zone",
         "NAME",
         "",
-        "The availability zone; the cluster spreads replicas over zones [default: that of the ECS task]",
+        "The availability zone; replicas are spread over zones, and reads prefer their own [default: that of the ECS task]",
     ),
     Setting::new(Topic::Node, "threads", "COUNT", "", "Threads that serve connections [default: one per core]"),
     Setting::new(
@@ -234,8 +234,8 @@ static SETTINGS: &[Setting] = &[
         "replica-reads",
         "MODE",
         "auto",
-        "The reads of the open port that replicas answer, with the owner's guarantees: auto for slots that are mostly \
-         read, always, or off. A write waits for these replicas",
+        "Whether replicas answer plain reads: auto (in slots that are mostly read), always or off. Their answers \
+         are as fresh as the owner's, so a write waits for them",
     ),
     Setting::new(
         Topic::Cluster,

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::process::eventually;
@@ -33,6 +34,22 @@ fn no_write_is_acknowledged_with_one_copy_while_a_node_is_down() {
         !reply.is_error("")
     }));
     assert_eq!(reply, Reply::Integer(KEYS));
+}
+
+/// The leader may lack writes that the other two nodes have acknowledged.
+#[test]
+fn a_leader_that_accepts_no_connections_takes_over_no_slots() {
+    let cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..ClusterOptions::with("--min-acks 2") });
+    let leads = |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role == "leader");
+    let leader = (0..3).find(leads).expect("a settled cluster has a leader");
+    let others = cluster.others(leader);
+    let key = (0..).map(|key| format!("key:{key}")).find(|key| cluster.owner_of(key) == others[0]).expect("a key");
+    let mut client = cluster.nodes[others[0]].connect();
+    cluster.set_links_to(leader, LinkConditions { is_cut: true, ..LinkConditions::default() });
+    client.await_reply(&format!("SET {key} value"), &Reply::ok());
+    assert!(eventually(TIMEOUT, || others.iter().any(leads)), "no other node becomes the leader");
+    cluster.set_links(LinkConditions::default());
+    client.await_reply(&format!("GET {key}"), &Reply::bulk("value"));
 }
 
 #[test]
