@@ -16,7 +16,7 @@ use crate::progress;
 
 pub(super) const DESCRIPTION: &str = "For this time, 50 connections send pipelines of 16 GETs to one node at a time. A cluster \
     client asks only for this node's keys, and a plain client for all keys. A single node takes turns with the cluster. The \
-    time that the nodes need while idle is subtracted, and the best of five rounds counts.";
+    time that the nodes need while idle is subtracted, and the median of five rounds counts.";
 
 const CLIENTS: usize = 50;
 const PIPELINE: usize = 16;
@@ -50,33 +50,51 @@ pub(super) fn write_keys(node: &NodeProcess, count: usize) -> Result<Vec<usize>,
 
 impl Cost {
     pub(super) fn measure(cluster: &Cluster, single: &Cluster, keys: &[usize]) -> Result<Cost, Failure> {
-        let single_idle = busy_share(single, || progress::pause(ROUND))?.0;
-        let idle = busy_share(cluster, || progress::pause(2 * ROUND))?.0;
         let view = cluster.nodes[0].view().ok_or(Failure::NoCluster)?;
         let mut owners = vec![None; usize::from(forebay_cluster::SLOT_COUNT)];
         view.ranges.iter().for_each(|range| owners[range.first..=range.last].fill(range.hosts.first()));
         let all = Tape::getting(keys, REQUESTS);
-        let mut best = Cost { direct: f64::INFINITY, plain: f64::INFINITY, single: f64::INFINITY };
+        let (mut direct, mut plain, mut alone) = (Vec::new(), Vec::new(), Vec::new());
+        // The nodes are still busy for a while after a join. Subtracting that would make requests
+        // seem cheaper, so the quietest pause counts.
+        let (mut idle, mut single_idle) = (f64::INFINITY, f64::INFINITY);
         for node in cluster.nodes.iter().rev().cycle().take(ROUNDS) {
             let host = node.host().to_string();
             let is_owned =
                 |key: &usize| owners[usize::from(forebay_cluster::slot_of(&name(Kind::Strings, *key)))] == Some(&host);
             let owned: Vec<usize> = keys.iter().copied().filter(is_owned).collect();
-            best.direct = best.direct.min(round(cluster, node.direct(), &Tape::getting(&owned, REQUESTS), idle)?);
-            best.plain = best.plain.min(round(cluster, node.address(), &all, idle)?);
-            best.single = best.single.min(round(single, single.nodes[0].address(), &all, single_idle)?);
+            direct.push(Round::run(cluster, node.direct(), &Tape::getting(&owned, REQUESTS))?);
+            plain.push(Round::run(cluster, node.address(), &all)?);
+            alone.push(Round::run(single, single.nodes[0].address(), &all)?);
+            let (of_cluster, (of_single, ())) = busy_share(cluster, || busy_share(single, || progress::pause(ROUND)))?;
+            (idle, single_idle) = (idle.min(of_cluster), single_idle.min(of_single));
         }
-        Ok(best)
+        Ok(Cost { direct: median(&direct, idle), plain: median(&plain, idle), single: median(&alone, single_idle) })
+    }
+}
+
+/// The result of a round of requests.
+struct Round {
+    /// The nodes' [`busy_share`].
+    busy: f64,
+    requests_per_second: f64,
+}
+
+impl Round {
+    fn run(cluster: &Cluster, address: SocketAddr, tape: &Tape) -> Result<Round, Failure> {
+        let mut driver = Driver::connect(address, Wire::Resp, CLIENTS, PIPELINE, tape)?;
+        driver.warm_up(WARM_UP)?;
+        let (busy, sample) = busy_share(cluster, || Ok(driver.run(ROUND)?))?;
+        driver.finish()?;
+        Ok(Round { busy, requests_per_second: sample.requests as f64 / sample.elapsed.as_secs_f64() })
     }
 }
 
 /// Seconds of processor time for a request. `idle` is the nodes' [`busy_share`] without requests.
-fn round(cluster: &Cluster, address: SocketAddr, tape: &Tape, idle: f64) -> Result<f64, Failure> {
-    let mut driver = Driver::connect(address, Wire::Resp, CLIENTS, PIPELINE, tape)?;
-    driver.warm_up(WARM_UP)?;
-    let (busy, sample) = busy_share(cluster, || Ok(driver.run(ROUND)?))?;
-    driver.finish()?;
-    Ok((busy - idle) * sample.elapsed.as_secs_f64() / sample.requests as f64)
+fn median(rounds: &[Round], idle: f64) -> f64 {
+    let mut costs: Vec<_> = rounds.iter().map(|round| (round.busy - idle) / round.requests_per_second).collect();
+    costs.sort_by(f64::total_cmp);
+    costs[costs.len() / 2]
 }
 
 /// The seconds of processor time that all nodes use in each second while `work` runs.
