@@ -111,8 +111,9 @@ fn pipelines_keep_their_order(cluster: &Cluster) {
         let mut client = process.connect();
         write_all(&mut client);
         let mut model: HashMap<String, String> = names().into_iter().map(|name| (name.clone(), name)).collect();
-        let owns_all =
-            process.number() < cluster.nodes.len() && cluster.owned_of(process.number(), &names()).len() == KEYS;
+        // The frontend reads at the last node, which is in its zone.
+        let reader = process.number().min(cluster.nodes.len() - 1);
+        let owns_all = cluster.owned_of(reader, &names()).len() == KEYS;
         let (enough, mut pipelines) = (if owns_all { 0 } else { replica_reads() + 500 }, 0);
         let has_enough = || {
             for _ in 0..10 {
