@@ -10,9 +10,9 @@ use super::idle::{Idle, calls};
 
 /// A result of the product's code.
 const MEASURED: &str = "measured";
-/// A count of what the simulated members do, or a formula.
+/// The simulation counts this figure, or a formula gives it.
 const COUNTED: &str = "counted";
-/// Derives from measured times and from assumptions.
+/// This figure derives from measured times and from assumptions.
 const ESTIMATED: &str = "estimated";
 
 struct Table<'s> {
