@@ -26,24 +26,37 @@ pub(super) struct LoggedProblems {
 
 impl LocalNode {
     /// Handles the greeting of a node that called this one.
-    pub(super) fn note_caller(&self, greeting: &Greeting) {
+    pub(super) fn note_caller(self: &Arc<LocalNode>, greeting: &Greeting) {
         self.candidates.lock().note_caller(greeting, Instant::now());
         self.store_address(greeting);
     }
 
     /// Handles the greeting that a node has sent in reply to this node's greeting.
-    fn note_answer(&self, greeting: &Greeting) {
+    fn note_answer(self: &Arc<LocalNode>, greeting: &Greeting) {
         self.candidates.lock().note_answer(greeting, Instant::now());
         self.store_address(greeting);
     }
 
     /// Stores the address of a node that is a member of this node's cluster.
-    fn store_address(&self, greeting: &Greeting) {
-        if let Some((cluster, number)) = greeting.identity
-            && self.cluster() == Some(cluster)
-        {
-            self.book.store(number, &greeting.description);
-        }
+    ///
+    /// A process with a copy of a member's data directory greets under that member's number. It
+    /// must not get the member's Raft calls and renewals. So a process that the state does not list
+    /// gets the number only if no other process with that number answers at the known address.
+    fn store_address(self: &Arc<LocalNode>, greeting: &Greeting) {
+        let Some((_, number)) = greeting.identity.filter(|(cluster, _)| self.cluster() == Some(*cluster)) else {
+            return;
+        };
+        let is_listed = self.state().member(number).is_some_and(|member| member.incarnation == greeting.incarnation);
+        let former = self.book.peer(number).filter(|known| !is_listed && *known != greeting.description.peer_address());
+        let Some(former) = former else { return self.book.store(number, &greeting.description) };
+        let (node, greeting) = (Arc::clone(self), greeting.clone());
+        tokio::spawn(async move {
+            let is_rival =
+                |other: Greeting| other.identity == greeting.identity && other.incarnation != greeting.incarnation;
+            if !node.greet(&former).await.is_ok_and(is_rival) {
+                node.book.store(number, &greeting.description);
+            }
+        });
     }
 
     /// Greets all known addresses once.
@@ -93,7 +106,13 @@ impl LocalNode {
         greeting.description.id == self.me.id && [former, self.incarnation()].contains(&greeting.incarnation)
     }
 
-    pub(super) fn check(&self, logged: &mut LoggedProblems, address: &str, greeting: &Greeting, former: Incarnation) {
+    pub(super) fn check(
+        self: &Arc<LocalNode>,
+        logged: &mut LoggedProblems,
+        address: &str,
+        greeting: &Greeting,
+        former: Incarnation,
+    ) {
         if greeting.description.id == self.me.id
             && !self.is_own(greeting, former)
             && logged.same_identity.insert(address.to_owned())

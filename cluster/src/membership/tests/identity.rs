@@ -12,6 +12,7 @@ use super::super::forming::Greeting;
 use super::super::greeting::LoggedProblems;
 use super::super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::super::service;
+use super::joining::{directories, setups};
 use super::*;
 use crate::state::{Applied, ClusterId, StateChange};
 
@@ -35,6 +36,29 @@ async fn a_second_process_with_the_same_identity_is_refused() {
     assert_eq!(nodes[follower].membership.incarnation(), incarnation, "the first process keeps its incarnation");
     double.crash().await;
     for node in nodes {
+        node.crash().await;
+    }
+}
+
+/// The copy greets under the member's number. If the others called it in place of the member, they
+/// would lose their leases or their quorum.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_with_a_copy_of_a_log_does_not_get_the_calls_for_its_member() {
+    let directories = directories(4);
+    let nodes = form(setups(&directories[..3]).await).await;
+    let (original, seeds) = (leader(&nodes), nodes.iter().map(|node| node.address.clone()).collect::<Vec<_>>());
+    std::fs::copy(directories[original].path().join(FILE), directories[3].path().join(FILE)).expect("room");
+    let mut copy = NodeSetup::new(u8::try_from(original + 1).expect("small")).await.on_disk(&directories[3]);
+    copy.timing.join_limit = 2 * copy.timing.down_after;
+    let copy = copy.start(&seeds, 1).await;
+    eventually("the copy gives up", || {
+        for node in &nodes {
+            assert_ne!(node.membership.node.book.peer(nodes[original].number()), Some(copy.address.clone()));
+        }
+        copy.membership.failure().borrow().is_some()
+    })
+    .await;
+    for node in nodes.into_iter().chain([copy]) {
         node.crash().await;
     }
 }

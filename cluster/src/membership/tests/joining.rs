@@ -3,11 +3,11 @@
 use super::*;
 use crate::state::{Applied, StateChange};
 
-fn directories(count: usize) -> Vec<tempfile::TempDir> {
+pub(super) fn directories(count: usize) -> Vec<tempfile::TempDir> {
     (0..count).map(|_| tempfile::tempdir().expect("a directory")).collect()
 }
 
-async fn setups(directories: &[tempfile::TempDir]) -> Vec<NodeSetup> {
+pub(super) async fn setups(directories: &[tempfile::TempDir]) -> Vec<NodeSetup> {
     let mut setups = Vec::new();
     for (node, directory) in (1..).zip(directories) {
         setups.push(NodeSetup::new(node).await.on_disk(directory));
