@@ -238,11 +238,11 @@ impl Engine {
         let Some(member) = self.node.member() else { return true };
         let held = async {
             let guards = &self.node.freshness.guards;
-            for revocation in replicated.revocations.iter().filter(|_| guards.has(Guard::Revocations)) {
-                revocation.over().await;
+            if guards.has(Guard::Revocations) {
+                replicated.suspensions.over_for_hot_keys().await;
             }
             if guards.has(Guard::Suspensions) {
-                replicated.suspensions.over().await;
+                replicated.suspensions.over_at_replicas().await;
             }
             if replicated.by_all
                 && guards.has(Guard::Replicas)

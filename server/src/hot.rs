@@ -33,6 +33,9 @@
 //! 6. *Each client's requests stay in order.* A request of a pipeline is answered from the cache
 //!    only if no earlier request of the same client for that key is still unanswered
 //!    (`engine/batch.rs`).
+//! 7. *Later changes wait, too.* A revocation counts as a suspension of
+//!    [read leases](crate::replication::read_leases), so the other changes of its transaction and
+//!    the client's later changes inherit it. No client sees one of them, and then the cached reply.
 //!
 //! Commands about all keys (DBSIZE, SCAN, RANDOMKEY) wait for all revocations. SWAPDB exchanges
 //! keys without reporting a change of each key, so it is refused in a cluster of several nodes.

@@ -118,9 +118,7 @@ pub(crate) struct ReplicatedWork {
 pub(crate) struct Unacknowledged {
     /// Data that enough replicas must hold.
     pub(crate) recorded: Recorded,
-    /// Revocations of key leases ([`crate::hot`]) that must be over.
-    pub(crate) revocations: SmallVec<[Arc<Revocation>; 1]>,
-    /// Suspensions of reads at replicas that must be over.
+    /// Other nodes must have stopped answering from older copies.
     pub(crate) suspensions: Suspensions,
     /// True if all replicas must hold the data, regardless of `--min-acks`.
     pub(crate) by_all: bool,
@@ -132,16 +130,11 @@ pub(crate) struct Unacknowledged {
 
 impl Unacknowledged {
     pub(crate) fn is_empty(&self) -> bool {
-        self.recorded.is_empty()
-            && self.revocations.is_empty()
-            && self.suspensions.is_empty()
-            && !self.messages
-            && !self.subscriptions
+        self.recorded.is_empty() && self.suspensions.is_empty() && !self.messages && !self.subscriptions
     }
 
     fn absorb(&mut self, later: Unacknowledged) {
         self.recorded.absorb(&later.recorded);
-        self.revocations.extend(later.revocations);
         self.suspensions.absorb(&later.suspensions);
         self.by_all |= later.by_all;
         self.messages |= later.messages;
@@ -242,10 +235,7 @@ impl Session {
 
     /// Makes the next replies wait for the end of a revocation.
     pub(crate) fn wait_for(&mut self, revocation: Arc<Revocation>) {
-        let revocations = &mut self.replicated.get_or_insert_default().unacknowledged.revocations;
-        if !revocations.iter().any(|known| Arc::ptr_eq(known, &revocation)) {
-            revocations.push(revocation);
-        }
+        self.replicated.get_or_insert_default().unacknowledged.suspensions.add_revocation(&revocation);
     }
 
     /// Makes the next replies wait until no other node answers from an older copy of the key.

@@ -5,7 +5,7 @@
 //! | requests that wait for an element | a wake-up |
 //! | replicas | one record with all changes, which also suspends their reads and revokes the leases of hot keys |
 //! | subscribers | the keyspace events, and the messages of a script |
-//! | the session | the acknowledgements, suspensions and revocations that its reply must wait for |
+//! | the session | the acknowledgements and suspensions that its reply must wait for |
 //!
 //! Tracking clients and WATCH also need the changes that no run makes, such as evictions. So the
 //! store notifies them itself, at the same place where it lists a key for this module.

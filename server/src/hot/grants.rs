@@ -109,7 +109,7 @@ impl Revocation {
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Acquire)
     }
 

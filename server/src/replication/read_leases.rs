@@ -23,6 +23,7 @@
 //!    `Resume`. With `--min-acks`, enough replicas must have the change, too.
 //! 4. *A change inherits the suspensions of its command, and of its client's earlier requests.* So
 //!    no client sees a part of a transaction, or the second write of a pipeline without the first.
+//!    The revocations of hot keys count as suspensions here.
 //! 5. *A lease ends at the replica before it ends at the owner.* The replica counts from its
 //!    request, and subtracts the possible difference in the speed of two clocks. The owner counts
 //!    from its answer. The answer follows all earlier suspensions in the feed, so a late renewal is

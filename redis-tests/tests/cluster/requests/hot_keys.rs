@@ -5,11 +5,13 @@
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
+use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 
 /// The number of clients whose reads and writes are recorded ([`Registers`]).
@@ -73,6 +75,31 @@ fn a_hot_key_is_never_read_stale() {
         assert!(copied > 1000 && taken_back > 10, "too few reads from cached replies, or too few revocations");
     }
     assert_consistent(&cluster, registers);
+}
+
+/// The links to the node with the cached reply are slow, so its revocation takes a while.
+#[test]
+fn a_later_write_is_not_shown_before_the_write_of_a_hot_key() {
+    let options = ClusterOptions::with("--hot-key-reads 20 --replica-reads off");
+    let cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..options });
+    let owner = cluster.owner_of("{key}");
+    let follows = |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role != "leader");
+    let holder = cluster.others(owner).into_iter().find(follows).expect("only one node leads");
+    let [mut writer, mut at_owner, mut at_holder] = [owner, owner, holder].map(|node| cluster.nodes[node].connect());
+    for (value, writes) in [("1", "SET {key} 1;SET {key}:later 1"), ("2", "MSET {key} 2 {key}:later 2")] {
+        let is_cached = || {
+            let before = cluster.nodes[holder].counter("hot_copies_served");
+            at_holder.command("GET {key}");
+            cluster.nodes[holder].counter("hot_copies_served") > before
+        };
+        assert!(eventually(TIMEOUT, is_cached), "the key does not become hot");
+        cluster.set_links_to(holder, LinkConditions { delay: Duration::from_millis(50), ..LinkConditions::default() });
+        let words = |request: &str| encode(&request.split(' ').collect::<Vec<_>>());
+        writer.send(&writes.split(';').flat_map(words).collect::<Vec<_>>()).expect("it is connected");
+        at_owner.await_reply("GET {key}:later", &Reply::bulk(value));
+        assert_eq!(at_holder.command("GET {key}"), Reply::bulk(value), "after {writes}");
+        cluster.set_links(LinkConditions::default());
+    }
 }
 
 /// In a pipeline, reads after a write see it, and reads before the write do not. The client's node

@@ -100,8 +100,9 @@ impl Replication {
     /// True if [`Self::add_suspensions`] may find some.
     #[inline]
     pub fn may_have_suspensions(&self, slot: u16) -> bool {
-        // No slot is resumed before its lease is listed.
-        self.granted.count.load(Acquire) > 0 && self.granted.is_pending[usize::from(slot)].load(Acquire)
+        // No slot is resumed before its lease is listed, and a key is hot until its revocation ends.
+        let is_any = self.granted.count.load(Acquire) > 0 || self.grants.hot_keys() > 0;
+        is_any && self.granted.is_pending[usize::from(slot)].load(Acquire)
     }
 
     /// Adds the suspensions that must be over before a client learns the slot's present state.

@@ -12,14 +12,19 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
+use crate::hot::Revocation;
 use crate::replication::effect::Record;
 use crate::replication::outbox::Shared;
 use crate::replication::peer::Peer;
 
-/// Suspensions that must be over before a change may be shown. Each lease has one at most, because
-/// a replica reads its feed in order.
+/// All that must be over before a change may be shown, because other nodes can answer without it.
 #[derive(Clone, Default)]
-pub struct Suspensions(SmallVec<[Suspension; 2]>);
+pub struct Suspensions {
+    /// Each lease has one at most, because a replica reads its feed in order.
+    of_leases: SmallVec<[Suspension; 2]>,
+    /// The suspension of a hot key's cached replies is the revocation of its key leases.
+    revocations: SmallVec<[Arc<Revocation>; 1]>,
+}
 
 #[derive(Clone)]
 struct Suspension {
@@ -56,20 +61,41 @@ impl Suspensions {
     /// True if there is nothing to wait for.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.of_leases.is_empty() && self.revocations.is_empty()
     }
 
     /// Adds further suspensions.
     pub fn absorb(&mut self, others: &Suspensions) {
-        for Suspension { lease, ticket } in &others.0 {
+        for Suspension { lease, ticket } in &others.of_leases {
             self.add(lease, *ticket);
+        }
+        others.revocations.iter().for_each(|revocation| self.add_revocation(revocation));
+    }
+
+    /// Adds the revocation of a hot key's leases.
+    pub fn add_revocation(&mut self, revocation: &Arc<Revocation>) {
+        if !revocation.is_over() && !self.revocations.iter().any(|known| Arc::ptr_eq(known, revocation)) {
+            self.revocations.push(Arc::clone(revocation));
         }
     }
 
-    /// Waits until all are over. That takes at most two leases, because a replica renews its lease
-    /// only after it has read the answer to its last renewal.
+    /// Waits until all are over.
     pub async fn over(&self) {
-        for suspension in &self.0 {
+        self.over_for_hot_keys().await;
+        self.over_at_replicas().await;
+    }
+
+    /// Waits until the revocations are over.
+    pub async fn over_for_hot_keys(&self) {
+        for revocation in &self.revocations {
+            revocation.over().await;
+        }
+    }
+
+    /// Waits until the suspensions of read leases are over. That takes at most two leases, because
+    /// a replica renews its lease only after it has read the answer to its last renewal.
+    pub async fn over_at_replicas(&self) {
+        for suspension in &self.of_leases {
             loop {
                 let progress = suspension.lease.progress.notified();
                 let Some(end) = suspension.pending_until() else { break };
@@ -80,10 +106,10 @@ impl Suspensions {
 
     /// Returns false if a known suspension covers this one.
     fn add(&mut self, lease: &Arc<ReadLease>, ticket: u64) -> bool {
-        match self.0.iter_mut().find(|known| Arc::ptr_eq(&known.lease, lease)) {
+        match self.of_leases.iter_mut().find(|known| Arc::ptr_eq(&known.lease, lease)) {
             Some(known) if known.ticket >= ticket => return false,
             Some(known) => known.ticket = ticket,
-            None => self.0.push(Suspension { lease: Arc::clone(lease), ticket }),
+            None => self.of_leases.push(Suspension { lease: Arc::clone(lease), ticket }),
         }
         true
     }
@@ -97,9 +123,10 @@ impl Suspensions {
 
     /// As [`Self::absorb`], for the suspensions of `slot`.
     pub(super) fn inherit(&mut self, slot: u16, earlier: &Suspensions) {
-        for Suspension { lease, ticket } in earlier.0.iter().filter(|earlier| !earlier.is_acknowledged()) {
+        for Suspension { lease, ticket } in earlier.of_leases.iter().filter(|earlier| !earlier.is_acknowledged()) {
             self.add_for(slot, lease, *ticket);
         }
+        earlier.revocations.iter().for_each(|revocation| self.add_revocation(revocation));
     }
 
     fn add_for(&mut self, slot: u16, lease: &Arc<ReadLease>, ticket: u64) {
@@ -115,12 +142,13 @@ impl Suspensions {
 
     /// Removes the suspensions that are over.
     pub(super) fn prune(&mut self) {
-        self.0.retain(|suspension| suspension.pending_until().is_some());
+        self.of_leases.retain(|suspension| suspension.pending_until().is_some());
+        self.revocations.retain(|revocation| !revocation.is_over());
     }
 
-    /// True if no other lease has a suspension here.
+    /// True if there are no suspensions but this lease's.
     pub(super) fn are_only_of(&self, lease: &Arc<ReadLease>) -> bool {
-        self.0.iter().all(|suspension| Arc::ptr_eq(&suspension.lease, lease))
+        self.revocations.is_empty() && self.of_leases.iter().all(|suspension| Arc::ptr_eq(&suspension.lease, lease))
     }
 }
 
