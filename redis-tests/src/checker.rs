@@ -11,8 +11,8 @@
 //! - [`committers`] read their own commits;
 //! - [`faults`] and [`node_faults`] inject faults; [`guard`] switches off protections against
 //!   stale values, and then the checker must find such values;
-//! - [`transactions`] and [`registers`] check transactions and plain keys instead, in a cluster
-//!   without a database;
+//! - [`transactions`], [`registers`] and [`sequences`] check transactions and plain keys instead,
+//!   in a cluster without a database;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
 
 pub mod cache_aside;
@@ -24,6 +24,7 @@ pub mod psql;
 pub mod readers;
 pub mod registers;
 pub mod replica;
+pub mod sequences;
 pub mod transactions;
 pub mod truth;
 pub mod writers;
@@ -253,6 +254,7 @@ fn round(
         }
         println!("{:6.1?} {fault:?}", began.elapsed());
         last = Some(fault);
+        readers.shared.wants_replacement.store(fault == Fault::ReplaceTable, Relaxed);
         injector.inject(fault);
         report.injected_faults.push(fault);
     }

@@ -44,22 +44,24 @@ impl Committers {
 /// The rows that one transaction changes.
 const ROWS: usize = 5;
 
+/// The rows that a session reads after it has replaced their table.
+const REPLACED_ROWS: usize = 100;
+
 fn commit_and_read(shared: &Reading, url: &str, seed: u64) -> (Seen, OwnReads) {
     let (mut session, mut psql) = (Session::new(shared, Kind::AnyNode, seed), Psql::open(url));
-    let (mut reads, mut turn) = (OwnReads::default(), 0);
+    let (mut reads, mut group) = (OwnReads::default(), 0);
     while !shared.ends.load(Relaxed) {
         if shared.is_quiet.load(Relaxed) {
             thread::sleep(REST);
             continue;
         }
-        turn = (turn + 1) % GROUPS.len();
-        let (group, table) = (turn, TABLES[GROUPS[turn].1]);
-        let ids = [(); ROWS].map(|()| session.any_key().to_string()).join(", ");
-        let update = format!(
-            "UPDATE {table} SET xid = 0 WHERE id IN (SELECT id FROM {table} WHERE id IN ({ids}) ORDER BY id FOR UPDATE) \
-             RETURNING id, version || '.' || xid"
-        );
-        let Some(rows) = psql.run(&update) else {
+        group = (group + 1) % GROUPS.len();
+        let replaces = group < CACHED && shared.wants_replacement.swap(false, Relaxed);
+        let ids: Vec<_> =
+            (0..if replaces { REPLACED_ROWS } else { ROWS }).map(|_| session.any_key().to_string()).collect();
+        let (table, ids) = (TABLES[GROUPS[group].1], ids.join(", "));
+        let change = if replaces { replacement(table, shared.keys, &ids) } else { update(table, &ids) };
+        let Some(rows) = psql.run(&change) else {
             thread::sleep(REST);
             psql = Psql::open(url);
             continue;
@@ -70,12 +72,34 @@ fn commit_and_read(shared: &Reading, url: &str, seed: u64) -> (Seen, OwnReads) {
         let rows = rows.iter().map(|row| row.split_once('|').expect("two columns"));
         let (ids, committed): (Vec<u32>, Vec<_>) =
             rows.map(|(id, version)| (id.parse::<u32>().expect("a number"), version_of(version))).unzip();
-        let Some(read) = session.ask(group, &ids) else { continue };
-        for ((id, committed), read) in ids.iter().zip(committed).zip(read) {
-            session.note(group, *id, Some(committed));
-            session.note(group, *id, read);
+        // A replica answers a request for several keys only if it can answer for all of them.
+        let at_once = if replaces { 1 } else { ROWS };
+        for (ids, committed) in ids.chunks(at_once).zip(committed.chunks(at_once)) {
+            let Some(read) = session.ask(group, ids) else { break };
+            for ((id, committed), read) in ids.iter().zip(committed).zip(read) {
+                session.note(group, *id, Some(*committed));
+                session.note(group, *id, read);
+            }
+            *(if group < CACHED { &mut reads.after_sync } else { &mut reads.current }) += ids.len() as u64;
         }
-        *(if group < CACHED { &mut reads.after_sync } else { &mut reads.current }) += ids.len() as u64;
     }
     (session.seen, reads)
+}
+
+/// The SQL that changes some rows, and returns their ids and versions.
+fn update(table: &str, ids: &str) -> String {
+    format!(
+        "UPDATE {table} SET xid = 0 WHERE id IN (SELECT id FROM {table} WHERE id IN ({ids}) ORDER BY id FOR UPDATE) \
+         RETURNING id, version || '.' || xid"
+    )
+}
+
+/// As [`update`], but the other rows change, too. `\;` makes psql send the statements together, so
+/// they are one transaction.
+fn replacement(table: &str, keys: u32, ids: &str) -> String {
+    format!(
+        "TRUNCATE {table} \\; \
+         WITH added AS (INSERT INTO {table} SELECT n FROM generate_series(1, {keys}) n RETURNING *) \
+         SELECT id, version || '.' || xid FROM added WHERE id IN ({ids})"
+    )
 }

@@ -70,13 +70,16 @@ pub enum Fault {
     /// first. So nodes load rows from the primary, and later load older versions of them from the
     /// replica.
     ReplicaOutage,
+    /// A [committer](super::committers) replaces all rows of a table, while the nodes do no
+    /// background work. So old entries stay until they are used, as for a while in a large cache.
+    ReplaceTable,
     /// No fault.
     NoFault,
 }
 
 impl Fault {
     /// All faults.
-    pub const ALL: [Fault; 19] = [
+    pub const ALL: [Fault; 20] = [
         Fault::Kill,
         Fault::Pause,
         Fault::Restart,
@@ -95,6 +98,7 @@ impl Fault {
         Fault::Eviction,
         Fault::EvictionWithoutFeed,
         Fault::ReplicaOutage,
+        Fault::ReplaceTable,
         Fault::NoFault,
     ];
 
@@ -165,6 +169,11 @@ impl FaultInjector<'_> {
                 self.lagging_replica(|| self.slow_feed(|| self.limit_memory(|| thread::sleep(pause))))
             }
             Fault::ReplicaOutage => self.replica_outage(pause),
+            Fault::ReplaceTable => {
+                self.at_all_nodes("DEBUG PAUSE-CRON 1");
+                thread::sleep(pause);
+                self.at_all_nodes("DEBUG PAUSE-CRON 0");
+            }
             _ => self.nodes.inject(fault),
         }
     }
@@ -233,14 +242,15 @@ impl FaultInjector<'_> {
 
     /// Sets `maxmemory` to 1 on all nodes, runs `meanwhile`, and removes the limit.
     fn limit_memory(&self, meanwhile: impl FnOnce()) {
-        let all = |words: &str| {
-            for node in self.nodes.cluster.running() {
-                node.connect().command(words);
-            }
-        };
-        all("CONFIG SET maxmemory 1");
+        self.at_all_nodes("CONFIG SET maxmemory 1");
         meanwhile();
-        all("CONFIG SET maxmemory 0");
+        self.at_all_nodes("CONFIG SET maxmemory 0");
+    }
+
+    fn at_all_nodes(&self, command: &str) {
+        for node in self.nodes.cluster.running() {
+            node.connect().command(command);
+        }
     }
 }
 

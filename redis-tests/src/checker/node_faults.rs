@@ -31,6 +31,15 @@ const LOSSY: LinkConditions = LinkConditions {
     is_cut: false,
 };
 
+/// Links on which each replica gets a change at another time, and often later than a client's read.
+pub(super) const UNEVEN: LinkConditions = LinkConditions {
+    delay: Duration::ZERO,
+    jitter: Duration::from_millis(2),
+    lost_per_million: 10_000,
+    pause: Duration::from_millis(30),
+    is_cut: false,
+};
+
 /// How long one node is cut off from the others. This is longer than a lease, and longer than the
 /// time after which the others declare the node down.
 const PARTITION: Duration = Duration::from_secs(4);

@@ -60,6 +60,8 @@ pub struct Reading {
     pub ends: AtomicBool,
     /// True when no row may change any more.
     pub is_quiet: AtomicBool,
+    /// True until a [committer](super::committers) begins to replace all rows of a table.
+    pub wants_replacement: AtomicBool,
     pub reads: AtomicU64,
     /// Reads with an error or without a reply.
     pub failed: AtomicU64,
@@ -91,8 +93,8 @@ pub struct Readers {
 
 impl Readers {
     pub fn start(sessions: u64, keys: u32, nodes: Vec<NodeAddresses>, seed: u64) -> Self {
-        let (ends, is_quiet, reads, failed, has_gone_back) = Default::default();
-        let shared = Arc::new(Reading { keys, nodes, ends, is_quiet, reads, failed, has_gone_back });
+        let (ends, is_quiet, wants_replacement, reads, failed, has_gone_back) = Default::default();
+        let shared = Arc::new(Reading { keys, nodes, ends, is_quiet, wants_replacement, reads, failed, has_gone_back });
         let session = |number| {
             let shared = Arc::clone(&shared);
             thread::spawn(move || {

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::faults::Fault;
 use super::guard::Mutation;
-use super::node_faults::NodeFaults;
+use super::node_faults::{NodeFaults, UNEVEN};
 use crate::cluster::history::Outcome;
-use crate::cluster::link_proxy::LinkConditions;
 use crate::cluster::node::TIMEOUT;
 use crate::cluster::nodes::{Cluster, ClusterOptions};
 use crate::cluster::registers::{RegisterOptions, Registers};
@@ -18,15 +17,6 @@ const CLIENTS: usize = 16;
 
 /// Writes that must be acknowledged before and after each fault.
 const ENOUGH: u64 = 100;
-
-/// Links on which each replica gets a change at another time, and often later than a client's read.
-const UNEVEN: LinkConditions = LinkConditions {
-    delay: Duration::ZERO,
-    jitter: Duration::from_millis(2),
-    lost_per_million: 10_000,
-    pause: Duration::from_millis(30),
-    is_cut: false,
-};
 
 /// Options of a check.
 #[derive(Clone, Debug)]

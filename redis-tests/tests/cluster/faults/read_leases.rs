@@ -4,8 +4,9 @@
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::checker::faults::Fault;
-use forebay_redis_tests::checker::guard::{Mutation, READ_LEASE_MUTATIONS};
+use forebay_redis_tests::checker::guard::{Mutation, READ_LEASE_MUTATIONS, SEQUENCE_MUTATIONS};
 use forebay_redis_tests::checker::registers::{self, RegisterCheck};
+use forebay_redis_tests::checker::sequences::{self, SequenceCheck};
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
@@ -87,6 +88,22 @@ fn histories_are_not_linearizable_when_a_guard_of_read_leases_is_off() {
         report.violation.is_none()
     };
     let undetected: Vec<_> = READ_LEASE_MUTATIONS.iter().filter(finds_none).collect();
+    assert!(undetected.is_empty(), "the checker found no violation without these guards: {undetected:?}");
+}
+
+#[test]
+#[ignore = "takes minutes: run it by make show-cluster"]
+fn sequences_are_in_order_unless_a_guard_of_read_leases_is_off() {
+    let check = |mutation, duration| {
+        let report = sequences::check(&SequenceCheck { seed: sizes::seed(), duration, mutation });
+        println!("without {mutation:?}: {report}");
+        report
+    };
+    let report = check(None, sizes::check_time(20));
+    assert_eq!(report.violation, None, "seed {}", sizes::seed());
+    assert!(report.replica_reads > 100, "replicas have answered too few reads for a check");
+    let finds_none = |mutation: &&Mutation| check(Some(**mutation), TIMEOUT).violation.is_none();
+    let undetected: Vec<_> = SEQUENCE_MUTATIONS.iter().filter(finds_none).collect();
     assert!(undetected.is_empty(), "the checker found no violation without these guards: {undetected:?}");
 }
 

@@ -102,7 +102,8 @@ fn without(mutation: Mutation) -> Check {
     // remove a stale value before the checker reads it.
     Check {
         keys: 1000,
-        committers: 0,
+        // Only FOREBAY.SYNC promises that an invalidated group is gone.
+        committers: if mutation.guard == "revalidations" { sizes::check_committers() } else { 0 },
         faults: mutation.faults.to_vec(),
         mutation: Some(mutation),
         duration: MUST_SHOW,
