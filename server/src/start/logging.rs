@@ -22,10 +22,12 @@ pub fn start(config: LogConfig) -> Result<(), TryInitError> {
     // Libraries log only warnings and errors, unless the level is `trace`.
     let others = if config.level == Level::TRACE { Level::TRACE } else { config.level.min(Level::WARN) };
     // The Raft library would warn many times a second about each node that is down, and report an
-    // error for each node that joins. So its messages are logged only at the levels `debug` and
-    // `trace`. `forebay_cluster::membership` logs the relevant events once.
-    let raft = if config.level >= Level::DEBUG { LevelFilter::from(others) } else { LevelFilter::OFF };
-    let filter = Targets::new().with_default(others).with_target("forebay", config.level).with_target("openraft", raft);
+    // error for each node that joins. The HTTP/2 library warns about the calls that were cancelled
+    // while this node was suspended. So both are logged only at the levels `debug` and `trace`.
+    // `forebay_cluster` logs the relevant events once.
+    let noisy = if config.level >= Level::DEBUG { LevelFilter::from(others) } else { LevelFilter::OFF };
+    let targets = [("forebay", config.level.into()), ("openraft", noisy), ("h2", noisy)];
+    let filter = Targets::new().with_default(others).with_targets(targets);
     // Reporting a failed write on stderr would panic after the terminal has closed.
     let lines = fmt::layer().log_internal_errors(false).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     let layer = match config.format {
