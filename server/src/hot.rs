@@ -32,7 +32,7 @@
 //!    does it propose the change of owner (`cluster/duties.rs`).
 //! 6. *Each client's requests stay in order.* A request of a pipeline is answered from the cache
 //!    only if no earlier request of the same client for that key is still unanswered
-//!    (`engine/batch.rs`).
+//!    (`engine/batch/plan.rs`).
 //! 7. *Later changes wait, too.* A revocation counts as a suspension of
 //!    [read leases](crate::replication::read_leases), so the other changes of its transaction and
 //!    the client's later changes inherit it. No client sees one of them, and then the cached reply.

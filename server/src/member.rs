@@ -111,9 +111,6 @@ impl LocalMember {
 
     /// Waits until no other node answers from a copy that lacks one of this node's changes so far.
     pub async fn older_copies_ended(&self) {
-        for revocation in self.hot.grants.all_under_way() {
-            revocation.over().await;
-        }
         self.replication.all_suspensions().over().await;
     }
 

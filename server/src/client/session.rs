@@ -259,7 +259,6 @@ impl Session {
 
     /// As [`Self::await_older_copies`], for all keys of this node.
     pub(crate) fn await_all_older_copies(&mut self, member: &LocalMember) {
-        member.hot.grants.all_under_way().into_iter().for_each(|revocation| self.wait_for(revocation));
         let suspensions = member.replication.all_suspensions();
         if !suspensions.is_empty() {
             self.replicated.get_or_insert_default().unacknowledged.suspensions.absorb(&suspensions);

@@ -220,9 +220,6 @@ async fn drained(node: &Node, slots: &SlotSet, to: NodeNumber) -> SlotSet {
     // The slots are frozen, so no new key leases are granted.
     slots.iter().for_each(|slot| member.hot.grants.changed_slot(slot, None));
     member.replication.suspend_all(slots.iter()).await;
-    for revocation in member.hot.grants.all_under_way() {
-        revocation.over().await;
-    }
     let held = member.replication.drained(slots, to).await;
     if !held.is_empty() {
         let _in_vain = tokio::time::timeout(DRAIN_OTHERS, member.replication.drained_everywhere()).await;

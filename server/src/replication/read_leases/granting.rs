@@ -72,12 +72,13 @@ impl GrantedLeases {
 
 impl Replication {
     /// Suspends slots that are not [settled](Host::is_settled), and waits until no replica answers
-    /// their reads.
+    /// their reads. Also waits for the revocations under way.
     pub async fn suspend_all(&self, slots: impl Iterator<Item = u16>) {
-        if self.guards.has(Guard::Handovers) {
-            slots.for_each(|slot| self.suspend(slot));
-            self.all_suspensions().over().await;
+        if !self.guards.has(Guard::Handovers) {
+            return self.all_suspensions().over_for_hot_keys().await;
         }
+        slots.for_each(|slot| self.suspend(slot));
+        self.all_suspensions().over().await;
     }
 
     /// Suspends a slot at the replicas that answer its reads, until it is
@@ -123,9 +124,10 @@ impl Replication {
         }
     }
 
-    /// The suspensions of all slots that are not over.
+    /// The suspensions of all slots and hot keys that are not over.
     pub fn all_suspensions(&self) -> Suspensions {
         let mut suspensions = Suspensions::default();
+        self.grants.all_under_way().iter().for_each(|revocation| suspensions.add_revocation(revocation));
         if self.granted.count.load(Acquire) > 0 {
             let _suspending = self.granted.suspending.lock();
             let announced = self.granted.announced.lock().take();
