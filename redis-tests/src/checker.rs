@@ -58,6 +58,9 @@ const QUIET: Duration = Duration::from_secs(5);
 /// Time limit for a node to reply after the last fault.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A shorter round would hardly have a fault.
+const SHORTEST_ROUND: Duration = Duration::from_secs(5);
+
 /// The number of keys that the comparison reads at once.
 const AT_ONCE: usize = 100;
 
@@ -155,8 +158,11 @@ pub fn check(check: &Check) -> Report {
         .collect();
     let mut report = Report::default();
     let began = Instant::now();
-    while began.elapsed() < check.duration && !report.has_faults() {
-        let left = check.duration.saturating_sub(began.elapsed());
+    // Faults of the database can keep the committers waiting for most of a short check.
+    let needs_more = |report: &Report| check.committers > 0 && !report.own_reads.are_enough();
+    let end = |report: &Report| check.duration + if needs_more(report) { TIMEOUT } else { Duration::ZERO };
+    while began.elapsed() < end(&report) && !report.has_faults() {
+        let left = check.duration.saturating_sub(began.elapsed()).max(SHORTEST_ROUND);
         // Some stale values are found only by the comparison that follows a round. With a
         // protection switched off, rounds are short, so that this comparison runs often.
         let duration = if check.mutation.is_some() { left.min(Duration::from_secs(20)) } else { left };

@@ -22,6 +22,13 @@ pub struct OwnReads {
     pub current: u64,
 }
 
+impl OwnReads {
+    /// True if there are enough of both kinds for a check.
+    pub fn are_enough(self) -> bool {
+        self.after_sync.min(self.current) > 20
+    }
+}
+
 impl Committers {
     pub fn start(sessions: u64, shared: &Arc<Reading>, url: &str, seed: u64) -> Self {
         let session = |number| {

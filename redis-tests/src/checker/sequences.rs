@@ -29,8 +29,7 @@ use crate::reply::Reply;
 const SEQUENCES: usize = 4;
 const READERS_PER_PROCESS: usize = 3;
 
-/// The node that owns all slots. Only its readers read markers, so that no replica asks for their
-/// slots. The write of a marker then has no suspension of its own to wait for.
+/// The node that owns all slots.
 const OWNER: usize = 0;
 
 /// The shifts of the other nodes' clocks, in seconds.
@@ -81,6 +80,14 @@ struct Sequence {
     seen: AtomicU64,
     /// The last expiring number that was sent, and the earliest time at which it may be gone.
     expiring: Mutex<(u64, Instant)>,
+}
+
+/// The GETs of a reader's pipeline.
+#[derive(Clone, Copy)]
+enum Reading {
+    KeyAlone,
+    MarkerAlone,
+    MarkerFirst,
 }
 
 /// Runs a check.
@@ -155,14 +162,19 @@ impl Run {
         }
     }
 
-    fn read(&self, address: SocketAddr, reads_markers: bool, mut random: StdRng) {
+    fn read(&self, address: SocketAddr, is_owner: bool, mut random: StdRng) {
         let mut connection = Connection::open(address).expect("the node accepts connections");
         while self.goes_on() {
-            let sequence = &self.sequences[random.random_range(0..SEQUENCES)];
-            if reads_markers && random.random() {
-                let number = get(&mut connection, &sequence.marker).unwrap_or(0);
-                sequence.seen.fetch_max(2 * number, SeqCst);
-            } else if let Err(violation) = sequence.read(&mut connection) {
+            let number = random.random_range(0..SEQUENCES);
+            let sequence = &self.sequences[number];
+            // Only the owner reads every second marker, so that no replica asks for its slot. Its
+            // write then has no suspension of its own to wait for.
+            let read = match random.random_range(0..3) {
+                0 if is_owner || number % 2 == 0 => sequence.read(&mut connection, Reading::MarkerAlone),
+                1 if is_owner || number % 2 == 0 => sequence.read(&mut connection, Reading::MarkerFirst),
+                _ => sequence.read(&mut connection, Reading::KeyAlone),
+            };
+            if let Err(violation) = read {
                 self.violation.get_or_init(|| format!("{} at {address} {violation}", sequence.key));
             }
             self.reads.fetch_add(1, Relaxed);
@@ -178,9 +190,24 @@ impl Sequence {
         Sequence { key, marker, seen: AtomicU64::new(1), expiring: Mutex::new((0, Instant::now())) }
     }
 
-    fn read(&self, connection: &mut Connection) -> Result<(), String> {
+    fn read(&self, connection: &mut Connection, reading: Reading) -> Result<(), String> {
         let before = self.seen.load(SeqCst);
-        let stage = match get(connection, &self.key) {
+        match reading {
+            Reading::KeyAlone => self.note(before, get(connection, [&self.key])[0]),
+            Reading::MarkerAlone => {
+                self.seen.fetch_max(2 * get(connection, [&self.marker])[0].unwrap_or(0), SeqCst);
+                Ok(())
+            }
+            Reading::MarkerFirst => {
+                let [marker, value] = get(connection, [&self.marker, &self.key]);
+                self.note(before.max(2 * marker.unwrap_or(0)), value)
+            }
+        }
+    }
+
+    /// Checks and shares a value of the key that was read after the stage `before`.
+    fn note(&self, before: Stage, value: Option<u64>) -> Result<(), String> {
+        let stage = match value {
             Some(number) if 2 * number >= before => 2 * number,
             Some(number) => return Err(format!("is {number} after {}", describe(before))),
             None => self.first_expiry_from(before).ok_or_else(|| format!("is missing after {}", describe(before)))?,
@@ -198,9 +225,10 @@ impl Sequence {
     }
 }
 
-fn get(connection: &mut Connection, key: &str) -> Option<u64> {
-    let reply = connection.command(&format!("GET {key}"));
-    (!reply.is_nil()).then(|| reply.words().parse().unwrap_or_else(|_| panic!("the reply to GET {key} is {reply}")))
+fn get<const N: usize>(connection: &mut Connection, keys: [&String; N]) -> [Option<u64>; N] {
+    let replies = connection.pipeline(&keys.map(|key| vec!["GET".to_owned(), key.clone()])).expect("the node replies");
+    let number = |reply: &Reply| reply.words().parse().unwrap_or_else(|_| panic!("a reply for {keys:?} is {reply}"));
+    std::array::from_fn(|at| (!replies[at].is_nil()).then(|| number(&replies[at])))
 }
 
 fn describe(stage: Stage) -> String {

@@ -67,7 +67,7 @@ fn no_stale_value_is_served_under_faults() {
     assert!(!report.has_faults(), "seed {}", check.seed);
     assert!(report.reads > 1_000 && report.commits > 100, "too few reads or commits for a check");
     assert!(report.replica_reads > 0, "no replica has answered a read");
-    assert!(report.own_reads.after_sync > 20 && report.own_reads.current > 20, "too few reads of own commits");
+    assert!(report.own_reads.are_enough(), "too few reads of own commits");
 }
 
 #[test]
