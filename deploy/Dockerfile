@@ -1,15 +1,22 @@
 # The image of a node. It runs as an unprivileged user and adds only the binary and the CA certificates to Debian.
 #
 #   docker build -f deploy/Dockerfile -t forebay .
+#
+# For production, add `--build-arg PGO=true` (see deploy/README.md).
 
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist --features cloudmap --bin forebay
+ARG PGO=false
+RUN case "$PGO" in \
+        true) benches/pgo/build dist --features cloudmap && mv target/pgo/dist/forebay . ;; \
+        false) cargo build --locked --profile dist --features cloudmap --bin forebay && mv target/dist/forebay . ;; \
+        *) echo "PGO is '$PGO': write true or false" >&2 && exit 1 ;; \
+    esac
 
 FROM debian:bookworm-slim
 RUN useradd --system --uid 6379 --home-dir /var/lib/forebay --create-home --shell /usr/sbin/nologin forebay
-COPY --from=build /source/target/dist/forebay /usr/local/bin/forebay
+COPY --from=build /source/forebay /usr/local/bin/forebay
 # CA certificates, by which the node verifies the servers of AWS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER forebay
