@@ -8,6 +8,7 @@ use super::faults::Fault;
 use super::guard::Mutation;
 use super::node_faults::{NodeFaults, UNEVEN};
 use crate::cluster::history::Outcome;
+use crate::cluster::link_proxy::LinkConditions;
 use crate::cluster::node::TIMEOUT;
 use crate::cluster::nodes::{Cluster, ClusterOptions};
 use crate::cluster::registers::{RegisterOptions, Registers};
@@ -17,6 +18,10 @@ const CLIENTS: usize = 16;
 
 /// Writes that must be acknowledged before and after each fault.
 const ENOUGH: u64 = 100;
+
+/// The delay of the links to one node in each round. That node learns of a slot's new owner only
+/// after this owner has accepted writes.
+const SLOW: Duration = Duration::from_millis(20);
 
 /// Options of a check.
 #[derive(Clone, Debug)]
@@ -68,10 +73,11 @@ fn round(check: &RegisterCheck, fault: Fault, faults: &mut NodeFaults<'_>, repor
     let rest = Duration::from_micros(500);
     let mut registers =
         Registers::new(RegisterOptions { prefix, seed, keys: 16, writes: 0.05, rest, ..Default::default() });
-    let cluster = &*faults.cluster;
+    let (slow, cluster) = (faults.any_node(), &*faults.cluster);
     let addresses: Vec<_> = cluster.running().chain(&cluster.frontends).map(|process| process.address()).collect();
     let before = replica_reads(cluster);
     cluster.set_links(UNEVEN);
+    cluster.set_links_to(slow, LinkConditions { delay: SLOW, ..UNEVEN });
     registers.add(CLIENTS, &addresses);
     registers.await_writes(ENOUGH, TIMEOUT);
     faults.inject(fault);
