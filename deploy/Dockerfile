@@ -1,12 +1,14 @@
-# The image of a node. It runs as an unprivileged user and adds only the binary and the CA certificates to Debian.
+# The image of a node. It runs as an unprivileged user and adds only the binary, its licenses and CA certificates to Debian.
 #
 #   docker build -f deploy/Dockerfile -t forebay .
 #
 # For production, add `--build-arg PGO=true` (see deploy/README.md).
 
 FROM rust:1-bookworm AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends python3
 WORKDIR /source
 COPY . .
+RUN deploy/packages/licenses /licenses && cp LICENSE deploy/packages/debian/copyright /licenses/
 ARG PGO=false
 RUN case "$PGO" in \
         true) benches/pgo/build dist --features cloudmap && mv target/pgo/dist/forebay . ;; \
@@ -17,6 +19,7 @@ RUN case "$PGO" in \
 FROM debian:bookworm-slim
 RUN useradd --system --uid 6379 --home-dir /var/lib/forebay --create-home --shell /usr/sbin/nologin forebay
 COPY --from=build /source/forebay /usr/local/bin/forebay
+COPY --from=build /licenses /usr/local/share/doc/forebay
 # CA certificates, by which the node verifies the servers of AWS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER forebay

@@ -2,6 +2,7 @@
 
 import os
 import re
+from pathlib import Path
 
 import debian
 import pytest
@@ -66,6 +67,15 @@ def read_update_and_read(shell):
 def test_checksums_cover_the_three_packages(packages):
     checked = run("sha256sum", "--check", "SHA256SUMS", cwd=packages)
     assert sorted(re.findall(r"\.(tar\.gz|deb|tgz): OK", checked)) == ["deb", "tar.gz", "tgz"]
+
+
+def test_tarball_and_debian_package_have_the_licenses_of_the_libraries(packages: Path, tmp_path: Path) -> None:
+    run(ROOT / "deploy/packages/licenses", tmp_path)
+    run("tar", "-xf", *packages.glob("*.tar.gz"), "-C", tmp_path, "--strip-components", "1")
+    run("dpkg-deb", "--extract", *packages.glob("*.deb"), tmp_path)
+    for doc in ("share/doc/forebay", "usr/share/doc/forebay"):
+        for name in ("THIRD-PARTY.txt", "THIRD-PARTY-RUST.html"):
+            run("cmp", tmp_path / name, tmp_path / doc / name)
 
 
 def test_binary_of_another_version_is_refused(tmp_path):
