@@ -155,6 +155,9 @@ def main() -> int:
             stacks = check_cloudformation(report)
             if os.environ["TERRAFORM"]:
                 check_terraform(report, pool, Path(scratch), stacks)
+            elif os.environ.get("CI"):
+                report.failed += 1
+                print("FAIL terraform is missing. Install terraform 1.11 or later, or micromamba.")
             else:
                 print(
                     "SKIPPED: ALL CHECKS OF TERRAFORM. Install terraform 1.11 or later, or micromamba, to run them."
