@@ -48,7 +48,7 @@ pub(super) const TABLE: &[Spec] = &[
             "generic",
             "7.2.0",
             "O(1)",
-            "Shows how a key is loaded, and the state of its entry: owner, group, query, age and deadlines.",
+            "Shows how a key is loaded, and the state of its entry: owner, group, query, age and TTLs.",
             "key",
         ),
     Spec::new("forebay.groups", 1, Flags::READONLY, Categories::ADMIN.union(Categories::DANGEROUS))

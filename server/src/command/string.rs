@@ -47,7 +47,7 @@ pub(super) static TABLE: &[Spec] = &[
             "string",
             "6.2.0",
             "O(1)",
-            "Returns the string value of a key, and sets or removes its deadline.",
+            "Returns the string value of a key, and sets or removes its TTL.",
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
         ),
     Spec::new("getset", 3, GROW_FAST, Categories::STRING)

@@ -137,7 +137,7 @@ fn store(node: &Node, families: &mut Families) {
         ("forebay_absent_hits_total", "Reads of keys known to be absent at the origin.", counters.absent_hits),
         (
             "forebay_stale_served_total",
-            "Reads that got a value past its deadline because the origin was down.",
+            "Reads that got a value past its TTL because the origin was down.",
             counters.stale_served,
         ),
         ("forebay_expirations_total", "Entries removed because they had expired.", counters.expired),
@@ -164,7 +164,7 @@ fn store(node: &Node, families: &mut Families) {
         })
         .unzip();
     families.gauges("forebay_keys", "Keys in each Redis database.", all);
-    families.gauges("forebay_volatile_keys", "Keys with a deadline in each Redis database.", volatile);
+    families.gauges("forebay_volatile_keys", "Keys with a TTL in each Redis database.", volatile);
 }
 
 fn loads(node: &Node, families: &mut Families) {

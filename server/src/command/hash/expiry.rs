@@ -23,7 +23,7 @@ const TAKEN_FROM: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).u
 const CHANGING: &[&str] = &["nondeterministic_output"];
 
 const FIELDS: &str = "key FIELDS numfields field [field ...]";
-const RANKED: &str = "O(N log M), N being the number of fields, and M the number of the hash's deadlines";
+const RANKED: &str = "O(N log M), N being the number of fields, and M the number of the hash's TTLs";
 
 const NOT_IN_GROUPS: &str = "Refused for keys of groups. `XX` can be combined with `GT` or `LT`, as in Valkey.";
 const ROUNDED_UP: &str = "Rounds up, as in Redis. Valkey rounds to the nearest second.";
@@ -67,10 +67,10 @@ pub(crate) const TABLE: &[Spec] = &[
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
     )
     .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
-    getter("hexpiretime", "Returns the deadlines of fields as Unix times in seconds.")
+    getter("hexpiretime", "Returns the expiry times of fields as Unix times in seconds.")
         .differs(ROUNDED_UP)
         .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_SECONDS)),
-    getter("hpexpiretime", "Returns the deadlines of fields as Unix times in milliseconds.")
+    getter("hpexpiretime", "Returns the expiry times of fields as Unix times in milliseconds.")
         .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
     getter("httl", "Returns the remaining times of fields in seconds.")
         .tips(CHANGING)
@@ -84,7 +84,7 @@ pub(crate) const TABLE: &[Spec] = &[
         .keys(UPDATED)
         .load(Load::Before)
         .on_keys(hpersist)
-        .docs("hash", "7.4.0", RANKED, "Removes the deadlines of fields.", FIELDS),
+        .docs("hash", "7.4.0", RANKED, "Removes the TTLs of fields.", FIELDS),
     Spec::new("hgetdel", -5, Flags::WRITE.union(Flags::FAST), Categories::HASH)
         .level(MOVING_IN)
         .keys(TAKEN_FROM)
@@ -101,7 +101,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "hash",
             "8.0.0",
             RANKED,
-            "Returns the values of fields, and sets or removes their deadlines.",
+            "Returns the values of fields, and sets or removes their TTLs.",
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
              FIELDS numfields field [field ...]",
         ),
@@ -116,7 +116,7 @@ pub(crate) const TABLE: &[Spec] = &[
             "hash",
             "8.0.0",
             RANKED,
-            "Sets fields with a deadline. `FNX` requires that none of them exists, and `FXX` that all exist.",
+            "Sets fields with a TTL. `FNX` requires that none of them exists, and `FXX` that all exist.",
             "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
         ),

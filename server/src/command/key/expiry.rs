@@ -54,7 +54,7 @@ pub(crate) const TABLE: &[Spec] =
             .keys(UPDATED)
             .load(Load::Before)
             .on_keys(persist)
-            .docs("generic", "2.2.0", "O(1)", "Removes the deadline of a key.", "key"),
+            .docs("generic", "2.2.0", "O(1)", "Removes the TTL of a key.", "key"),
         Spec::new("pexpire", -3, FAST_WRITE, Categories::KEYSPACE)
             .keys(UPDATED)
             .load(Load::Before)

@@ -35,7 +35,7 @@ pub(crate) static TABLE: &[Spec] = &[
             "string",
             "9.1.0",
             "O(N), N being the number of keys",
-            "Sets all of several keys to strings with one deadline, or none of them.",
+            "Sets all of several keys to strings with one TTL, or none of them.",
             "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | KEEPTTL]",
         ),

@@ -44,7 +44,7 @@ struct Section {
 }
 
 const HASHES: &str =
-    "Each field can have a deadline of its own, as in Redis 8. See [expiry of hash fields](hash-fields.md).";
+    "Each field can have a TTL of its own, as in Redis 8. See [expiry of hash fields](hash-fields.md).";
 
 const LISTS: &str = "Clients that wait for an element are served in the order in which they began to wait, even if they use \
                      different nodes.";
@@ -66,7 +66,7 @@ const TRANSACTIONS: &str = "In a cluster of several nodes, all keys of a transac
 const SECTIONS: &[Section] = &[
     Section {
         title: "Keys",
-        introduction: "These commands work with values of any type. The deadline of a key is the time when it expires. It applies \
+        introduction: "These commands work with values of any type. The TTL of a key is the time until it expires. It applies \
                        to the cache only: when a key of a group has expired, the next read loads it again.",
         group: Some("generic"),
     },
