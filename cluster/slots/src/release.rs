@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The first two numbers of a version: version 0.2.1 is of release 0.2.
+/// The first two numbers of a version, which name its format: 0.9 for version 0.9.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Release {
     major: u32,

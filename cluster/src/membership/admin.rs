@@ -173,7 +173,7 @@ impl Admin {
         let state = self.status().await?.state;
         if let Some(behind) = state.oldest_member().filter(|member| member.release() < Placement::SINCE) {
             return Err(AdminError::Refused(format!(
-                "the placement can be changed only when all nodes are of release {}, and node {} has version {}\n  hint: upgrade \
+                "the placement can be changed only when all nodes have version {} or later, and node {} has version {}\n  hint: upgrade \
                  this node first, or remove it",
                 Placement::SINCE,
                 behind.number,
@@ -197,7 +197,7 @@ impl Admin {
         if let Some(behind) = state.oldest_member().filter(|member| member.release() < newest) {
             let (number, description) = (behind.number, &behind.description);
             return Err(AdminError::Refused(format!(
-                "node {number} at {} has version {}, and other nodes are of release {newest}\n  hint: upgrade this node first, or remove it",
+                "node {number} at {} has version {}, and other nodes have version {newest}\n  hint: upgrade this node first, or remove it",
                 description.peer_address(),
                 description.version
             )));

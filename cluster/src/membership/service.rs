@@ -285,7 +285,7 @@ fn state_for(watcher: Release, state: &ClusterState) -> Result<Reply, tonic::Sta
     match watcher < level {
         false => Ok(reply(state)),
         true => Err(tonic::Status::permission_denied(format!(
-            "the cluster uses formats of release {level}, and this frontend is of release {watcher}: install release {level} or a later one"
+            "the cluster uses format {level}, and this frontend has version {watcher}: install version {level} or a later one"
         ))),
     }
 }

@@ -73,7 +73,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 #[test]
 #[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
-    assert!(old_release() < FIRST_WITH_SCRIPTS, "the test needs a release before 0.6: make test-upgrade skips it");
+    assert!(old_release() < FIRST_WITH_SCRIPTS, "the test needs a version before 0.6: make test-upgrade skips it");
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].set_program(&old_forebay_binary());
@@ -93,7 +93,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
         assert!(refused.contains(&has_old_version), "{refused}");
     }
     let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
-    assert!(refused.words().contains("needs release 0.5 on all nodes"), "{refused}");
+    assert!(refused.words().contains("needs version 0.5 or later on all nodes"), "{refused}");
     for command in [
         "EVAL return 0",
         "SCRIPT LOAD return",
@@ -103,7 +103,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
         "CONFIG SET notify-keyspace-events KEA",
     ] {
         let refused = cluster.nodes[0].connect().command(command);
-        assert!(refused.words().contains("needs release 0.6 on all nodes"), "{command}: {refused}");
+        assert!(refused.words().contains("needs version 0.6 or later on all nodes"), "{command}: {refused}");
     }
     assert_eq!(cluster.nodes[0].connect().command("CONFIG SET notify-keyspace-events ''"), Reply::ok());
     assert_eq!(cluster.nodes[0].connect().command("FUNCTION FLUSH"), Reply::ok());
@@ -123,10 +123,9 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("release 0.9"), "{finished}");
+    assert!(finished.contains("version 0.9"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend]
-        .await_words(&["uses formats of release 0.9", &format!("this frontend is of release {old}")]);
+    cluster.frontends[frontend].await_words(&["uses format 0.9", &format!("this frontend has version {old}")]);
     let needed = cluster.nodes[2].data().join("release");
     assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.9\n")));
 
@@ -134,7 +133,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["release 0.9", &old]);
+    cluster.nodes[2].await_words(&["0.9 or a later one", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());

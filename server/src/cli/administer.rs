@@ -70,7 +70,7 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
             let release = admin.finish_upgrade().await?;
             Ok(writeln!(
                 io::stdout(),
-                "the cluster uses all features of release {release}, and refuses earlier releases"
+                "the cluster uses all features of version {release}, and refuses earlier versions"
             )?)
         }
     }
@@ -151,7 +151,7 @@ fn unfinished_upgrade(state: &ClusterState) -> Option<String> {
     match oldest.release() < newest {
         true => Some(format!("node {} still has version {}", oldest.number, oldest.description.version)),
         false if state.level() < newest => {
-            Some(format!("to use the new features of release {newest}, run `forebay cluster finish-upgrade`"))
+            Some(format!("to use the new features of version {newest}, run `forebay cluster finish-upgrade`"))
         }
         false => None,
     }

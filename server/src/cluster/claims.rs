@@ -24,7 +24,7 @@
 //!    because no other journal counts.
 //!
 //! A member that has been down for a minute ([`Standing::Lost`]) could delay the writes to the
-//! database for days, and a member of release 0.2 or earlier offers its records without a report.
+//! database for days, and a member of version 0.2 or earlier offers its records without a report.
 //! The owner does not wait for these members. It then writes the slot's records without a claim,
 //! and relies on the records that it remembers as done (`REMEMBERED` in [`crate::writes::behind`]).
 //! With `--min-acks` above 1, a member can be lost as soon as it is down. It still gets its minute.

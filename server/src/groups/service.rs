@@ -237,7 +237,7 @@ fn refuse_older_members(state: &ClusterState, new: &NewSetting<'_>) -> Result<()
     match state.oldest_member().filter(|member| member.release() < *since) {
         None => Ok(()),
         Some(Member { description: Description { id, version, .. }, .. }) => Err(refused(
-            &format!("group \"{}\" has {setting}, and node {id} of release {version} cannot read that", group.name),
+            &format!("group \"{}\" has {setting}, and node {id} of version {version} cannot read that", group.name),
             "upgrade or remove that node first, or do without this setting",
         )),
     }
@@ -396,7 +396,7 @@ mod tests {
             assert!(refuse_older_members(&latest, &new).is_ok());
             assert_eq!(refuse_older_members(&collections, &new).is_ok(), is_in_0_3, "{setting}");
             let refusal = refuse_older_members(&mixed, &new).expect_err("node 2 cannot read it").to_string();
-            assert!(refusal.contains("release 0.1.0") && refusal.contains(setting), "{refusal}");
+            assert!(refusal.contains("version 0.1.0") && refusal.contains(setting), "{refusal}");
         }
     }
 

@@ -80,6 +80,8 @@ pub fn require_release(state: &ClusterState, level: Release, command: &str) -> R
         COLLECTIONS => "lists, sets, sorted sets and transactions need".to_owned(),
         _ => format!("'{command}' needs"),
     };
-    Err(format!("ERR {subject} release {level} on all nodes, and node {id} has version {version}: upgrade it first")
-        .into())
+    Err(format!(
+        "ERR {subject} version {level} or later on all nodes, and node {id} has version {version}: upgrade it first"
+    )
+    .into())
 }

@@ -56,7 +56,7 @@ pub enum Record<'r> {
     /// release 0.4 can read this.
     Joint { effects: Vec<Record<'r>> },
     /// The owner keeps an entry whose removal follows. So the replica's data will be incomplete, as
-    /// after an eviction of its own. Only nodes since release 0.9 can read this.
+    /// after an eviction of its own. Only nodes since version 0.9 can read this.
     Thinned { slot: u16 },
     /// The replica must forward the slot's reads. This record and the next two are sent only to a
     /// replica that has asked for a read lease ([`super::read_leases`]).
@@ -90,7 +90,7 @@ pub enum Effect<'r> {
     /// elements. Hash fields with a deadline do not count.
     Run { db: u16, now: UnixMillis, key_at: u64, size: u64, args: SmallVec<[&'r [u8]; 8]> },
     /// One command has made these changes. They become visible together, also if the owner dies.
-    /// Only nodes since release 0.3 can read this.
+    /// Only nodes since version 0.3 can read this.
     Together { effects: Vec<Effect<'r>> },
     /// The database was emptied. `None` stands for all databases that clients can select. The
     /// internal one, which has the pending writes of write-behind, is never flushed.
@@ -111,7 +111,7 @@ pub enum ReplicaReply {
     /// numbered from 1. As far as the receiving node knows, the sender does not own the slot, or
     /// the receiving node has no replica of it.
     Refused { slot: u16, record: u64 },
-    /// The replica wants to answer the slot's reads. Only nodes since release 0.9 can read this
+    /// The replica wants to answer the slot's reads. Only nodes since version 0.9 can read this
     /// reply and the next two.
     Want { slot: u16 },
     /// The replica no longer answers the slot's reads.

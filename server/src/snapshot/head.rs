@@ -34,7 +34,7 @@ pub enum Unreadable {
     Rdb(#[from] RdbError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it is too new: it needs release {0}")]
+    #[error("it is too new: it needs version {0} or later")]
     Newer(Release),
     #[error("it is damaged: its field {0} is not valid")]
     Field(String),

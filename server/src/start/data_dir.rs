@@ -34,9 +34,9 @@ pub enum DataDirError {
     )]
     Another { path: PathBuf, kept: NodeId, given: NodeId },
     #[error(
-        "{path} has data of release {theirs}, and this is release {ours}\n  hint: nothing was changed. Install release \
+        "{path} has data of format {theirs}, and this is version {ours}\n  hint: nothing was changed. Install version \
          {theirs} or a later one, or set --data-dir to an empty directory to join as a new node. If no such \
-         release has run here, the file `{RELEASE_FILE}` is damaged: remove it"
+         version has run here, the file `{RELEASE_FILE}` is damaged: remove it"
     )]
     Newer { path: PathBuf, theirs: Release, ours: Release },
 }
@@ -118,7 +118,7 @@ fn release(directory: &Path) -> Result<Release, DataDirError> {
     let text = String::from_utf8_lossy(&bytes);
     let release = Release::of(&text);
     if release == Release::OLDEST && text.trim() != release.to_string() {
-        keep_aside(&path, "it names no release", "the feature level of the cluster")?;
+        keep_aside(&path, "it names no format", "the feature level of the cluster")?;
     }
     Ok(release)
 }
@@ -231,8 +231,8 @@ mod tests {
             entries.map(|path| (path.clone(), fs::read(path).expect("its content"))).collect::<BTreeMap<_, _>>()
         };
         let before = content();
-        let error = open().expect_err("data of release 9.3").to_string();
-        let parts = ["release 9.3", &format!("release {}", Release::current()), "hint:"];
+        let error = open().expect_err("data of format 9.3").to_string();
+        let parts = ["format 9.3", &format!("version {}", Release::current()), "hint:"];
         assert!(parts.iter().all(|part| error.contains(part)), "{error}");
         assert_eq!(content(), before);
     }

@@ -23,7 +23,7 @@
 //! never compressed in this format, because each node has its own settings for compression.
 //! A stream has a format of its own (`stream/records.rs`).
 //!
-//! A hash in which a field has a deadline is a kind of its own, which only nodes since release 0.8
+//! A hash in which a field has a deadline is a kind of its own, which only nodes since version 0.8
 //! can read. Behind each of its values comes an i64: the field's deadline, or -1 if it has none.
 
 use bytes::Bytes;

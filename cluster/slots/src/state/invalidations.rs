@@ -19,7 +19,7 @@ const MAX_FEEDS: usize = 16;
 const MAX_CHECKPOINT: usize = 1 << 20;
 
 /// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with
-/// zero bytes between them. Nodes before release 0.5 would store it.
+/// zero bytes between them. Nodes before version 0.5 would store it.
 const FORGOTTEN: &str = "forgotten groups";
 
 /// The prefix of checkpoints that begin with their version. Only the next version can replace one.

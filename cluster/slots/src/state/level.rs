@@ -7,9 +7,9 @@
 //! slots, and commands that replicas run again.
 //!
 //! An operator or the first use of a new feature raises the level by [`StateChange::raise_level`]. Nodes
-//! before release 0.3 cannot decode a new kind of change. So the level is raised by the change that
+//! before version 0.3 cannot decode a new kind of change. So the level is raised by the change that
 //! stores the checkpoints of change feeds ([`StateChange::CallIn`]). It stores an empty checkpoint with
-//! the name `level/RELEASE`, which nodes before release 0.3 store and never read.
+//! the name `level/RELEASE`, which nodes before version 0.3 store and never read.
 //!
 //! **Invariant.** *The level never falls, and every member can read its formats.*
 //!
@@ -19,7 +19,7 @@
 //! 3. [`ClusterState::apply`] refuses a process that wants to join with a release below the level.
 //!    So a new or restarted member never lowers the level.
 //!
-//! Nodes before release 0.3 do not have rule 3. While such a node is a member, the level is below
+//! Nodes before version 0.3 do not have rule 3. While such a node is a member, the level is below
 //! 0.3, and no format depends on a level below that.
 
 use super::{ClusterState, Description, Member, Refusal, StateChange};
@@ -47,7 +47,7 @@ impl ClusterState {
         match Release::of(&joining.version) < level {
             false => Ok(()),
             true => Err(Refusal::Other(format!(
-                "the cluster uses formats of release {level}, and node {} has version {}: install release {level} or a later one",
+                "the cluster uses format {level}, and node {} has version {}: install version {level} or a later one",
                 joining.id, joining.version
             ))),
         }

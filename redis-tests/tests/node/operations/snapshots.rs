@@ -150,7 +150,7 @@ fn a_file_that_cannot_be_used_is_kept_aside_and_none_of_its_keys_is_served() {
         (good[..good.len() - 100].to_vec(), "", "it is truncated"),
         (changed(zeros + 500, b"x"), "", "its checksum is wrong"),
         (Vec::new(), "", "it is"),
-        (changed(format, b"9.9"), "", "it is too new: it needs release 9.9"),
+        (changed(format, b"9.9"), "", "it is too new: it needs version 9.9"),
         (good.clone(), "--databases 2", "it has keys in database 3, but --databases is 2"),
     ];
     for (count, (bytes, args, problem)) in (1..).zip(cases) {

@@ -28,7 +28,7 @@ pub enum SyncError {
     Late(Duration),
     #[error("CLUSTERDOWN the node that reads the change feed cannot be reached")]
     NoLeader,
-    #[error("ERR FOREBAY.SYNC needs release {} on all nodes: upgrade the others first", super::SYNC_SINCE)]
+    #[error("ERR FOREBAY.SYNC needs version {} or later on all nodes: upgrade the others first", super::SYNC_SINCE)]
     OlderRelease,
 }
 

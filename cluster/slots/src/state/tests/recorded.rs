@@ -1,5 +1,5 @@
 //! Nodes of different releases apply the same log, so a faster `apply` must give the same states.
-//! These are the digests of long histories as release 0.8 computes them.
+//! These are the digests of long histories as version 0.8 computes them.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
