@@ -6,6 +6,10 @@
 use std::ffi::c_void;
 use std::ptr;
 
+#[cfg(target_os = "macos")]
+use libc::malloc_size as malloc_usable_size;
+#[cfg(not(target_os = "macos"))]
+use libc::malloc_usable_size;
 pub use libc::{free, malloc, realloc};
 
 /// Allocates a block of zeros.
@@ -65,7 +69,7 @@ pub unsafe fn realloc_aligned(block: *mut c_void, size: usize, align: usize) -> 
 /// `block` must be a live block of this module.
 pub unsafe fn usable_size(block: *const c_void) -> usize {
     // SAFETY: the caller promises that the block is live.
-    unsafe { libc::malloc_usable_size(block.cast_mut()) }
+    unsafe { malloc_usable_size(block.cast_mut()) }
 }
 
 /// Returns `size`, because the C library does not predict the size of a block.

@@ -203,6 +203,7 @@ fn a_value_full_of_seeming_lines_is_searched_in_one_pass() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/full")]
 fn a_confirmation_that_could_not_be_written_is_written_later() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join(FILE), [line_of("a", b"1"), line_of("b", b"2")].concat()).unwrap();
@@ -216,6 +217,7 @@ fn a_confirmation_that_could_not_be_written_is_written_later() {
 
 /// /dev/full accepts no writes, like a full disk.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /dev/full")]
 fn a_record_that_cannot_be_saved_is_refused_and_never_read() {
     let directory = tempfile::tempdir().unwrap();
     let mut pages = Pages::open(directory.path().join(FILE)).unwrap();

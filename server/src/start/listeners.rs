@@ -2,7 +2,7 @@
 //! reported before the node joins a cluster.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use forebay_cluster::Listener;
 use forebay_origin::Fault;
@@ -105,6 +105,29 @@ fn listen(flag: &'static str, addresses: &Bind, port: u16) -> Result<Listener, F
 }
 
 fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpListener> {
+    // With `SO_REUSEADDR`, macOS lets 127.0.0.1 and 0.0.0.0 have the same port. The node would take
+    // the local clients of a running Redis, or lose its own, without an error.
+    if cfg!(target_os = "macos")
+        && let Err(error) = bound_socket(overlapping(address), is_v6_only)
+        && error.kind() == io::ErrorKind::AddrInUse
+    {
+        return Err(error);
+    }
+    bound_socket(address, is_v6_only)?.listen(BACKLOG)
+}
+
+/// The wildcard address for a specific one, and the loopback address for the wildcard.
+fn overlapping(address: SocketAddr) -> SocketAddr {
+    let ip: IpAddr = match address.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    SocketAddr::new(ip, address.port())
+}
+
+fn bound_socket(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpSocket> {
     let socket = match address.ip() {
         IpAddr::V4(_) => TcpSocket::new_v4()?,
         IpAddr::V6(_) => TcpSocket::new_v6()?,
@@ -116,7 +139,7 @@ fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpListener> {
     // closed connections of the former process (`TIME_WAIT`).
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    Ok(socket)
 }
 
 fn fault_of_ports_in_use(in_use: &[Failure], config: &Config) -> Option<Fault> {
@@ -153,4 +176,18 @@ fn fault(Failure { flag, address, error }: &Failure) -> Fault {
         _ => String::new(),
     };
     Fault::unplaced(*flag, format!("{address} cannot be opened: {error}"), hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_is_in_use_if_an_overlapping_address_has_it() {
+        for ip in [Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED] {
+            let first = bind(SocketAddr::from((ip, 0)), false).unwrap();
+            let second = bind(overlapping(first.local_addr().unwrap()), false);
+            assert_eq!(second.unwrap_err().kind(), io::ErrorKind::AddrInUse, "beside {ip}");
+        }
+    }
 }

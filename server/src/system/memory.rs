@@ -8,13 +8,11 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_void;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use forebay_allocator as mimalloc;
-use forebay_store::{allocated_layout, natural_alignment, parse_integer};
+use forebay_store::{allocated_layout, natural_alignment};
 
 /// Bytes that a thread may allocate or free before it adds them to the total.
 pub const SLACK: i64 = 32 * 1024;
@@ -49,9 +47,9 @@ pub fn peak() -> u64 {
     (PEAK.load(Relaxed).max(0) as u64).max(used())
 }
 
-/// Bytes of physical memory that the process occupies (`VmRSS`), or 0 if the system does not say.
+/// Bytes of physical memory that the process occupies, or 0 if the system does not say.
 pub fn resident() -> u64 {
-    statm().0
+    total_and_code().0
 }
 
 /// The resident bytes that belong to no file and were not allocated, such as stacks.
@@ -61,13 +59,32 @@ pub fn unallocated() -> u64 {
 
 /// All resident bytes, and those of them that belong to files. The file stays open, because opening
 /// it takes longer than reading it.
-fn statm() -> (u64, u64) {
+#[cfg(not(target_os = "macos"))]
+fn total_and_code() -> (u64, u64) {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    use forebay_store::parse_integer;
+
     static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
     let mut line = [0; 128];
     let length = STATM.as_ref().and_then(|file| file.read_at(&mut line, 0).ok()).unwrap_or(0);
     let mut fields = line[..length].split(|byte| *byte == b' ').skip(1);
-    let mut bytes = || fields.next().and_then(parse_integer).map_or(0, |pages| pages as u64 * PAGE);
+    let mut bytes = || fields.next().and_then(parse_integer).map_or(0, |pages| pages as u64 * page_size());
     (bytes(), bytes())
+}
+
+/// The footprint, which Activity Monitor shows as "Memory". It includes no code. The resident size
+/// would keep counting returned pages until the system needs them, and cause needless evictions.
+#[cfg(target_os = "macos")]
+fn total_and_code() -> (u64, u64) {
+    // SAFETY: the struct has only integers, and is the one that this version of the call fills.
+    let usage = unsafe {
+        let mut usage: libc::rusage_info_v0 = std::mem::zeroed();
+        libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, (&raw mut usage).cast());
+        usage
+    };
+    (usage.ri_phys_footprint, 0)
 }
 
 /// The resident memory, and its parts that are not allocated, in bytes.
@@ -85,7 +102,7 @@ pub struct Resident {
 impl Resident {
     /// `at_start` is the result of [`unallocated`] before there was any data.
     pub fn now(at_start: u64) -> Resident {
-        let ((total, code), empty) = (statm(), mimalloc::empty_size() as u64);
+        let ((total, code), empty) = (total_and_code(), mimalloc::empty_size() as u64);
         let program = code + at_start;
         Resident { total, program, empty, holes: total.saturating_sub(program + empty + used()) }
     }
@@ -108,17 +125,19 @@ pub fn give_back(bytes: u64) -> u64 {
 
 /// Bytes of physical memory of the machine, or 0 if the system does not say.
 pub fn of_machine() -> u64 {
-    static BYTES: LazyLock<u64> = LazyLock::new(|| {
-        std::fs::read_to_string("/proc/meminfo")
-            .ok()
-            .and_then(|info| info.lines().next()?.split_whitespace().nth(1)?.parse::<u64>().ok())
-            .map_or(0, |kib| kib * 1024)
-    });
+    static BYTES: LazyLock<u64> = LazyLock::new(|| sysconf(libc::_SC_PHYS_PAGES) * page_size());
     *BYTES
 }
 
-/// Bytes of a memory page on x86-64, and on aarch64 as Amazon ECS runs it.
-const PAGE: u64 = 4096;
+/// Bytes of a memory page. On arm64, kernels use 4, 16 or 64 KiB.
+fn page_size() -> u64 {
+    sysconf(libc::_SC_PAGESIZE)
+}
+
+fn sysconf(name: libc::c_int) -> u64 {
+    // SAFETY: the call takes any name, and returns -1 for an unknown one.
+    u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0)
+}
 
 #[inline]
 fn count(bytes: i64) {
@@ -226,6 +245,11 @@ mod tests {
     use forebay_store::allocated_size;
 
     use super::*;
+
+    #[test]
+    fn the_process_occupies_a_part_of_the_machines_memory() {
+        assert!((1..of_machine()).contains(&resident()), "{} of {}", resident(), of_machine());
+    }
 
     #[test]
     #[cfg(not(feature = "system-allocator"))]

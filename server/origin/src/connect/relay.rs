@@ -32,6 +32,9 @@ const READ_BUFFER: usize = 32 * 1024;
 
 const IS_ABSTRACT: bool = cfg!(target_os = "linux");
 
+/// The path of a Unix socket has at most 103 bytes on macOS, and [`Entrance`] adds 36.
+const LONGEST_TEMP_DIR: usize = 103 - 36;
+
 /// A connection that caches `statements` prepared statements.
 pub(super) async fn connection(wire: Wire, statements: usize) -> Result<PgConnection, SessionError> {
     let entrance = Entrance::open().map_err(failed)?;
@@ -56,7 +59,7 @@ struct Entrance {
 impl Entrance {
     fn open() -> io::Result<Self> {
         let name = format!("forebay-{:016x}", rand::random::<u64>());
-        let directory = if IS_ABSTRACT { PathBuf::from(format!("\0{name}")) } else { std::env::temp_dir().join(name) };
+        let directory = if IS_ABSTRACT { PathBuf::from(format!("\0{name}")) } else { short_temp_dir().join(name) };
         if !IS_ABSTRACT {
             std::fs::create_dir(&directory)?;
         }
@@ -101,6 +104,11 @@ impl Drop for Entrance {
             let _removed = std::fs::remove_dir_all(&self.directory);
         }
     }
+}
+
+fn short_temp_dir() -> PathBuf {
+    let directory = std::env::temp_dir();
+    if directory.as_os_str().len() <= LONGEST_TEMP_DIR { directory } else { PathBuf::from("/tmp") }
 }
 
 /// Errors are not reported, because sqlx finds its socket closed.

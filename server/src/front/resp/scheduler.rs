@@ -10,6 +10,9 @@
 //! A connection with another node has several tasks, and any of them may use its socket. Such a
 //! socket has its own token, and wakes the tasks that wait for it ([`SharedSocket`]).
 //!
+//! kqueue reports reading and writing as two events. So on macOS, a round can poll a task twice, or
+//! have an event for a task that has just ended. Both only cost time.
+//!
 //! There are no timers here. The tasks use the timers of the tokio runtime that the thread has
 //! entered.
 

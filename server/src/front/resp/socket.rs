@@ -21,6 +21,9 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
+/// macOS refuses a write of more bytes, whereas Linux writes a part of them.
+const LONGEST_WRITE: usize = i32::MAX as usize;
+
 /// A non-blocking socket. Only one task may read and write it, except as a part of a
 /// [`SharedSocket`](super::shared_socket::SharedSocket).
 pub(super) struct Socket {
@@ -192,20 +195,29 @@ impl AsyncWrite for Socket {
         if !self.readiness.writable.get() {
             return Poll::Pending;
         }
-        let sent = send(&self.stream, bytes, SendFlags::NOSIGNAL);
+        #[cfg(target_os = "macos")]
+        let bytes = &bytes[..bytes.len().min(LONGEST_WRITE)];
+        // Rust's runtime ignores SIGPIPE, so a closed connection is an error here and in `writev`.
+        let sent = send(&self.stream, bytes, SendFlags::empty());
         self.wrote(bytes.len(), sent.map_err(io::Error::from))
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if !self.readiness.writable.get() {
             return Poll::Pending;
         }
-        let written = (&self.stream).write_vectored(pieces);
-        self.wrote(pieces.iter().map(|piece| piece.len()).sum(), written)
+        let len = pieces.iter().map(|piece| piece.len()).sum();
+        if cfg!(target_os = "macos")
+            && len > LONGEST_WRITE
+            && let Some(first) = pieces.iter().find(|piece| !piece.is_empty())
+        {
+            return self.poll_write(context, first);
+        }
+        self.wrote(len, (&self.stream).write_vectored(pieces))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -157,7 +157,7 @@ pub(super) fn cluster(report: &mut Report<'_>) {
 fn operating_system() -> &'static str {
     static SYSTEM: OnceLock<String> = OnceLock::new();
     SYSTEM.get_or_init(|| {
-        let kernel = |file: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{file}")).unwrap_or_default();
-        format!("{} {} {}", kernel("ostype").trim(), kernel("osrelease").trim(), std::env::consts::ARCH)
+        let kernel = rustix::system::uname();
+        [kernel.sysname(), kernel.release(), kernel.machine()].map(|part| part.to_string_lossy()).join(" ")
     })
 }

@@ -89,6 +89,7 @@ fn several_clients_are_served_until_they_close() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: one event for each socket in a round")]
 fn connections_of_a_busy_round_pause_in_groups_and_all_continue() {
     const CLIENTS: usize = 2 * joint_prefetch::CONNECTIONS + 5;
     let store = Arc::new(Store::new(StoreConfig::default()));
