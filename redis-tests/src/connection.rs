@@ -157,7 +157,12 @@ impl Connection {
         if left.is_zero() || self.unread.len() > REPLY_LIMIT {
             return Err(ReplyError::Late { partial: self.unread.clone() });
         }
-        self.stream.set_read_timeout(Some(left))?;
+        // macOS refuses options for a connection that has ended. A read of it does not block.
+        if let Err(error) = self.stream.set_read_timeout(Some(left))
+            && error.kind() != io::ErrorKind::InvalidInput
+        {
+            return Err(error.into());
+        }
         let mut chunk = [0; 64 * 1024];
         match self.stream.read(&mut chunk) {
             Ok(0) => {

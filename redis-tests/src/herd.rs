@@ -141,6 +141,9 @@ async fn read_reply(connection: &mut TcpStream) -> Reply {
 
 /// Raises the limit of open file descriptors to the maximum that this process may have.
 pub fn raise_descriptor_limit() {
+    /// macOS reports no maximum, but may refuse more than this (setrlimit(2)).
+    const OPEN_MAX: u64 = 10_240;
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("the limit may be raised to its maximum");
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    raise(maximum).or_else(|_| raise(Some(OPEN_MAX))).expect("the limit may be raised to its maximum");
 }

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use std::{fmt, fs, io, thread};
 
 pub use forebay_test_postgres::ports::free_ports;
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
 use tempfile::TempDir;
 
 /// Time limit from the start of a process until it is ready. An unoptimized node under callgrind
@@ -129,7 +131,11 @@ impl ServerProcess {
     /// # Panics
     /// When the process has ended.
     pub fn resident_bytes(&self) -> u64 {
-        self.status_bytes("VmRSS:")
+        if cfg!(target_os = "linux") {
+            self.status_bytes("VmRSS:")
+        } else {
+            ps(self.id(), "rss").parse::<u64>().expect("the process runs") * 1024
+        }
     }
 
     /// The part of [`resident_bytes`](Self::resident_bytes) that is mapped from files: the code of
@@ -155,7 +161,7 @@ impl ServerProcess {
     /// # Panics
     /// When the process has ended.
     pub fn reset_peak(&self) {
-        fs::write(format!("/proc/{}/clear_refs", self.id()), "5").expect("the process runs");
+        fs::write(format!("/proc/{}/clear_refs", self.id()), "5").expect("the process runs, on Linux");
     }
 
     /// The processor time of the process's threads, as the scheduler counts it. Threads that have
@@ -168,7 +174,7 @@ impl ServerProcess {
     }
 
     fn status_bytes(&self, field: &str) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).expect("the process runs");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).expect("the process runs, on Linux");
         let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("a field of /proc/PID/status");
         let kib: u64 = line.trim().trim_end_matches(" kB").parse().expect("a number of kB");
         kib * 1024
@@ -179,24 +185,53 @@ impl ServerProcess {
     /// # Panics
     /// When a thread does not stop.
     pub fn pause(&self) {
-        let _ = Command::new("kill").arg("-STOP").arg(self.id().to_string()).status();
+        let _ended = send_signal(self.id(), Signal::STOP);
         assert!(eventually(END_LIMIT, || is_stopped(self.id())), "{} does not stop", self.name);
     }
 
     /// Continues the process after [`Self::pause`].
     pub fn resume(&self) {
-        let _ = Command::new("kill").arg("-CONT").arg(self.id().to_string()).status();
+        let _ended = send_signal(self.id(), Signal::CONT);
     }
 
     /// Sends SIGTERM without waiting for the end.
     pub fn terminate(&self) {
-        let _ = Command::new("kill").arg("-TERM").arg(self.id().to_string()).status();
+        let _ended = send_signal(self.id(), Signal::TERM);
     }
 
     /// Waits for the end of the process. False if it still runs after the time limit.
     pub fn ends(&mut self) -> bool {
         eventually(END_LIMIT, || self.has_ended())
     }
+}
+
+/// Sends a signal to a process.
+///
+/// # Errors
+/// When there is no such process.
+pub fn send_signal(process: u32, signal: Signal) -> io::Result<()> {
+    let pid = i32::try_from(process).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(kill_process(pid, signal)?)
+}
+
+/// The arguments of a process as other users see them, separated by spaces.
+///
+/// # Panics
+/// When they cannot be read.
+pub fn listed_arguments(process: u32) -> String {
+    if cfg!(target_os = "linux") {
+        fs::read_to_string(format!("/proc/{process}/cmdline")).expect("the process runs").replace('\0', " ")
+    } else {
+        ps(process, "args")
+    }
+}
+
+/// A column of ps(1), or nothing if there is no such process. macOS has no /proc, and a minimal
+/// Linux has no `ps`.
+fn ps(process: u32, column: &str) -> String {
+    let mut ps = Command::new("ps");
+    ps.args(["-ww", "-o", &format!("{column}="), "-p", &process.to_string()]).env("LC_ALL", "C");
+    String::from_utf8_lossy(&ps.output().expect("ps can be run").stdout).trim().to_owned()
 }
 
 /// True if SIGSTOP has stopped all threads of a process. The threads stop some time after the
@@ -208,6 +243,9 @@ pub(crate) fn is_stopped(process: u32) -> bool {
 
 /// The states of all threads of a process, as in proc(5). Empty if there is no such process.
 pub(crate) fn states(process: u32) -> Vec<char> {
+    if !cfg!(target_os = "linux") {
+        return ps(process, "state").chars().take(1).collect();
+    }
     let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
     // The state is the first word after the name, which stands in brackets and may contain anything
@@ -248,6 +286,11 @@ impl std::error::Error for StartError {}
 /// # Panics
 /// When the process has ended.
 pub fn processor_time(id: u32) -> Duration {
+    if !cfg!(target_os = "linux") {
+        // Minutes and seconds, such as `1:02.35`.
+        let add = |sum: f64, part: &str| sum * 60.0 + part.parse::<f64>().expect("the process runs");
+        return Duration::from_secs_f64(ps(id, "time").split(':').fold(0.0, add));
+    }
     let tasks = fs::read_dir(format!("/proc/{id}/task")).expect("the process runs");
     let nanos = tasks.filter_map(|task| {
         let account = fs::read_to_string(task.ok()?.path().join("schedstat")).ok()?;
@@ -289,8 +332,7 @@ mod tests {
     #[test]
     fn a_killed_process_does_not_count_as_paused() {
         let mut child = Command::new("sleep").arg("1000").spawn().expect("`sleep` can be run");
-        let stopped = Command::new("kill").arg("-STOP").arg(child.id().to_string()).status();
-        assert!(stopped.is_ok_and(|status| status.success()));
+        send_signal(child.id(), Signal::STOP).expect("the child runs");
         let was_stopped = eventually(END_LIMIT, || is_stopped(child.id()));
         child.kill().and_then(|()| child.wait()).expect("our own child can be killed");
         assert!(was_stopped && !is_stopped(child.id()));

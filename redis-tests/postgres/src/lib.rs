@@ -9,9 +9,8 @@
 //! # }
 //! ```
 //!
-//! The programs are taken from the directory in the environment variable `POSTGRES_BIN`, from the
-//! places where Debian installs them, or from the PATH. PostgreSQL refuses to run as root. So if
-//! root runs the tests, PostgreSQL runs as the user `postgres`.
+//! [`program`] says where the programs come from. PostgreSQL refuses to run as root. So if root
+//! runs the tests, PostgreSQL runs as the user `postgres`.
 //!
 //! If something fails, the functions panic with the reason, because the test cannot continue. Only
 //! functions with a `Result` return the error.
@@ -28,10 +27,12 @@ use std::time::{Duration, Instant};
 
 pub use pgbouncer::{PoolMode, TestPgBouncer};
 use ports::free_ports;
+pub use programs::program;
 use rustix::process::{Pid, Signal, kill_process};
 
 mod pgbouncer;
 pub mod ports;
+mod programs;
 mod session;
 
 /// Time limit for an instance to start or to stop.
@@ -42,6 +43,10 @@ const UNPRIVILEGED_USER: &str = "postgres";
 
 /// The database user, which has no password.
 const SUPERUSER: &str = "postgres";
+
+/// Options of `initdb` for Unicode letters that sort by their bytes. Not every macOS has `C.UTF-8`.
+const LOCALE: &[&str] =
+    if cfg!(target_os = "macos") { &["--locale=C", "--lc-ctype=en_US.UTF-8"] } else { &["--locale=C.UTF-8"] };
 
 /// A file system in memory, and the free bytes that it needs for the largest tests.
 const IN_MEMORY: &str = "/dev/shm";
@@ -271,10 +276,7 @@ impl TestPostgres {
         let Some(server) = &self.server else {
             return Vec::new();
         };
-        let first = server.id();
-        let started = std::fs::read_to_string(format!("/proc/{first}/task/{first}/children")).unwrap_or_default();
-        let started = started.split_whitespace().filter_map(|pid| pid.parse().ok());
-        std::iter::once(first).chain(started).collect()
+        std::iter::once(server.id()).chain(children(server.id())).collect()
     }
 }
 
@@ -326,7 +328,8 @@ fn parent_directory() -> PathBuf {
 /// A data directory that new instances copy, because creating one takes ten times as long. It is
 /// beside the test programs, where `cargo clean` removes it.
 fn template() -> PathBuf {
-    let initdb = program("initdb");
+    // A link in the PATH keeps its name when an upgrade changes the version behind it.
+    let initdb = program("initdb").canonicalize().expect("initdb exists");
     let tests = std::env::current_exe().expect("a process has a program");
     let name = format!("postgres-template{}", initdb.display()).replace('/', "-");
     let template = tests.with_file_name(name);
@@ -353,9 +356,10 @@ fn create(data: &Path) {
             OsStr::new(SUPERUSER),
             OsStr::new("--auth=trust"),
             OsStr::new("--encoding=UTF8"),
-            OsStr::new("--locale=C.UTF-8"),
             OsStr::new("--no-sync"),
-        ],
+        ]
+        .into_iter()
+        .chain(LOCALE.iter().map(OsStr::new)),
     );
     let mut single = unprivileged(&program("postgres"));
     single.args(["--single", "-F", "-D"]).arg(data).arg("postgres").stdin(Stdio::piped());
@@ -367,9 +371,10 @@ fn create(data: &Path) {
 }
 
 /// Copies a data directory with its owner and permissions. A third of its bytes are zeros in the
-/// write-ahead log, which become holes.
+/// write-ahead log, which GNU's `cp` turns into holes.
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").args(["-Rp", "--sparse=always"]).args([from, to]).status().expect("cp can be run");
+    let sparse = cfg!(target_os = "linux").then_some("--sparse=always");
+    let copied = Command::new("cp").arg("-Rp").args(sparse).args([from, to]).status().expect("cp can be run");
     assert!(copied.success(), "{} cannot be copied to {}", from.display(), to.display());
 }
 
@@ -383,6 +388,8 @@ fn run<'a>(name: &str, arguments: impl IntoIterator<Item = &'a OsStr>) {
 /// through `su`, so that the pid of the child is the pid of the program.
 fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
+    // Without a valid locale, macOS starts a thread to find one, and the server refuses to run.
+    command.env("LC_ALL", "C");
     if rustix::process::geteuid().is_root() {
         static IDS: LazyLock<[u32; 2]> = LazyLock::new(|| ["-u", "-g"].map(unprivileged_id));
         command.uid(IDS[0]).gid(IDS[1]).current_dir("/");
@@ -397,15 +404,13 @@ fn unprivileged_id(which: &str) -> u32 {
     number.trim().parse().unwrap_or_else(|_| panic!("there is no user {UNPRIVILEGED_USER} to run PostgreSQL as"))
 }
 
-/// The path of a PostgreSQL program.
-pub fn program(name: &str) -> PathBuf {
-    let named = std::env::var_os("POSTGRES_BIN").map(PathBuf::from);
-    let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
-        .map(|entries| entries.flatten().map(|entry| entry.path().join("bin")).collect())
-        .unwrap_or_default();
-    versions.sort();
-    let found = named.into_iter().chain(versions).map(|directory| directory.join(name)).find(|path| path.exists());
-    found.unwrap_or_else(|| PathBuf::from(name))
+fn children(parent: u32) -> Vec<u32> {
+    let listed = if cfg!(target_os = "linux") {
+        std::fs::read(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default()
+    } else {
+        Command::new("pgrep").args(["-P", &parent.to_string()]).output().expect("pgrep can be run").stdout
+    };
+    String::from_utf8_lossy(&listed).split_whitespace().filter_map(|pid| pid.parse().ok()).collect()
 }
 
 fn send(signal: Signal, pid: u32) {

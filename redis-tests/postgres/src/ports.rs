@@ -2,18 +2,17 @@
 //!
 //! A test chooses a port, and its server opens the port a moment later. In between, the operating
 //! system could give the port to an outgoing connection, or another test could choose it. So these
-//! ports are below the range of outgoing connections, and a test reserves each port by binding an
-//! abstract Unix socket with the port in its name. The operating system removes the socket when the
-//! test process ends, however it ends.
+//! ports are below the range of outgoing connections, and a test reserves each port by binding the
+//! UDP port with the same number. The operating system frees that when the test process ends,
+//! however it ends.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::process;
 use std::sync::Mutex;
 
 /// Linux gives ports from 32,768 on to outgoing connections, unless `ip_local_port_range` is set.
+/// macOS begins at 49,152.
 const PORTS: Range<u16> = 10_000..32_768;
 
 /// The distance between the first ports of two processes with successive ids. Tests run in
@@ -21,9 +20,9 @@ const PORTS: Range<u16> = 10_000..32_768;
 const STEP: usize = 32;
 
 /// The reservations of this process.
-static RESERVED: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
+static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// `N` different free ports of the loopback interface, reserved until this process ends.
+/// `N` different free TCP ports of the loopback interface, reserved until this process ends.
 ///
 /// # Panics
 /// When fewer ports are free.
@@ -40,9 +39,8 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
 }
 
 /// Reserves a port. `None` if the port is reserved or in use.
-fn reserve(port: u16) -> Option<UnixListener> {
-    let name = SocketAddr::from_abstract_name(format!("forebay-test-port-{port}")).expect("a short name");
-    let reservation = UnixListener::bind_addr(&name).ok()?;
+fn reserve(port: u16) -> Option<UdpSocket> {
+    let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
     Some(reservation)
 }

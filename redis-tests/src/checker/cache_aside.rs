@@ -6,7 +6,6 @@
 //! lags at times.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -23,6 +22,7 @@ use super::writers::{Writers, Writing};
 use super::{Check, QUIET, Report};
 use crate::connection::Connection;
 use crate::database::Database;
+use crate::process::{Signal, send_signal};
 use crate::reply::Reply;
 use crate::server::RedisServer;
 
@@ -70,9 +70,9 @@ pub fn check(check: &Check) -> Report {
         let fault = [Fault::Pause, Fault::LaggingReplica, Fault::NoFault][random.random_range(0..3)];
         match fault {
             Fault::Pause => {
-                signal("STOP", process);
+                send_signal(process, Signal::STOP).expect("the process runs");
                 thread::sleep(pause);
-                signal("CONT", process);
+                send_signal(process, Signal::CONT).expect("the process runs");
             }
             Fault::LaggingReplica => {
                 replica.sql("SELECT pg_wal_replay_pause()");
@@ -100,11 +100,6 @@ pub fn check(check: &Check) -> Report {
         different: differences(address, &database),
         took: began.elapsed(),
     }
-}
-
-fn signal(name: &str, process: u32) {
-    let status = Command::new("kill").args(["-s", name, &process.to_string()]).status();
-    assert!(status.is_ok_and(|status| status.success()), "kill -s {name} {process}");
 }
 
 /// Deletes the keys of changed rows from the cache.

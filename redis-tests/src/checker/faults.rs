@@ -8,7 +8,7 @@ use super::readers::{self, ReadResult, WARM};
 use super::replica::Replica;
 use crate::cluster::node::TIMEOUT;
 use crate::database::Database;
-use crate::process::eventually;
+use crate::process::{Signal, eventually, send_signal};
 
 /// How long the feed leader, the node that follows the database's changes, is cut off before it is
 /// killed; slightly shorter than a lease.
@@ -254,9 +254,17 @@ impl FaultInjector<'_> {
     }
 }
 
-/// Sends a signal to processes, whose pids are listed one per line.
+/// Sends `STOP` or `CONT` to processes, whose pids are listed one per line.
+///
+/// # Panics
+/// With the name of another signal.
 pub fn signal(processes: &str, name: &str) {
-    for process in processes.lines() {
-        let _ = std::process::Command::new("kill").args(["-s", name, process]).status();
+    let signal = match name {
+        "STOP" => Signal::STOP,
+        "CONT" => Signal::CONT,
+        other => panic!("{other} is neither STOP nor CONT"),
+    };
+    for process in processes.lines().filter_map(|line| line.trim().parse().ok()) {
+        let _ended = send_signal(process, signal);
     }
 }

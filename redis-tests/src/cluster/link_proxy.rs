@@ -194,6 +194,7 @@ mod tests {
     use crate::process::eventually;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn bytes_sent_during_a_cut_are_lost() {
         let network = Network::take(NetworkKind::Loopback);
         let (inside, outside) = (network.address(0), network.address(1));
@@ -215,6 +216,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn bytes_arrive_late_and_complete() {
         let network = Network::take(NetworkKind::Loopback);
         let (inside, outside) = (network.address(0), network.address(1));

@@ -441,6 +441,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn each_client_of_a_killed_node_loses_one_request() {
         let limit = Duration::from_secs(20);
         let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });

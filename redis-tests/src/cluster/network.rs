@@ -55,6 +55,7 @@ impl Network {
     }
 
     fn loopback() -> Self {
+        assert_eq!(std::env::consts::OS, "linux", "a test cluster needs Linux, for all addresses of 127.0.0.0/8");
         let free = candidates().map(|[b, c]| [127, b | 1, c]).find_map(|prefix| {
             let [a, b, c] = prefix;
             let held = TcpListener::bind((Ipv4Addr::new(a, b, c, RESERVED_HOST), PORTS.resp)).ok()?;

@@ -368,6 +368,7 @@ mod tests {
     use crate::cluster::nodes::{Cluster, ClusterOptions};
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn a_node_is_paused_killed_wiped_and_restarted() {
         let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
         let node = &mut cluster.nodes[0];

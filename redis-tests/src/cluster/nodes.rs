@@ -322,6 +322,7 @@ mod tests {
     use crate::reply::Reply;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn a_node_is_reached_through_its_link_proxy() {
         let options = ClusterOptions { nodes: 1, has_link_proxies: true, ..ClusterOptions::default() };
         let mut cluster = Cluster::prepare(options);

@@ -153,6 +153,7 @@ mod tests {
     use crate::cluster::nodes::{Cluster, ClusterOptions};
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn loads_are_counted_by_key_and_by_query() {
         let options = LoadOptions { clients: 4, keys: 50, ..LoadOptions::default() };
         let origin = OriginDatabase::start(&options);

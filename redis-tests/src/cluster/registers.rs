@@ -267,6 +267,7 @@ mod tests {
 
     /// A node without replicas loses acknowledged writes when it is killed.
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
     fn a_killed_node_without_replicas_loses_acknowledged_writes() {
         let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
         cluster.nodes[0].restart();

@@ -32,7 +32,7 @@ fn the_short_help_fits_on_a_screen_and_begins_with_examples() {
 
 #[test]
 fn bash_completes_a_flag() {
-    let complete = r#"source <("$0" completions bash); COMP_WORDS=(forebay check --port-o); COMP_CWORD=2
+    let complete = r#"eval "$("$0" completions bash)"; COMP_WORDS=(forebay check --port-o); COMP_CWORD=2
         _forebay forebay --port-o check; echo "${COMPREPLY[@]}""#;
     let output = Command::new("bash").args(["-c", complete]).arg(forebay_binary()).output().expect("bash runs");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "--port-offset\n");

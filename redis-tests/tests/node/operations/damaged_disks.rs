@@ -76,6 +76,7 @@ enum Damage {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
 fn common_damage_is_reported_and_all_readable_writes_arrive() {
     let trials = [
         (JOURNAL, Flipped),
@@ -134,6 +135,7 @@ fn the_record_behind_a_large_damaged_value_is_found() {
 
 /// A running node cannot take part in Raft without its log, so it ends.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: LD_PRELOAD")]
 fn a_change_that_the_raft_log_cannot_store_is_not_acknowledged() {
     let database = Database::start("SELECT 1");
     let (data, disk) = (TempDir::new().expect("a directory"), FaultyDisk::build());

@@ -31,6 +31,7 @@ fn hang_up(options: ClusterOptions, before: &str, await_start: impl FnOnce(&Clus
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn the_node_shuts_down_and_drops_its_replication_slot() {
     let database = Database::start("CREATE TABLE notes (id int PRIMARY KEY)");
     let options = ClusterOptions::default().in_front_of(&database.url(), GROUPS);
@@ -41,6 +42,7 @@ fn the_node_shuts_down_and_drops_its_replication_slot() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn under_nohup_the_node_goes_on() {
     let mut cluster = hang_up(ClusterOptions::default(), "nohup", |_| {});
     assert_eq!(cluster.nodes[0].connect().command("SET key value"), Reply::ok());

@@ -9,7 +9,7 @@ use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
-use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
+use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, listed_arguments, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
 
@@ -41,8 +41,8 @@ fn the_process_list_has_no_secrets() {
     let url = "postgres://shop:hunter2@127.0.0.1:1/shop";
     let mut node =
         start(&format!("--requirepass hunter2 --origin={url} --cluster-secret hunter2-hunter2-hunter2 --zone eu"));
-    let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", node.process().id())).expect("the arguments");
-    assert!(!shown.contains("hunter2") && shown.contains("--zone\0eu"), "{shown:?}");
+    let shown = listed_arguments(node.process().id());
+    assert!(!shown.contains("hunter2") && shown.contains("--zone eu"), "{shown:?}");
     logged_in(&node, "hunter2");
     assert!(!node.process().output().contains("hunter2"));
 }

@@ -29,22 +29,26 @@ const REFUSALS: [&str; 8] = [
 ];
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn by_default_the_table_is_true() {
     Stranger::at_node_with(&[]).try_column("default");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn with_a_password_the_table_is_true() {
     Stranger::at_node_with(&PASSWORD).try_column("password");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn with_the_secret_the_table_is_true() {
     let secret = ["--cluster-secret", "the-secret-of-the-cluster", "--require-cluster-secret"];
     Stranger::at_node_with(&[&PASSWORD[..], &secret].concat()).try_column("secret");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn with_certificates_the_table_is_true() {
     let authority = Authority::generate();
     let of_nodes = authority.arguments(&["forebay.test"]);

@@ -87,6 +87,7 @@ fn the_only_member_of_a_cluster_leaves_maxmemory_to_the_data() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the peak of resident memory")]
 fn large_values_use_bounded_memory() {
     for mib in [1, setting("FOREBAY_LARGE", 16)] {
         let mut server = start();

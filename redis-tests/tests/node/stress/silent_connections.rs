@@ -8,11 +8,11 @@ use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::network::socket;
 use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::herd::raise_descriptor_limit;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// More than any port keeps open.
 const MANY: usize = 1_200;
@@ -47,6 +47,7 @@ fn health_checks_pass_http_requests_that_wait() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn the_status_passes_silent_connections_at_the_ports_for_nodes() {
     let authority = Authority::generate();
     let mut certificates = authority.arguments(&["forebay.test"]);
@@ -97,8 +98,7 @@ fn an_http_client_that_reads_nothing_is_dropped() {
 
 /// Opens connections that send `beginning`, and then nothing.
 fn open(address: SocketAddr, count: usize, beginning: &str) -> Vec<TcpStream> {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("the limit on open files is raised");
+    raise_descriptor_limit();
     let connect = |_| {
         let mut stream = TcpStream::connect(address).expect("a connection");
         stream.write_all(beginning.as_bytes()).expect("it is sent");

@@ -101,6 +101,7 @@ fn lifetimes_are_limited_while_the_database_refuses_logins() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn each_node_limits_lifetimes_while_the_feed_is_stopped() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 2, ..ClusterOptions::with("--copies 1 --feed-down-ttl 1s") };

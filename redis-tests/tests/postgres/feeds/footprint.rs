@@ -65,6 +65,7 @@ fn assert_changes_arrive(node: &NodeProcess, database: &Database, text: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn a_clean_shutdown_of_the_only_node_removes_its_objects() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), &groups());
@@ -83,6 +84,7 @@ fn a_clean_shutdown_of_the_only_node_removes_its_objects() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn the_next_start_takes_over_the_objects_of_a_killed_node() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() }.in_front_of(&database.url(), &groups());

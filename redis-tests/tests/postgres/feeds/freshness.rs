@@ -1,6 +1,5 @@
 //! Freshness: a change in the database invalidates the cached keys that it affects, and no others.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::node::wait_until;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::process::{Signal, eventually, send_signal};
 use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
@@ -363,19 +362,14 @@ as = "string"
         // The only database connection is in use, so the load of the product begins after the
         // unlock below. The stopped WAL sender reports the change after this load.
         let sender: u32 = database.sql("SELECT active_pid FROM pg_replication_slots").parse().expect("a process");
-        signal(sender, "STOP");
+        send_signal(sender, Signal::STOP).expect("the sender runs");
         assert_eq!(client.command("SET product:7 mine"), Reply::ok());
         database.sql("UPDATE products SET name = 'new 7' WHERE id = 7");
         holder.run("SELECT pg_advisory_unlock(1)").expect("the database answers");
         client.await_figure("waiting", 0);
-        signal(sender, "CONT");
+        send_signal(sender, Signal::CONT).expect("the sender runs");
     });
     client.await_reply("GET product:7", &Reply::bulk("new 7"));
-}
-
-fn signal(process: u32, name: &str) {
-    let sent = Command::new("kill").arg(format!("-{name}")).arg(process.to_string()).status();
-    assert!(sent.is_ok_and(|status| status.success()), "{process} does not get {name}");
 }
 
 /// An invalidation of a whole group removes a value that a client has changed, as an invalidation

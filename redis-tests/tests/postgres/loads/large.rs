@@ -117,6 +117,7 @@ fn error(raw: &[u8]) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the peak of resident memory")]
 fn a_row_of_200_mb_and_a_list_of_500_mb_are_refused_before_they_are_in_memory() {
     let mut setup = Setup::with_cached_keys();
     let mut client = setup.node.connect();
@@ -133,6 +134,7 @@ fn a_row_of_200_mb_and_a_list_of_500_mb_are_refused_before_they_are_in_memory() 
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the peak of resident memory")]
 fn five_hundred_rows_of_1_mb_are_loaded_in_batches_that_fit() {
     let mut setup = Setup::with_cached_keys();
     assert_eq!(setup.get_together((1..=500).map(|id| format!("row:{id}:1000000"))), [1_000_000; 500]);
@@ -140,6 +142,7 @@ fn five_hundred_rows_of_1_mb_are_loaded_in_batches_that_fit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the peak of resident memory")]
 fn a_pipeline_of_large_rows_displaces_no_key_and_a_row_that_is_read_again_is_stored() {
     let mut setup = Setup::with_cached_keys();
     let requests: Vec<Vec<String>> = (1..=300).map(|id| vec!["STRLEN".into(), format!("row:{id}:1000000")]).collect();
@@ -154,6 +157,7 @@ fn a_pipeline_of_large_rows_displaces_no_key_and_a_row_that_is_read_again_is_sto
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: the peak of resident memory")]
 fn one_request_cannot_load_more_than_half_of_the_memory() {
     let mut setup = Setup::with_cached_keys();
     let keys = (1..=500).map(|id| format!("row:{id}:1000000"));

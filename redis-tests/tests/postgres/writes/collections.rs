@@ -103,6 +103,7 @@ fn a_write_of_a_leaderboard_saves_the_changed_members() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn a_board_stays_cached_if_the_feed_reports_a_write_before_the_database_replies() {
     const SLOW: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
     let database = Database::start(&format!("{}{ROWS}", example("sql")));

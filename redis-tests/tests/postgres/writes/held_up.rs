@@ -97,6 +97,7 @@ fn a_write_that_does_not_fit_is_refused_and_a_value_counts_once() {
 
 /// Earlier releases have accepted writes above the limit. Here, the limit is lowered instead.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn oversized_writes_of_a_journal_block_nothing_and_end() {
     let mut database = Database::start(SCHEMA);
     let options = ClusterOptions::with(&format!("--origin {}", database.url()));
@@ -149,6 +150,7 @@ fn known_fields_are_saved_and_a_write_without_any_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: several loopback addresses")]
 fn a_shutdown_right_after_the_start_saves_what_it_can_and_reports_the_rest() {
     let database = Database::start(SCHEMA);
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
