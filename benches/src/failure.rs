@@ -10,6 +10,8 @@ use crate::load::driver::LoadError;
 pub(crate) enum Failure {
     #[error("{0} is missing: build it with `cargo build --release -p forebay`, or set FOREBAY_BIN")]
     NoBinary(PathBuf),
+    #[error("this measurement needs Linux, for /proc and CPU affinity: only `hit-ratio` and `contention` run here")]
+    NeedsLinux,
     #[error("a server did not start: {0}")]
     Start(StartError),
     #[error("the nodes did not form a cluster in time: run the measurement again on a machine with less other work")]

@@ -52,6 +52,7 @@ fn costs<const N: usize>(groups: Groups, workloads: [Workload; N]) -> [Cost; N] 
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: valgrind and /proc")]
 fn requests_stay_within_their_budget_and_a_hit_allocates_nothing() {
     let [get, set] = costs(Groups::None, [Workload::Get, Workload::Set]);
     assert!(get.allocations < ALLOCATIONS, "a hit makes {} allocations", get.allocations);
@@ -61,6 +62,7 @@ fn requests_stay_within_their_budget_and_a_hit_allocates_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: valgrind and /proc")]
 fn groups_add_almost_nothing_to_a_hit() {
     const WORKLOADS: [Workload; 3] = [Workload::Get, Workload::Incr, Workload::Hset];
     let [plain, grouped] = [Groups::None, Groups::Matching].map(|groups| costs(groups, WORKLOADS));
@@ -72,6 +74,7 @@ fn groups_add_almost_nothing_to_a_hit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: valgrind and /proc")]
 fn the_memory_overhead_of_a_key_stays_within_its_budget() {
     let dataset = Dataset { kind: workload::Kind::Strings, value_bytes: 8, keys: KEYS };
     let mut server = Contender::start("forebay", &forebay(Groups::None)).unwrap_or_else(|error| panic!("{error}"));

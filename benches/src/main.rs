@@ -99,7 +99,11 @@ fn main() -> ExitCode {
 }
 
 fn run(measurement: &Measurement) -> Result<(), Failure> {
-    processor::unpin_this_thread();
+    if cfg!(target_os = "linux") {
+        processor::unpin_this_thread();
+    } else if !matches!(measurement, Measurement::HitRatio(_) | Measurement::Contention(_)) {
+        return Err(Failure::NeedsLinux);
+    }
     match measurement {
         Measurement::Compare(options) => compare::run(options),
         Measurement::CrossCheck(options) => cross_check::run(options),

@@ -5,7 +5,6 @@ use std::ops::Sub;
 use std::time::Duration;
 
 use rustix::process::Pid;
-use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// A process id, as in /proc.
 pub(crate) type ProcessId = u32;
@@ -68,13 +67,13 @@ pub(crate) fn pin(process: ProcessId, cpus: &[usize]) {
         let Some(task) = Pid::from_raw(task) else {
             continue;
         };
-        sched_setaffinity(Some(task), &cpu_set(cpus)).expect("the thread is there, and so are the processors");
+        set_affinity(Some(task), cpus).expect("the thread is there, and so are the processors");
     }
 }
 
 /// Binds the calling thread to `cpus`.
 pub(crate) fn pin_this_thread(cpus: &[usize]) {
-    sched_setaffinity(None, &cpu_set(cpus)).expect("the processors are there");
+    set_affinity(None, cpus).expect("the processors are there");
 }
 
 /// Lets the calling thread run on all processors again.
@@ -84,9 +83,8 @@ pub(crate) fn unpin_this_thread() {
 
 /// The number of processors.
 pub(crate) fn count() -> usize {
-    fs::read_to_string("/proc/stat").map_or(1, |stat| {
-        stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count().max(1)
-    })
+    // SAFETY: the call only returns a number.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) }).expect("the system counts its CPUs")
 }
 
 /// The load averages of the last 1, 5 and 15 minutes.
@@ -96,6 +94,7 @@ pub(crate) fn load_average() -> String {
 }
 
 /// See clock_getcpuclockid(3).
+#[cfg(target_os = "linux")]
 fn cpu_clock(process: ProcessId) -> Option<Duration> {
     let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
     // SAFETY: both calls write only to the local variable that they get a pointer to.
@@ -106,10 +105,23 @@ fn cpu_clock(process: ProcessId) -> Option<Duration> {
     is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-fn cpu_set(cpus: &[usize]) -> CpuSet {
-    let mut set = CpuSet::new();
-    cpus.iter().for_each(|&cpu| set.set(cpu));
-    set
+#[cfg(not(target_os = "linux"))]
+fn cpu_clock(_: ProcessId) -> Option<Duration> {
+    panic!("{}", crate::Failure::NeedsLinux)
+}
+
+#[cfg(target_os = "linux")]
+fn set_affinity(thread: Option<Pid>, cpus: &[usize]) -> rustix::io::Result<()> {
+    let mut set = rustix::thread::CpuSet::new();
+    for &cpu in cpus {
+        set.set(cpu);
+    }
+    rustix::thread::sched_setaffinity(thread, &set)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_affinity(_: Option<Pid>, _: &[usize]) -> rustix::io::Result<()> {
+    panic!("{}", crate::Failure::NeedsLinux)
 }
 
 fn tasks(process: ProcessId) -> Vec<i32> {

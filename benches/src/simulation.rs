@@ -99,6 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
     fn a_join_copies_some_keys_a_failover_none_and_a_repair_all() {
         let size = simulate(&mut Cluster::new(), 6).unwrap();
         let slots = usize::from(SLOT_COUNT);

@@ -252,6 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux: /proc")]
     fn forebay_and_a_lock_need_one_query_for_each_round() {
         let report = run(&Options { clients: 8, rounds: 2 }).unwrap_or_else(|failure| panic!("{failure}"));
         let queries = report.figures.iter().filter(|figure| figure.measure == QUERIES);
