@@ -7,6 +7,8 @@
 //! [`topology::Topology`], which names the owner of every slot at an epoch. This crate never looks
 //! inside a value or a command.
 
+#![forbid(unsafe_code)]
+
 pub mod discovery;
 pub mod files;
 pub mod membership;

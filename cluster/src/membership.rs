@@ -194,7 +194,7 @@ impl Membership {
                 node.candidates.lock().form_alone();
             }
             let port = serve(&node, raft_listener);
-            let life = tokio::spawn(Arc::clone(&node).run(contents, summary));
+            let life = spawn_essential(Arc::clone(&node).run(contents, summary).boxed());
             Ok(Membership { node, tasks: vec![port, life], former_cluster })
         }
         .boxed()
@@ -462,5 +462,10 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
 /// Serves the raft port until the node ends.
 fn serve(node: &Arc<LocalNode>, listener: Listener) -> JoinHandle<()> {
     let port = PeerPort::new(Routes::new(raft_server::service(node)), node.channels.access());
-    tokio::spawn(port.serve(listener, node.closing.clone()))
+    spawn_essential(port.serve(listener, node.closing.clone()).boxed())
+}
+
+/// Starts a task without which the node cannot be a member.
+fn spawn_essential(task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+    tokio::spawn(forebay_tasks::essential("membership", task))
 }

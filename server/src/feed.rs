@@ -5,6 +5,7 @@
 //! connection to the database replaces the connection of this one.
 
 pub(crate) mod events;
+mod follower;
 pub(crate) mod footprint;
 pub mod unfollowed;
 
@@ -13,59 +14,48 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::{ChangeFeed, Feed};
-use futures_util::stream::FuturesOrdered;
-use futures_util::{FutureExt, StreamExt};
-use tokio::task::JoinSet;
-use tracing::{error, info};
+use forebay_origin::Feed;
+use forebay_tasks::Tasks;
+use tracing::info;
 
 use crate::engine::Engine;
 use crate::freshness::meter;
 use crate::groups;
 use crate::member::LocalMember;
-use crate::node::groups::one_line;
-use events::{EventHandler, Handled};
+use events::EventHandler;
+use follower::Follower;
 
 /// Interval at which the node checks whether it leads, and which feeds the groups need.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Pause before another attempt to follow a feed whose configuration does not work.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-
-/// The most events that are being applied, or wait to be confirmed. They are confirmed in order, so
-/// one slow event delays all later ones. An example is a transaction that is committed, but not
-/// visible yet. At this limit the feed waits, and the database keeps the later changes.
-const MAX_EVENTS_AT_ONCE: usize = 64;
-
-/// Does the feed leader's work whenever this node is the feed leader. Never returns.
-pub async fn run_feed_leader(engine: Arc<Engine>) -> Infallible {
+/// Starts the task that does the feed leader's work whenever this node is the feed leader.
+pub fn start(engine: &Arc<Engine>, tasks: &mut Tasks) {
     let alone_since = engine.node().clock.unix_millis() as u64;
+    // The feeds outlive a failure of this task, because no other node would follow them.
+    let leader = Arc::new(tokio::sync::Mutex::new(None));
+    tasks.keep("feed-leader", &(Arc::clone(engine), alone_since, leader), |(engine, alone_since, leader)| async move {
+        lead(&engine, alone_since, &mut *leader.lock().await).await
+    });
+}
+
+async fn lead(engine: &Arc<Engine>, alone_since: u64, leader: &mut Option<FeedLeader>) -> Infallible {
     let mut checks = crate::system::beat::every(CHECK_INTERVAL);
     loop {
-        let may_begin = |_: &u64| engine.node().member().is_none_or(LocalMember::is_ready);
-        let Some(term) = term(&engine, alone_since).filter(may_begin) else {
-            checks.tick().await;
-            continue;
-        };
-        let mut feed_leader = FeedLeader {
-            tasks: JoinSet::new(),
-            followed: BTreeSet::new(),
-            handler: Arc::new(EventHandler::new(&engine)),
-            term,
-        };
-        feed_leader
-            .tasks
-            .spawn(footprint::remove_unwanted(Arc::clone(engine.node()), feed_leader.handler.memory(Feed::Wal)));
-        let node = Arc::clone(engine.node());
-        feed_leader.tasks.spawn(async move { match groups::tables::watch(&node).await {} });
+        let term = term(engine, alone_since);
         // A node serves its keys only while it has a lease of its cluster. If this node is without
         // a lease for a moment, the feeds stay open, and changes wait. If a feed were opened again,
         // it could miss changes.
-        while self::term(&engine, alone_since) == Some(term) {
-            feed_leader.follow_needed_feeds().await;
-            checks.tick().await;
+        if let Some(former) = leader.as_mut().filter(|leader| Some(leader.term) != term) {
+            former.end().await;
+            *leader = None;
         }
-        feed_leader.end().await;
+        if leader.is_none() && engine.node().member().is_none_or(LocalMember::is_ready) {
+            *leader = term.map(|term| FeedLeader::begin(engine, term));
+        }
+        if let Some(leader) = leader {
+            leader.follow_needed_feeds().await;
+        }
+        checks.tick().await;
     }
 }
 
@@ -85,35 +75,48 @@ fn term(engine: &Engine, alone_since: u64) -> Option<u64> {
 struct FeedLeader {
     handler: Arc<EventHandler>,
     term: u64,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
     followed: BTreeSet<&'static str>,
 }
 
 impl FeedLeader {
+    fn begin(engine: &Arc<Engine>, term: u64) -> FeedLeader {
+        let (handler, mut tasks) = (Arc::new(EventHandler::new(engine)), Tasks::on(&tokio::runtime::Handle::current()));
+        let leftovers = (Arc::clone(engine.node()), handler.memory(Feed::Wal));
+        tasks.keep("feed-leftovers", &leftovers, |(node, memory)| footprint::remove_unwanted(node, memory));
+        tasks.keep("table-watch", engine.node(), |node| async move { groups::tables::watch(&node).await });
+        FeedLeader { handler, term, tasks, followed: BTreeSet::new() }
+    }
+
     async fn follow_needed_feeds(&mut self) {
         let Some(origin) = &self.handler.engine.node().origin else { return };
         let groups = origin.groups();
         let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
+            if self.followed.contains(feed.as_str()) {
+                continue;
+            }
+            self.handler.claim().await;
             if self.followed.is_empty() {
-                let node = Arc::clone(self.handler.engine.node());
-                self.tasks.spawn(async move { match meter::measure(node).await {} });
-                let handler = Arc::clone(&self.handler);
-                self.tasks.spawn(async move { match unfollowed::supervise(&handler).await {} });
-            }
-            if self.followed.insert(feed.as_str()) {
-                let (handler, term) = (Arc::clone(&self.handler), self.term);
-                self.handler.claim().await;
-                info!(
-                    feed = feed.as_str(),
-                    term, "this node is the feed leader, and follows the changes of the database"
+                self.tasks.keep("freshness-meter", self.handler.engine.node(), meter::measure);
+                self.tasks.keep(
+                    "unfollowed",
+                    &self.handler,
+                    |handler| async move { unfollowed::supervise(&handler).await },
                 );
-                self.tasks.spawn(async move { follow(&handler, feed, term).await });
             }
+            self.followed.insert(feed.as_str());
+            info!(
+                feed = feed.as_str(),
+                term = self.term,
+                "this node is the feed leader, and follows the changes of the database"
+            );
+            let follower = Follower::new(&self.handler, feed, self.term);
+            self.tasks.keep_with("feed", &Arc::new(follower), Follower::run, |follower| follower.note_failure());
         }
     }
 
-    async fn end(mut self) {
+    async fn end(&mut self) {
         self.tasks.shutdown().await;
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             self.handler.engine.node().freshness.follows(feed, None);
@@ -121,53 +124,6 @@ impl FeedLeader {
         self.handler.engine.node().freshness.set_leftover_bytes(0);
         if !self.followed.is_empty() {
             info!(term = self.term, "this node is no longer the feed leader");
-        }
-    }
-}
-
-async fn follow(handler: &Arc<EventHandler>, feed: Feed, term: u64) {
-    let Some(origin) = handler.engine.node().origin.clone() else { return };
-    let mut reported = None;
-    loop {
-        match origin.follow(feed, origin.feed_config(term, handler.memory(feed))) {
-            Ok(followed) => {
-                handler.engine.node().freshness.follows(feed, Some(followed.view()));
-                handle_all(handler, feed, followed).await;
-            }
-            Err(fault) => {
-                let fault = one_line(&fault);
-                if reported.as_ref() != Some(&fault) {
-                    error!(feed = feed.as_str(), "the change feed cannot be followed: {fault}");
-                }
-                reported = Some(fault);
-            }
-        }
-        tokio::time::sleep(REFUSED_PAUSE).await;
-    }
-}
-
-/// Applies the events of a feed, several at a time, and confirms them in order.
-async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
-    let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
-    loop {
-        tokio::select! {
-            Some(handled) = handling.next(), if !handling.is_empty() => match handled {
-                Handled::UpTo(Some(position)) => events.confirm(position),
-                Handled::UpTo(None) => {}
-                Handled::Barrier(barrier) => events.pass(barrier),
-            },
-            Ok(()) = rules.changed() => handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future()),
-            event = events.next(), if handling.len() < MAX_EVENTS_AT_ONCE => match event {
-                Some(event) => {
-                    // New rules come before the events that follow them, so that a barrier waits for them.
-                    if rules.has_changed().unwrap_or_default() {
-                        rules.mark_unchanged();
-                        handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future());
-                    }
-                    handling.push_back(handler.handle(feed, event).right_future());
-                }
-                None => return,
-            },
         }
     }
 }

@@ -134,6 +134,11 @@ impl Guards {
         self.0.load(Relaxed) & (1 << guard as u32) == 0
     }
 
+    /// The names of the guards that are off.
+    pub fn off(&self) -> Vec<&'static str> {
+        Guard::ALL.into_iter().filter(|guard| !self.has(*guard)).map(Guard::as_str).collect()
+    }
+
     /// Switches the guard on or off.
     pub fn set(&self, guard: Guard, is_on: bool) {
         match is_on {

@@ -20,7 +20,7 @@ pub mod record;
 
 use std::collections::HashMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -87,10 +87,18 @@ impl Journal {
         Journal::start(directory, None)
     }
 
-    fn start(directory: &Path, pages: Option<Pages>) -> io::Result<Journal> {
+    fn start(directory: &Path, mut pages: Option<Pages>) -> io::Result<Journal> {
         let (path, was_damaged) = (directory.join(FILE), pages.as_ref().is_some_and(|pages| pages.was_damaged));
-        let (messages, inbox) = mpsc::channel(MAX_WAITING);
-        let thread = std::thread::Builder::new().name("journal".to_owned()).spawn(move || write(path, pages, inbox))?;
+        let (messages, mut inbox) = mpsc::channel(MAX_WAITING);
+        let mut is_restart = false;
+        let thread = forebay_tasks::thread("journal", move || {
+            if std::mem::replace(&mut is_restart, true)
+                && let Some(pages) = &mut pages
+            {
+                pages.undo_unanswered();
+            }
+            write(&path, &mut pages, &mut inbox);
+        })?;
         Ok(Journal { messages: Mutex::new(Some(messages)), thread: Mutex::new(Some(thread)), was_damaged })
     }
 
@@ -118,12 +126,18 @@ impl Journal {
 
     /// The records of all slots but these. Empty if the journal is closed.
     pub async fn records_outside(&self, slots: SlotSet) -> Vec<(Bytes, Version, Bytes)> {
-        let (answer, listed) = oneshot::channel();
-        let messages = self.messages.lock().clone();
-        if let Some(messages) = messages {
-            let _closed = messages.send(Message::ListOutside { slots, answer }).await;
+        // If the thread fails, an empty list would pass for a journal without pending writes.
+        loop {
+            let (answer, listed) = oneshot::channel();
+            let Some(messages) = self.messages.lock().clone() else { return Vec::new() };
+            if messages.send(Message::ListOutside { slots: slots.clone(), answer }).await.is_err() {
+                return Vec::new();
+            }
+            drop(messages);
+            if let Ok(records) = listed.await {
+                return records;
+            }
         }
-        listed.await.unwrap_or_default()
     }
 
     /// Turns all records into records of [`Version::FORMER_CLUSTER`].
@@ -143,7 +157,7 @@ impl Journal {
         let gone = || Arc::from("the journal is closed");
         let messages = self.messages.lock().clone().ok_or_else(gone)?;
         messages.send(message(answer)).await.map_err(|_| gone())?;
-        written.await.unwrap_or_else(|_| Err(gone()))
+        written.await.unwrap_or_else(|_| Err(Arc::from("the journal has failed by an internal error")))
     }
 
     /// Closes the journal, and waits until all earlier messages are written.
@@ -155,11 +169,11 @@ impl Journal {
     }
 }
 
-fn write(path: PathBuf, mut pages: Option<Pages>, mut inbox: mpsc::Receiver<Message>) {
+fn write(path: &Path, pages: &mut Option<Pages>, inbox: &mut mpsc::Receiver<Message>) {
     let (mut together, mut is_logged) = (Vec::new(), false);
     while inbox.blocking_recv_many(&mut together, MAX_TOGETHER) > 0 {
         let messages = std::mem::take(&mut together);
-        match pages.take().map_or_else(|| Pages::open(path.clone()), Ok) {
+        match pages.take().map_or_else(|| Pages::open(path.to_owned()), Ok) {
             Ok(opened) => pages.insert(opened).write(messages),
             Err(error) => {
                 if !std::mem::replace(&mut is_logged, true) {
@@ -169,7 +183,7 @@ fn write(path: PathBuf, mut pages: Option<Pages>, mut inbox: mpsc::Receiver<Mess
             }
         }
     }
-    if let Some(pages) = pages {
+    if let Some(pages) = pages.take() {
         pages.close();
     }
 }

@@ -141,6 +141,7 @@ fn prepare(config: &Config) -> Result<Runtime, Box<dyn Error>> {
     // the whole process. An error means that a provider is installed already.
     let _installed = rustls::crypto::ring::default_provider().install_default();
     logging::start(config.log)?;
+    forebay_tasks::log_panics();
     let runtime = Builder::new_multi_thread()
         .worker_threads(BACKGROUND_THREADS)
         .thread_name("background")

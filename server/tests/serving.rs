@@ -86,6 +86,7 @@ impl TestNode {
 
     async fn end(self) {
         self.app.drain(DEADLINE, std::future::pending().boxed()).await;
+        assert_eq!(forebay_tasks::failures().into_iter().find(|(_, failures)| *failures > 0), None);
     }
 }
 

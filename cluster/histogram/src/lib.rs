@@ -5,6 +5,8 @@
 //! these would count against `maxmemory`. The types here have the functions that openraft calls,
 //! and keep nothing.
 
+#![forbid(unsafe_code)]
+
 use std::fmt;
 use std::marker::PhantomData;
 

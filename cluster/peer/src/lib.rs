@@ -8,6 +8,8 @@
 //! several, so it never breaks the stream that other requests share. Requests and replies are plain
 //! bytes here: this crate does not know what a command is.
 
+#![forbid(unsafe_code)]
+
 mod access;
 pub mod arrivals;
 mod batch;

@@ -289,7 +289,9 @@ impl Link {
         // Timeouts have a task of their own. Within the task that reads replies, their timer would
         // be polled with each reply.
         let ended = CancellationToken::new();
-        let timeouts = Arc::clone(self).time_out_calls(self.settings.access.password.version(), ended.clone());
+        let (timed, proven, end) = (Arc::clone(self), self.settings.access.password.version(), ended.clone());
+        let timeouts =
+            forebay_tasks::keep("peer-timeouts", move || Arc::clone(&timed).time_out_calls(proven, end.clone()));
         match worker::here().filter(|_| self.is_worker_link) {
             Some(worker) => {
                 let stream_worker = Rc::clone(&worker);
@@ -311,7 +313,9 @@ impl Link {
 
     /// Opens the stream and reads replies until it ends.
     async fn run_stream(&self, queue: &Arc<Queue>, stream: impl Future<Output = Result<Streaming<Batch>, Status>>) {
-        let ended = self.exchange(stream).await;
+        // A panic ends the stream as a broken connection does, and the next call opens another one.
+        let ended = forebay_tasks::attempt("peer-link", self.exchange(stream)).await;
+        let ended = ended.unwrap_or_else(|_| Err(Status::internal("the connection has ended by an internal error")));
         queue.close();
         let mut calls = self.calls.lock();
         calls.queue = None;

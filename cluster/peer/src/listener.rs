@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use forebay_tasks::Supervisor;
 use futures_util::future::Either;
 use hyper::body::Incoming;
 use hyper::rt::bounds::Http2ServerConnExec;
@@ -119,7 +120,9 @@ impl PeerPort {
         closing: CancellationToken,
     ) {
         let mut tasks = JoinSet::new();
-        while let Some((stream, address, admitted)) = closing.run_until_cancelled(self.next(&mut listener)).await {
+        let mut supervisor = Supervisor::new("peer-port");
+        while let Some(next) = closing.run_until_cancelled(supervisor.run(self.next(&mut listener))).await {
+            let Ok((stream, address, admitted)) = next else { continue };
             while tasks.try_join_next().is_some() {}
             let (port, serve, closing) = (Arc::clone(&self), serve.clone(), closing.clone());
             tasks.spawn(async move {

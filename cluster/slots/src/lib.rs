@@ -8,6 +8,8 @@
 //! The tests try thousands of random histories. So this code is a small crate of its own, which is
 //! optimized in debug builds, too.
 
+#![forbid(unsafe_code)]
+
 pub mod assignment;
 mod per_slot;
 pub mod release;

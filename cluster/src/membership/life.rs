@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use forebay_proto::PEER_PROTOCOL;
 use forebay_proto::raft::raft_client::RaftClient;
 use forebay_proto::raft::{Renewal, Verdict};
+use forebay_tasks::Tasks;
 use futures_util::FutureExt;
 use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver;
@@ -52,18 +53,20 @@ impl LocalNode {
         mut contents: Contents,
         summary: Option<SummaryWriter>,
     ) -> Result<std::convert::Infallible, Ended> {
+        let mut tasks = Tasks::on(&tokio::runtime::Handle::current());
         let known = contents.identity.take();
         let identity = match known {
             Some(identity) => {
-                tokio::spawn(Arc::clone(self).greet_seeds(identity.cluster));
+                tasks.keep("greetings", &(Arc::clone(self), identity.cluster), |(node, ours)| node.greet_seeds(ours));
                 identity
             }
             None => self.find_identity().await?,
         };
         let raft_node = self.start_raft(identity, contents, summary).await?;
-        tokio::spawn(Arc::clone(self).perform_leader_duties());
-        tokio::spawn(Arc::clone(self).search_leader());
-        tokio::spawn(Arc::clone(self).update_address_book());
+        tasks.essential("membership", Arc::clone(self).perform_leader_duties());
+        tasks.essential("membership", Arc::clone(self).watch_raft());
+        tasks.keep("greetings", self, LocalNode::search_leader);
+        tasks.keep("address-book", self, LocalNode::update_address_book);
         if let Some(copies) = raft_node.identity.founder {
             self.form(raft_node, copies).await?;
         }
@@ -298,6 +301,17 @@ impl LocalNode {
                 tokio::time::sleep(self.timing.greeting).await;
                 Ok(None)
             }
+        }
+    }
+
+    /// Ends the membership if Raft's own task has panicked. Its metrics then show no error, and
+    /// only stop changing.
+    async fn watch_raft(self: Arc<LocalNode>) {
+        let Some(raft_node) = self.raft_node.get() else { return };
+        let mut roles = raft_node.raft.server_metrics();
+        while roles.changed().await.is_ok() {}
+        if !self.closing.is_cancelled() && raft_node.metrics().running_state.is_ok() {
+            self.fail("Raft has stopped on this node by an internal error".to_owned());
         }
     }
 

@@ -43,7 +43,8 @@ impl Writer {
     /// Starts the thread.
     pub(super) fn start(disk: Disk) -> io::Result<Writer> {
         let (jobs, queue) = mpsc::sync_channel(MAX_WAITING);
-        thread::Builder::new().name("raft-log".to_owned()).spawn(move || run(disk, &queue))?;
+        let writing = move || forebay_tasks::essential_blocking("raft-log", || run(disk, &queue));
+        thread::Builder::new().name("raft-log".to_owned()).spawn(writing)?;
         Ok(Writer { jobs })
     }
 

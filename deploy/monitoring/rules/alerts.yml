@@ -119,6 +119,15 @@ groups:
         annotations:
           summary: "More than 6 logins a minute fail at the listener {{ $labels.listener }}."
           runbook: docs/alerts.md#forebayloginsfail
+      - alert: ForebayPanics
+        expr: |-
+          increase(forebay_panics_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task or a request of {{ $labels.instance }} has failed by an internal error."
+          runbook: docs/alerts.md#forebaypanics
       - alert: ForebayFileDamaged
         expr: |-
           forebay_damaged_files > 0

@@ -23,6 +23,8 @@
 //! | `sql` | scanning and quoting SQL |
 //! | `status`, `logging` | the status of an origin, and its log lines |
 
+#![forbid(unsafe_code)]
+
 mod check;
 mod config;
 mod connect;

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use forebay_tasks::Tasks;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
 
 use crate::check::feed_origin;
 use crate::check::{self, CheckReport};
@@ -71,7 +71,7 @@ pub struct Origin {
     memory: Arc<LoadMemory>,
     batchers: tokio::sync::Mutex<Batchers>,
     /// The tasks that probe the databases, close idle connections, and warn of keys that stay old.
-    maintenance: tokio::sync::Mutex<JoinSet<()>>,
+    maintenance: tokio::sync::Mutex<Tasks>,
 }
 
 impl Origin {
@@ -90,11 +90,12 @@ impl Origin {
                 .transpose()
                 .map_err(|error| vec![Fault::unplaced("origin", format!("no thread can be started: {error}"), "")])?;
             let targets = Arc::new(targets);
-            let mut maintenance = JoinSet::new();
+            let mut maintenance = Tasks::on(&tokio::runtime::Handle::current());
             for id in 0..targets.len() as u16 {
-                maintenance.spawn(Arc::clone(&targets).maintain(TargetId(id)));
+                maintenance
+                    .keep("origin-probes", &(Arc::clone(&targets), TargetId(id)), |(targets, id)| targets.maintain(id));
             }
-            maintenance.spawn(feed_origin::warn(config.clone()));
+            maintenance.keep("origin-checks", &config, feed_origin::warn);
             let origin = Origin {
                 groups: ArcSwap::from_pointee(Groups::new(0, Vec::new())),
                 current_groups: watch::Sender::default(),
@@ -113,9 +114,12 @@ impl Origin {
                 targets,
             };
             origin.replace(groups, 0).await?;
-            let warn =
-                derived::warn(origin.config.url.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
-            origin.maintenance.lock().await.spawn(warn);
+            let review = (origin.config.url.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
+            origin
+                .maintenance
+                .lock()
+                .await
+                .keep("origin-checks", &review, |(url, groups, found)| derived::warn(url, groups, found));
             Ok(origin)
         }
         .boxed()

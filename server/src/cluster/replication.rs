@@ -53,7 +53,6 @@ impl From<peer::PeerFeed> for EffectStream {
 pub async fn propose_complete_replicas(replication: Arc<Replication>, membership: Arc<Membership>) -> Infallible {
     let mut states = membership.state();
     loop {
-        replication.completion().await;
         loop {
             let state = Arc::clone(&states.borrow_and_update());
             // Read the epoch before the list of complete replicas, so that the list is not older
@@ -77,5 +76,6 @@ pub async fn propose_complete_replicas(replication: Arc<Replication>, membership
             let _either = tokio::time::timeout(STATE_WAIT, states.changed()).await;
             tokio::time::sleep(state.sync_pause()).await;
         }
+        replication.completion().await;
     }
 }

@@ -6,7 +6,7 @@ mod record;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
@@ -17,7 +17,7 @@ use forebay_origin::{
 };
 use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use crate::client::clients::Client;
@@ -43,7 +43,7 @@ pub(crate) struct EventHandler {
     /// Runs the reverse queries. `None` unless the origin is Postgres.
     lookups: Option<Lookups>,
     /// The transactions of the events under way, until they are visible.
-    transactions: Mutex<Vec<Xid>>,
+    transactions: Mutex<Vec<(Feed, Xid)>>,
     /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on
     /// rules.
     rules: tokio::sync::Mutex<[DerivedGroups; 3]>,
@@ -54,6 +54,9 @@ pub(crate) struct EventHandler {
     memories: Mutex<Vec<(Feed, FeedMemory)>>,
     /// The latest epoch that all members are known to have reached.
     reached: AtomicU64,
+    /// For each feed, true from a panic until its groups are declared unfollowed.
+    pub(super) has_failed: [AtomicBool; 3],
+    pub(super) failure: Notify,
 }
 
 /// What the feed learns when an event and all earlier ones are applied.
@@ -72,8 +75,8 @@ struct ToInvalidate {
     unfollowed: Option<BTreeSet<String>>,
     /// New rules of feeds.
     derived: Vec<(Feed, Arc<DerivedGroups>)>,
-    /// The number of batches so far.
-    batch: u64,
+    /// Shared with the callers that have added to this batch.
+    is_applied: Arc<AtomicBool>,
 }
 
 impl EventHandler {
@@ -89,6 +92,8 @@ impl EventHandler {
             to_invalidate: Default::default(),
             memories: Default::default(),
             reached: AtomicU64::new(0),
+            has_failed: Default::default(),
+            failure: Notify::new(),
         }
     }
 
@@ -113,16 +118,24 @@ impl EventHandler {
         }
     }
 
+    /// Notes that a feed's task has failed, and has dropped its events under way.
+    pub(super) fn note_failure(&self, feed: Feed) {
+        self.transactions.lock().retain(|(other, _)| *other != feed);
+        self.has_failed[feed as usize].store(true, Relaxed);
+        self.failure.notify_one();
+    }
+
     /// Applies an event on all nodes that it concerns.
     pub(super) fn handle(self: &Arc<Self>, feed: Feed, event: FeedEvent) -> impl Future<Output = Handled> + use<> {
         let handler = Arc::clone(self);
         if let (FeedEvent::Gap(Gap { after: None, .. }), Some(visibility)) = (&event, &self.visibility) {
             visibility.begin_anew();
         }
-        let earlier = if let FeedEvent::Change(change) = &event { self.begin_change(change) } else { Vec::new() };
+        let earlier = if let FeedEvent::Change(change) = &event { self.begin_change(feed, change) } else { Vec::new() };
         async move {
             match event {
                 FeedEvent::Change(change) => {
+                    forebay_tasks::fail_point("feed-event");
                     let arrived = Instant::now();
                     handler.engine.node().freshness.meter.offer(&change, arrived);
                     let applied = handler.report_until_visible(&change, earlier).await;
@@ -130,7 +143,7 @@ impl EventHandler {
                     Handled::UpTo(change.position)
                 }
                 FeedEvent::Remember(memory) => {
-                    handler.invalidate([], Some((feed, memory))).await;
+                    handler.invalidate(Vec::new(), Some((feed, memory))).await;
                     Handled::UpTo(None)
                 }
                 FeedEvent::Barrier(barrier) => {
@@ -158,7 +171,10 @@ impl EventHandler {
                         return Handled::UpTo(position);
                     }
                     handler
-                        .invalidate(groups.iter().map(|group| group.to_string()), memory.map(|memory| (feed, memory)))
+                        .invalidate(
+                            groups.iter().map(|group| group.to_string()).collect(),
+                            memory.map(|memory| (feed, memory)),
+                        )
                         .await;
                     handler.record_gap(&groups, reason);
                     Handled::UpTo(position)
@@ -173,54 +189,63 @@ impl EventHandler {
         let after = derived::fitting(Arc::clone(&latest.borrow()));
         let before = match self.engine.node().member() {
             Some(member) => derived::read(derived::agreed(&member.membership.state().borrow(), feed)),
-            None => std::mem::replace(&mut own[feed as usize], DerivedGroups::clone(&after)),
+            None => own[feed as usize].clone(),
         };
         if before != *after {
-            let batch = {
-                let mut waiting = self.to_invalidate.lock();
-                waiting.groups.extend(derived::rekeyed(&before, &after));
-                waiting.derived.push((feed, after));
-                waiting.batch
-            };
-            self.apply_batch(batch).await;
+            self.apply_with(&|batch| {
+                batch.groups.extend(derived::rekeyed(&before, &after));
+                batch.derived.push((feed, Arc::clone(&after)));
+            })
+            .await;
+            own[feed as usize] = Arc::unwrap_or_clone(after);
         }
         Handled::UpTo(None)
     }
 
     /// Announces the groups whose changes no feed reports, and invalidates the groups `newly`.
     pub(super) async fn announce_unfollowed(&self, unfollowed: BTreeSet<String>, newly: Vec<String>) {
-        let batch = {
-            let mut waiting = self.to_invalidate.lock();
-            waiting.groups.extend(newly);
-            waiting.unfollowed = Some(unfollowed);
-            waiting.batch
-        };
-        self.apply_batch(batch).await;
+        self.apply_with(&|batch| {
+            batch.groups.extend(newly.iter().cloned());
+            batch.unfollowed = Some(unfollowed.clone());
+        })
+        .await;
     }
 
     /// Invalidates all loaded entries of these groups. Returns when no node serves them any more.
-    async fn invalidate(&self, groups: impl IntoIterator<Item = String>, memory: Option<(Feed, FeedMemory)>) {
-        let batch = {
-            let mut waiting = self.to_invalidate.lock();
-            waiting.groups.extend(groups);
-            waiting.memories.extend(memory);
-            waiting.batch
-        };
-        self.apply_batch(batch).await;
+    async fn invalidate(&self, groups: Vec<String>, memory: Option<(Feed, FeedMemory)>) {
+        self.apply_with(&|batch| {
+            batch.groups.extend(groups.iter().cloned());
+            batch.memories.extend(memory.clone());
+        })
+        .await;
     }
 
-    /// Applies the batch with this number, unless another caller has done so.
-    async fn apply_batch(&self, batch: u64) {
-        let _turn = self.invalidating.lock().await;
-        let next = {
+    /// Adds to the next batch, and applies it unless another caller does. If the other caller's
+    /// task fails meanwhile, the addition is repeated.
+    async fn apply_with(&self, add: &(dyn Fn(&mut ToInvalidate) + Sync)) {
+        let is_applied = {
             let mut waiting = self.to_invalidate.lock();
-            if waiting.batch != batch {
-                // The batch of another caller included these groups.
-                return;
-            }
-            let next = waiting.batch + 1;
-            std::mem::replace(&mut *waiting, ToInvalidate { batch: next, ..ToInvalidate::default() })
+            add(&mut waiting);
+            Arc::clone(&waiting.is_applied)
         };
+        let _turn = self.invalidating.lock().await;
+        if is_applied.load(Relaxed) {
+            return;
+        }
+        let next = if Arc::ptr_eq(&self.to_invalidate.lock().is_applied, &is_applied) {
+            std::mem::take(&mut *self.to_invalidate.lock())
+        } else {
+            // A batch of its own keeps the addition ahead of later checkpoints.
+            let mut repeated = ToInvalidate::default();
+            add(&mut repeated);
+            repeated
+        };
+        let is_applied = Arc::clone(&next.is_applied);
+        self.apply(next).await;
+        is_applied.store(true, Relaxed);
+    }
+
+    async fn apply(&self, next: ToInvalidate) {
         let invalidated = next.groups.clone();
         match self.engine.node().member() {
             Some(member) => self.agree(&member.membership, next).await,

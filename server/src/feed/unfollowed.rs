@@ -5,10 +5,11 @@
 //! invalidated once, and new ones expire after `--feed-down-ttl`.
 //!
 //! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
-//! and the entries are needed most.
+//! and the entries are needed most. A feed that panics makes its groups unfollowed at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, Origin};
@@ -49,11 +50,14 @@ struct Observed {
 pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
     let node = handler.engine.node();
     let Some(origin) = &node.origin else { return std::future::pending().await };
-    let mut announced = node.member().map(|member| agreed(&member.membership.state().borrow())).unwrap_or_default();
+    let mut announced = match node.member() {
+        Some(member) => agreed(&member.membership.state().borrow()),
+        None => origin.groups().unfollowed().map(str::to_owned).collect(),
+    };
     let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
     let mut next_error = Instant::now();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        let _elapsed = tokio::time::timeout(CHECK_INTERVAL, handler.failure.notified()).await;
         let (groups, mut unfollowed) = (origin.groups(), BTreeSet::new());
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
@@ -63,8 +67,13 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 continue;
             }
             let (observed, status) = (observed.entry(feed.as_str()).or_default(), status_of(node, feed));
+            let has_panicked = handler.has_failed[feed as usize].swap(false, Relaxed);
+            if has_panicked {
+                observed.run = None;
+            }
             observed.note(&status);
-            let is_down = names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
+            let is_down =
+                has_panicked || names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
             let stays = |name: &String| observed.failing_since.is_some() && announced.contains(name);
             let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
             unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());

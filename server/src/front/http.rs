@@ -53,12 +53,22 @@ impl Thread {
         // script.
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name("http").enable_all().build()?;
-        let serving = serve_all(http, metrics, tls, Arc::clone(engine), stop.clone());
-        let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || {
-            if let Err(error) = runtime.block_on(serving) {
-                error!(%error, "HTTP is not served");
+        let (http, metrics) = {
+            let _entered = runtime.enter();
+            (http.map(Listener::moved_here).transpose(), metrics.map(Listener::moved_here).transpose())
+        };
+        let (http, metrics) = match http.and_then(|http| Ok((http, metrics?))) {
+            Ok(listeners) => listeners,
+            Err(error) => {
+                runtime.shutdown_background();
+                return Err(error);
             }
-        })?;
+        };
+        let api = serve::serve(http, api_router(engine), tls, stop.clone());
+        let metrics = serve::serve(metrics, metrics_router(engine), None, stop.clone());
+        // Each listener supervises itself.
+        let serving = async { ((), ()) = tokio::join!(api, metrics) };
+        let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(serving))?;
         Ok(Thread { stop, thread })
     }
 
@@ -70,22 +80,6 @@ impl Thread {
             error!("the HTTP thread ended by a panic");
         }
     }
-}
-
-async fn serve_all(
-    http: Option<Listener>,
-    metrics: Option<Listener>,
-    tls: Option<ClientTls>,
-    engine: Arc<Engine>,
-    stop: CancellationToken,
-) -> io::Result<()> {
-    let http = http.map(Listener::moved_here).transpose()?;
-    let metrics = metrics.map(Listener::moved_here).transpose()?;
-    tokio::join!(
-        serve::serve(http, api_router(&engine), tls, stop.clone()),
-        serve::serve(metrics, metrics_router(&engine), None, stop),
-    );
-    Ok(())
 }
 
 /// Health checks need no password, except for `/ready?full`. The other routes need it if one is

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::Listener;
+use forebay_tasks::Supervisor;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -48,15 +49,10 @@ pub async fn accept(
     workers: Arc<Workers>,
     closing: CancellationToken,
 ) {
-    while let Some(accepted) = closing.run_until_cancelled(listener.accept()).await {
-        match accepted {
-            Ok((stream, peer)) => admit(&engine, &workers, entry_port, stream, peer).await,
-            Err(error) => {
-                warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
+    let mut supervisor = Supervisor::new("client-port");
+    while supervisor.run(accept_until(&closing, &mut listener, entry_port, &engine, &workers)).await.is_err()
+        && !closing.is_cancelled()
+    {}
     // The standard library's listener asks the system itself. The runtime may not know yet that
     // connections are waiting.
     let sockets = listener.into_std().unwrap_or_default();
@@ -65,6 +61,24 @@ pub async fn accept(
             && let Ok(stream) = TcpStream::from_std(stream)
         {
             admit(&engine, &workers, entry_port, stream, peer).await;
+        }
+    }
+}
+
+async fn accept_until(
+    closing: &CancellationToken,
+    listener: &mut Listener,
+    entry_port: EntryPort,
+    engine: &Arc<Engine>,
+    workers: &Workers,
+) {
+    while let Some(accepted) = closing.run_until_cancelled(listener.accept()).await {
+        match accepted {
+            Ok((stream, peer)) => admit(engine, workers, entry_port, stream, peer).await,
+            Err(error) => {
+                warn!(%error, "a connection could not be accepted");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
         }
     }
 }

@@ -225,6 +225,13 @@ impl Findings {
         if let Some(error) = &node.snapshots.status.borrow().error {
             self.add(Level::Error, "The last snapshot was not saved", error);
         }
+        if forebay_tasks::has_panicked_within(RECENT) {
+            self.add(Level::Error, "A task has failed by an internal error", "Report the log's lines with `panicked`");
+        }
+        for guard in node.freshness.guards.off() {
+            let problem = format!("The guard `{guard}` is off, so clients can get wrong replies");
+            self.add(Level::Error, &problem, &format!("Send `DEBUG GUARD {guard} 1`"));
+        }
         if node.damaged_files() > 0 {
             self.add(Level::Warning, "The data directory has damaged files", "Read the node's log, and check its disk");
         }

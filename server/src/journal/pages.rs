@@ -132,6 +132,7 @@ impl Pages {
         let (out, waits) = self.lines(&messages);
         let began = Instant::now();
         let written = if out.is_empty() { Ok(()) } else { self.put(&out, waits) };
+        forebay_tasks::fail_point("journal");
         self.slow_writes.note(self.path.display(), began);
         let written = written.map_err(|error| Arc::<str>::from(error.to_string()));
         let mut answers = Vec::new();
@@ -162,6 +163,12 @@ impl Pages {
         }
         answers.into_iter().for_each(|answer| drop(answer.send(written.clone())));
         self.shorten();
+    }
+
+    /// Rewrites the file after a panic. It may have records whose clients have got an error.
+    pub(super) fn undo_unanswered(&mut self) {
+        self.is_bad = true;
+        let _logged = self.put(&[], true);
     }
 
     /// Gives all records the epoch of a former cluster. A line cannot lower a version, so the file

@@ -62,13 +62,15 @@ impl Replication {
         }
         let EffectStream { outgoing, incoming } = feed;
         let (base, lease) = (peer.outbox.base(), ReadLease::new(peer));
-        tokio::select! {
-            () = self.send_records(host, peer, outgoing) => {}
-            ended = self.read_replies(host, peer, (base, &lease), incoming) => {
-                if let Err(error) = ended {
-                    tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
-                }
+        let exchanging = async {
+            tokio::select! {
+                () = self.send_records(host, peer, outgoing) => Ok(()),
+                ended = self.read_replies(host, peer, (base, &lease), incoming) => ended,
             }
+        };
+        // A panic ends the feed as a broken connection does.
+        if let Ok(Err(error)) = forebay_tasks::attempt("replication", exchanging).await {
+            tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
         }
         lease.close();
         // The outbox is restarted now, so that it collects the effects until the next feed opens. A
@@ -200,7 +202,7 @@ impl Feeds {
                 continue;
             }
             let feed = keep_feed(Arc::clone(replication), Arc::clone(host), Arc::clone(opener), Arc::clone(peer));
-            self.tasks.spawn(inline::task(feed));
+            self.tasks.spawn(inline::task(forebay_tasks::essential("replicas", feed)));
             self.by_peer.insert(*number, Arc::clone(peer));
         }
     }

@@ -70,6 +70,10 @@ fn process(node: &Node, families: &mut Families) {
     let cpu = process::cpu_time();
     let help = "Processor time of the process, in user and system mode.";
     families.time_counter("forebay_cpu_seconds_total", help, cpu.user + cpu.system);
+    families.counter("forebay_panics_total", "Internal errors of tasks and requests.", forebay_tasks::panics());
+    let failed = forebay_tasks::failures().into_iter().filter(|(_, failures)| *failures > 0);
+    let failed = failed.map(|(task, failures)| (labels_of(&[("task", task)]), failures));
+    families.counters("forebay_task_failures_total", "Panics by the task that they have stopped.", failed);
     let draining = f64::from(u8::from(node.gates.is_draining()));
     families.gauge("forebay_draining", "1 while the node shuts down, otherwise 0.", draining);
     let help = "Bytes of memory: allocated now, the peak since the start, resident, and the limit (0 for none).";

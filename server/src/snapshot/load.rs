@@ -80,7 +80,9 @@ pub async fn load_lost(node: &Arc<Node>, lost: &[u16]) {
 /// Loads slots, which then have these positions. False if the file is damaged.
 async fn load(node: &Arc<Node>, slots: Vec<(u16, Position)>) -> bool {
     let node = Arc::clone(node);
-    tokio::task::spawn_blocking(move || load_here(&node, slots)).await.unwrap_or_default()
+    // After a panic, the slots would have only some of their keys.
+    let loading = move || forebay_tasks::essential_blocking("restore", || load_here(&node, slots));
+    tokio::task::spawn_blocking(loading).await.unwrap_or_default()
 }
 
 fn load_here(node: &Node, mut slots: Vec<(u16, Position)>) -> bool {

@@ -65,6 +65,8 @@ pub enum SaveError {
     Overrun,
     #[error("the node is shutting down")]
     Cancelled,
+    #[error("the save has failed by an internal error: see the log")]
+    Internal,
     #[error("the file cannot be written: {0}")]
     Io(#[from] io::Error),
 }
@@ -76,6 +78,12 @@ pub enum SaveError {
 pub fn save(node: &Node, terms: SaveTerms) -> Result<Saved, SaveError> {
     let path = node.snapshots.path.as_deref().ok_or(SaveError::NoDirectory)?;
     let _alone = node.snapshots.in_use.lock();
+    let saved = forebay_tasks::attempt_blocking("save", || save_to(node, path, terms));
+    node.snapshots.note_step(None);
+    saved.unwrap_or(Err(SaveError::Internal))
+}
+
+fn save_to(node: &Node, path: &Path, terms: SaveTerms) -> Result<Saved, SaveError> {
     let former = node.snapshots.file.lock().clone();
     if terms.skips_unchanged && former.as_deref() == Some(&head(node)) && !node.store.has_changed_since_snapshot() {
         return Ok(Saved::Unchanged);
@@ -88,9 +96,7 @@ pub fn save(node: &Node, terms: SaveTerms) -> Result<Saved, SaveError> {
     if !(0..SLOT_COUNT).any(|slot| head.has(slot)) {
         return Ok(Saved::Unchanged);
     }
-    let written = write_file(node, path, snapshot, &head);
-    node.snapshots.note_step(None);
-    let (keys, bytes) = written?;
+    let (keys, bytes) = write_file(node, path, snapshot, &head)?;
     *node.snapshots.file.lock() = Some(Arc::new(head));
     Ok(Saved::Written { keys, bytes, changes })
 }
@@ -132,6 +138,7 @@ fn write_file(
         while let Some(unlocked) = snapshot.step(&mut |entry| records.add(entry)).map_err(|_| SaveError::Overrun)? {
             unlocked.try_for_each(|entry| records.add_in_pieces(entry, &mut output))?;
             output.take_if_full(&mut records.buffer)?;
+            forebay_tasks::fail_point("save");
             if node.snapshots.is_cancelled.load(Relaxed) {
                 return Err(SaveError::Cancelled);
             }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::{SnapshotMark, Standing, StateChange};
+use forebay_tasks::Tasks;
 use tracing::{debug, error, info};
 
 use super::save::{SaveError, SaveTerms, Saved, save};
@@ -29,8 +30,19 @@ const MARK_WAIT: Duration = Duration::from_secs(3);
 /// The longest wait of a shutdown until the replicas have the last changes.
 const REPLICAS_WAIT: Duration = Duration::from_secs(1);
 
+/// Starts the task that saves.
+pub fn start(node: &Arc<Node>, tasks: &mut Tasks) {
+    tasks.keep_with("save-schedule", node, keep_saving, |node| {
+        node.snapshots.status.send_modify(|status| {
+            if status.began_at.take().is_some() {
+                (status.error, status.failures) = (Some(SaveError::Internal.to_string()), status.failures + 1);
+            }
+        });
+    });
+}
+
 /// Saves at each interval and on request. Never returns.
-pub async fn keep_saving(node: Arc<Node>) -> Infallible {
+async fn keep_saving(node: Arc<Node>) -> Infallible {
     let snapshots = &node.snapshots;
     let mut requests = snapshots.requests.subscribe();
     loop {

@@ -10,6 +10,7 @@ use forebay_cluster::topology::address;
 use forebay_cluster::{Access, Listener, NodeId, NodeNumber, Standing, Topology};
 use forebay_origin::{Fault, Origin};
 use forebay_store::{Store, StoreConfig};
+use forebay_tasks::Tasks;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -28,7 +29,7 @@ use crate::cluster::survivor::Survivor;
 use crate::command::table::Table;
 use crate::config::{ClusterRole, Config};
 use crate::engine::Engine;
-use crate::feed::run_feed_leader;
+use crate::feed;
 use crate::front::tls::ClientTls;
 use crate::front::{http, peer, resp};
 use crate::groups::{self, warm};
@@ -62,7 +63,7 @@ pub struct App {
     /// Cancelling this ends the listeners.
     pub(crate) closing: CancellationToken,
     pub(crate) http: http::Thread,
-    pub(crate) housekeeping: JoinSet<()>,
+    pub(crate) tasks: Tasks,
     pub(crate) threads: resp::Threads,
     bind: IpAddr,
     ports: Ports,
@@ -135,10 +136,14 @@ impl App {
             let mut app =
                 App::open(node, listeners, (config.listeners.bind.main(), ports), tls.clone(), joining, background)
                     .await?;
-            super::certificates::watch(tls.as_ref(), access.tls.as_ref(), &mut app.housekeeping, background);
+            super::certificates::watch(tls.as_ref(), access.tls.as_ref(), &mut app.tasks);
             if let Some(users) = file_users {
-                let engine = Arc::clone(&app.engine);
-                app.housekeeping.spawn_on(async move { engine.apply_users_file(users).await }, background);
+                let state = (Arc::clone(&app.engine), users);
+                app.tasks.keep(
+                    "users-file",
+                    &state,
+                    |(engine, users)| async move { engine.apply_users_file(users).await },
+                );
             }
             app.announce();
             Ok(app)
@@ -155,33 +160,18 @@ impl App {
         background: &Handle,
     ) -> Result<App, StartError> {
         let engine = Arc::new(Engine::new(Arc::clone(&node), background.clone()));
-        let mut housekeeping = housekeeping::start(&node, background)?;
+        let mut tasks = Tasks::on(background);
+        housekeeping::start(&node, &mut tasks)?;
         let (workers, threads) = resp::Workers::start(node.identity.worker_threads, &engine, tls.as_ref(), background)?;
         let workers = Arc::new(workers);
         if let Some(joining) = joining {
             let accept = |listener, port| peer::accept(listener, port, Arc::clone(&workers));
-            joining.take_part(&engine, accept, &mut housekeeping, background).await;
+            joining.take_part(&engine, accept, &mut tasks, background).await;
         }
-        follow_as_frontend(&node, &mut housekeeping, background);
-        let saving = snapshot::schedule::keep_saving(Arc::clone(&node));
-        housekeeping.spawn_on(async move { match saving.await {} }, background);
+        follow_as_frontend(&node, &mut tasks);
+        snapshot::schedule::start(&node, &mut tasks);
         if node.origin.is_some() {
-            let warming = warm::load_restored(Arc::clone(&engine));
-            housekeeping.spawn_on(async move { match warming.await {} }, background);
-            let (engine, node) = (Arc::clone(&engine), Arc::clone(&node));
-            let claiming = Arc::clone(&engine);
-            match node.cluster {
-                // No other node can own the keys, so the records of this node's write-behind
-                // journal go straight into its store.
-                None => behind::put_back(&node),
-                Some(_) => drop(housekeeping.spawn_on(async move { match claim(claiming).await {} }, background)),
-            }
-            let (preloading, refreshing, listing) = (Arc::clone(&engine), Arc::clone(&engine), Arc::clone(&node));
-            housekeeping.spawn_on(async move { match warm::preload(preloading).await {} }, background);
-            housekeeping.spawn_on(async move { match warm::refresh(refreshing).await {} }, background);
-            housekeeping.spawn_on(async move { match groups::tables::follow(&listing).await {} }, background);
-            housekeeping.spawn_on(async move { match behind::flush(node).await {} }, background);
-            housekeeping.spawn_on(async move { match run_feed_leader(engine).await {} }, background);
+            start_origin_tasks(&engine, &mut tasks);
         }
         let (mut accepting, closing) = (JoinSet::new(), CancellationToken::new());
         let direct = listeners.direct.map(|listener| (listener, EntryPort::Direct));
@@ -190,7 +180,7 @@ impl App {
             accepting.spawn_on(resp::accept(listener, entry_port, engine, workers, closing.clone()), background);
         }
         let http = http::Thread::start(&engine, listeners.http, listeners.metrics, tls)?;
-        Ok(App { engine, accepting, closing, http, housekeeping, threads, bind, ports })
+        Ok(App { engine, accepting, closing, http, tasks, threads, bind, ports })
     }
 
     /// The engine, which runs the requests.
@@ -247,6 +237,23 @@ async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Fault>
     let origin = Origin::start(origin.clone(), config.groups.clone()).await?;
     origin.set_maxmemory(config.maxmemory);
     Ok(Some(Arc::new(origin)))
+}
+
+/// Starts the permanent tasks of a node with a database.
+fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) {
+    let node = engine.node();
+    tasks.keep("warm-restart", engine, warm::load_restored);
+    match node.cluster {
+        // No other node can own the keys, so the records of this node's write-behind journal go
+        // straight into its store.
+        None => behind::put_back(node),
+        Some(_) => tasks.keep("claims", engine, claim),
+    }
+    tasks.keep("preload", engine, warm::preload);
+    tasks.keep("refresh", engine, warm::refresh);
+    tasks.keep("tables", node, |node| async move { groups::tables::follow(&node).await });
+    behind::start(node, tasks);
+    feed::start(engine, tasks);
 }
 
 fn build(

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::PeerTls;
-use tokio::runtime::Handle;
-use tokio::task::{JoinSet, spawn_blocking};
+use forebay_tasks::Tasks;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::front::tls::ClientTls;
@@ -18,16 +18,16 @@ use crate::front::tls::ClientTls;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the tasks that watch the files. They end with `tasks`.
-pub(super) fn watch(clients: Option<&ClientTls>, peers: Option<&PeerTls>, tasks: &mut JoinSet<()>, runtime: &Handle) {
-    if let Some(tls) = clients.cloned() {
-        let files = tls.paths();
-        let reload = move || tls.reload().map_err(|faults| faults[0].as_log_line());
-        tasks.spawn_on(async move { match follow("clients", files, reload).await {} }, runtime);
+pub(super) fn watch(clients: Option<&ClientTls>, peers: Option<&PeerTls>, tasks: &mut Tasks) {
+    if let Some(tls) = clients {
+        tasks.keep("certificates", tls, |tls| {
+            follow("clients", tls.paths(), move || tls.reload().map_err(|faults| faults[0].as_log_line()))
+        });
     }
-    if let Some(tls) = peers.cloned() {
-        let files = tls.paths();
-        let reload = move || tls.reload().map_err(|error| error.to_string());
-        tasks.spawn_on(async move { match follow("nodes", files, reload).await {} }, runtime);
+    if let Some(tls) = peers {
+        tasks.keep("certificates", tls, |tls| {
+            follow("nodes", tls.paths(), move || tls.reload().map_err(|error| error.to_string()))
+        });
     }
 }
 

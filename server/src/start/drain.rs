@@ -103,14 +103,14 @@ impl App {
                 return schedule::give_up_the_last_save(&node);
             }
             schedule::before_the_end(&node).await;
-            self.housekeeping.shutdown().await;
+            self.tasks.shutdown().await;
             return schedule::save_at_the_end(&node).await;
         }
         self.http.stop().await;
         node.channels.delivered().await;
         behind::flush_before_the_end(&node).await;
         schedule::before_the_end(&node).await;
-        self.housekeeping.shutdown().await;
+        self.tasks.shutdown().await;
         node.writes.behind.close();
         remove_at_the_end(&node).await;
         if let Some(member) = node.member() {
@@ -129,7 +129,7 @@ impl App {
     /// have to notice its silence.
     pub(crate) async fn crash(mut self) {
         self.closing.cancel();
-        self.housekeeping.shutdown().await;
+        self.tasks.shutdown().await;
         schedule::cancel(self.node()).await;
         self.accepting.shutdown().await;
         self.node().clients.order(Order::Kill, |_| true);

@@ -19,8 +19,7 @@ use forebay_cluster::membership::Watcher;
 use forebay_cluster::peer::{Hello, Peers};
 use forebay_cluster::state::Incarnation;
 use forebay_cluster::{Access, Topology};
-use tokio::runtime::Handle;
-use tokio::task::JoinSet;
+use forebay_tasks::Tasks;
 
 use super::error::StartError;
 use crate::cluster::follow::publish;
@@ -56,15 +55,13 @@ pub(crate) fn as_frontend(config: &FrontendConfig, workers: usize, access: &Acce
 }
 
 /// Starts the tasks that follow the cluster. They end with `tasks`.
-pub(crate) fn follow_as_frontend(node: &Arc<Node>, tasks: &mut JoinSet<()>, background: &Handle) {
+pub(crate) fn follow_as_frontend(node: &Arc<Node>, tasks: &mut Tasks) {
     let Some(Participant::Frontend(watcher)) = node.cluster.as_ref().map(|cluster| &cluster.participant) else {
         return;
     };
-    let (watching, following) = (Arc::clone(watcher), follow(Arc::clone(node), Arc::clone(watcher)));
-    tasks.spawn_on(async move { match watching.watch().await {} }, background);
-    tasks.spawn_on(async move { match following.await {} }, background);
-    let reporting = reads::report(Arc::clone(node));
-    tasks.spawn_on(async move { match reporting.await {} }, background);
+    tasks.keep("cluster-watch", watcher, |watcher| async move { watcher.watch().await });
+    tasks.essential("cluster-state", follow(Arc::clone(node), Arc::clone(watcher)));
+    tasks.keep("read-reports", node, reads::report);
 }
 
 /// Routes requests by the newest state of the cluster, for ever.

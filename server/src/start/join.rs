@@ -10,8 +10,8 @@ use forebay_cluster::membership::{Membership, MembershipConfig, Succession, Timi
 use forebay_cluster::peer::{Hello, PeerService, Peers};
 use forebay_cluster::state::{Description, Incarnation};
 use forebay_cluster::{Access, Listener, Release, SLOT_COUNT};
+use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
-use tokio::task::JoinSet;
 use tonic::service::Routes;
 use tracing::{info, warn};
 
@@ -134,7 +134,7 @@ impl JoiningMember {
         self,
         engine: &Arc<Engine>,
         accept: impl FnOnce(Listener, Arc<PeerPort>) -> F,
-        tasks: &mut JoinSet<()>,
+        tasks: &mut Tasks,
         background: &Handle,
     ) {
         let JoiningMember { membership, peer, access, is_alone, data_dir } = self;
@@ -143,12 +143,13 @@ impl JoiningMember {
         let introduction = service.introduction();
         let routes = Routes::new(service.into_server())
             .add_service(membership.service(Some(Arc::new(GroupsService::new(Arc::clone(engine))))));
-        tasks.spawn_on(accept(peer, PeerPort::new(routes, &access)), background);
-        tasks.spawn_on(introduce(Arc::clone(engine), Arc::clone(&membership), introduction), background);
+        tasks.essential("membership", accept(peer, PeerPort::new(routes, &access)));
+        tasks.essential("membership", introduce(Arc::clone(engine), Arc::clone(&membership), introduction));
         if let Some(directory) = data_dir {
-            tasks.spawn_on(store_level(directory, Arc::clone(&membership)), background);
+            let state = (directory, Arc::clone(&membership));
+            tasks.keep("feature-level", &state, |(directory, membership)| store_level(directory, membership));
         }
-        start_tasks(node, &membership, is_alone, tasks, background);
+        start_tasks(node, is_alone, tasks);
         if is_alone {
             let _late = tokio::time::timeout(FORMED, wait_until_formed(node, &membership)).await;
         }
@@ -181,8 +182,8 @@ async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
         if level > stored {
             let directory = directory.clone();
             let storing = tokio::task::spawn_blocking(move || data_dir::require_release(&directory, level));
-            let Ok(result) = storing.await else { return };
-            match result {
+            match storing.await.map_err(|error| error.to_string()).and_then(|it| it.map_err(|error| error.to_string()))
+            {
                 Ok(()) => stored = level,
                 Err(error) => {
                     warn!("the feature level {level} was not stored, and is stored later: {error}");
@@ -198,40 +199,31 @@ async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
 }
 
 /// Starts the permanent tasks of a member.
-fn start_tasks(
-    node: &Arc<Node>,
-    membership: &Arc<Membership>,
-    is_alone: bool,
-    tasks: &mut JoinSet<()>,
-    background: &Handle,
-) {
-    let Some(member) = node.member() else { return };
-    let (node, membership, replication) =
-        (|| Arc::clone(node), || Arc::clone(membership), || Arc::clone(&member.replication));
-    let (following, handing, reporting) = (
-        follow(node(), membership(), replication(), is_alone),
-        duties::hand_over(node(), membership()),
-        duties::report(node(), membership()),
+fn start_tasks(node: &Arc<Node>, is_alone: bool, tasks: &mut Tasks) {
+    let Some(LocalMember { membership, replication, .. }) = node.member() else { return };
+    let host: Arc<dyn Host> = Arc::new(ReplicationHost::new(Arc::clone(node)));
+    // These three decide which slots the node serves, and which replicas get its changes.
+    tasks.essential(
+        "cluster-state",
+        follow(Arc::clone(node), Arc::clone(membership), Arc::clone(replication), is_alone),
     );
-    tasks.spawn_on(async move { match following.await {} }, background);
-    tasks.spawn_on(async move { match handing.await {} }, background);
-    tasks.spawn_on(async move { match reporting.await {} }, background);
-    let (offering, giving_up) = (restore::offer(node(), membership()), restore::give_up(node(), membership()));
-    tasks.spawn_on(async move { match offering.await {} }, background);
-    tasks.spawn_on(async move { match giving_up.await {} }, background);
-    let proposing = replication::propose_complete_replicas(replication(), membership());
-    tasks.spawn_on(async move { match proposing.await {} }, background);
-    let host = Arc::new(ReplicationHost::new(node()));
-    let feeding = replication().keep_feeds(Arc::clone(&host) as Arc<dyn Host>, Arc::new(FeedOpener::new(node())));
-    tasks.spawn_on(feeding, background);
-    let watching = crate::cluster::health::watch(node());
-    tasks.spawn_on(async move { match watching.await {} }, background);
-    let reporting_reads = crate::reads::report(node());
-    tasks.spawn_on(async move { match reporting_reads.await {} }, background);
-    let revoking = revoke(node());
-    tasks.spawn_on(async move { match revoking.await {} }, background);
-    let audited = replication();
-    tasks.spawn_on(async move { audited.audit(&*host).await }, background);
+    tasks.essential("handovers", duties::hand_over(Arc::clone(node), Arc::clone(membership)));
+    let opener = Arc::new(FeedOpener::new(Arc::clone(node)));
+    tasks.essential("replicas", Arc::clone(replication).keep_feeds(Arc::clone(&host), opener));
+
+    let member = &(Arc::clone(node), Arc::clone(membership));
+    tasks.keep("replica-positions", member, |(node, membership)| duties::report(node, membership));
+    tasks.keep("snapshot-offers", member, |(node, membership)| restore::offer(node, membership));
+    tasks.keep("restore-wait", member, |(node, membership)| restore::give_up(node, membership));
+    tasks.keep("complete-replicas", &(Arc::clone(replication), Arc::clone(membership)), |(replication, membership)| {
+        replication::propose_complete_replicas(replication, membership)
+    });
+    tasks.keep("replica-audit", &(Arc::clone(replication), host), |(replication, host)| async move {
+        replication.audit(&*host).await;
+    });
+    tasks.keep("cluster-health", node, crate::cluster::health::watch);
+    tasks.keep("read-reports", node, crate::reads::report);
+    tasks.keep("hot-keys", node, revoke);
 }
 
 /// Sets this node's identity whenever the node becomes a member. Only then can it call other nodes,

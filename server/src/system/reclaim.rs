@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use forebay_store::Garbage;
 
@@ -45,7 +45,7 @@ impl Reclaimer {
         let (queue, waiting) = sync_channel(MAX_WAITING);
         let counts = Arc::new(ValueCounts::default());
         let counted = Arc::clone(&counts);
-        let thread = Builder::new().name("forebay-reclaim".into()).spawn(move || reclaim(&waiting, &counted))?;
+        let thread = forebay_tasks::thread("reclaim", move || reclaim(&waiting, &counted))?;
         Ok(Reclaimer { queue: Some(queue), thread: Some(thread), counts })
     }
 
@@ -90,7 +90,6 @@ impl Drop for Reclaimer {
     fn drop(&mut self) {
         self.queue = None;
         if let Some(thread) = self.thread.take() {
-            // This fails only if the thread has panicked, which the panic hook has already logged.
             let _ended = thread.join();
         }
     }

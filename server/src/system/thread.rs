@@ -2,7 +2,7 @@
 //! with several threads would wake each task on another thread, which takes more time than the rest
 //! of the call.
 
-use std::{io, thread};
+use std::io;
 
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
@@ -16,11 +16,11 @@ pub struct RuntimeThread {
 impl RuntimeThread {
     /// # Errors
     /// When the system cannot start a thread.
-    pub fn start(name: &str) -> io::Result<RuntimeThread> {
+    pub fn start(name: &'static str) -> io::Result<RuntimeThread> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (handle, stop) = (runtime.handle().clone(), CancellationToken::new());
         let stopped = stop.clone();
-        thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(stopped.cancelled()))?;
+        forebay_tasks::thread(name, move || runtime.block_on(stopped.cancelled()))?;
         Ok(RuntimeThread { handle, stop })
     }
 

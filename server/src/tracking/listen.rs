@@ -97,6 +97,15 @@ pub async fn listen(node: Arc<Node>) -> Infallible {
     }
 }
 
+/// Empties the clients' caches after [`listen`] has failed, because changes may be lost. Clients
+/// with BCAST get another invalidation when all owners report again.
+pub fn forget_owners(node: &Node) {
+    let subscriptions = &node.tracking.subscriptions;
+    subscriptions.tokens.write().clear();
+    subscriptions.is_late.store(true, Relaxed);
+    notify::invalidate_all(node, |_| true);
+}
+
 struct Listener<'n> {
     node: &'n Arc<Node>,
     cluster: &'n Cluster,

@@ -4,14 +4,13 @@
 //! subscribers.
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::Duration;
-use std::{io, thread};
 
-use tokio::runtime::Handle;
-use tokio::task::JoinSet;
+use forebay_tasks::Tasks;
 use tracing::warn;
 
 use crate::client::clients::Order;
@@ -24,26 +23,19 @@ use crate::upkeep::{eviction, expiry, history, resident};
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the thread and the tasks. They end when the returned set is shut down.
+/// Starts the thread and the tasks. They end with `tasks`.
 ///
 /// # Errors
 /// If the system cannot create a thread.
-pub fn start(node: &Arc<Node>, background: &Handle) -> io::Result<JoinSet<()>> {
-    let mut tasks = JoinSet::new();
+pub fn start(node: &Arc<Node>, tasks: &mut Tasks) -> io::Result<()> {
     let (running, stopped) = mpsc::channel();
     let checked = Arc::clone(node);
     // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
-    thread::Builder::new().name("housekeeping".to_owned()).spawn(move || check_periodically(&checked, &stopped))?;
-    let keeping_thread = async move {
-        let _running: Sender<Infallible> = running;
-        std::future::pending().await
-    };
-    tasks.spawn_on(keeping_thread, background);
-    let listening = listen::listen(Arc::clone(node));
-    tasks.spawn_on(async move { match listening.await {} }, background);
-    let listening = pubsub::listen(Arc::clone(node));
-    tasks.spawn_on(async move { match listening.await {} }, background);
-    Ok(tasks)
+    forebay_tasks::thread("housekeeping", move || check_periodically(&checked, &stopped))?;
+    tasks.hold(running);
+    tasks.keep_with("tracking", node, listen::listen, |node| listen::forget_owners(node));
+    tasks.keep_with("pubsub", node, pubsub::listen, |node| node.channels.forget_sources());
+    Ok(())
 }
 
 /// Runs until the sender of `stopped` is dropped.
@@ -51,7 +43,8 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
     let mut resident = resident::Check::default();
     let mut reading = history::Reading::of(node);
     memory::keep_empty_pages();
-    loop {
+    while stopped.try_recv() != Err(TryRecvError::Disconnected) {
+        forebay_tasks::fail_point("housekeeping");
         if !node.is_upkeep_paused(node.clock.unix_millis()) {
             resident.run(node);
             expiry::notify_if_due(node, INTERVAL);
@@ -66,9 +59,7 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
         if !stall::is_on() {
             reading.advance(node);
         }
-        if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
-            return;
-        }
+        let _timeout_or_end = stopped.recv_timeout(INTERVAL);
     }
 }
 

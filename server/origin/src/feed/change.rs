@@ -172,6 +172,12 @@ impl FeedMemory {
         missed.for_each(|(_, tables)| tables.clear());
     }
 
+    /// A checkpoint with which the feed skips all changes so far, and reports a gap in their place.
+    pub fn without_position(mut self) -> FeedMemory {
+        self.uncover(|_| true);
+        FeedMemory { slot: String::new(), topics: BTreeMap::new(), ..self }
+    }
+
     /// Encodes the checkpoint as text.
     pub fn to_text(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()

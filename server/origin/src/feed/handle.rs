@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use forebay_tasks::TaskFailed;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,7 @@ pub struct ChangeFeed {
     pub(super) derived: watch::Receiver<Arc<DerivedGroups>>,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
-    pub(super) task: JoinHandle<()>,
+    pub(super) task: JoinHandle<Result<(), TaskFailed>>,
 }
 
 /// Reads the status of a feed, and confirms its events, from other tasks.
@@ -34,8 +35,8 @@ pub struct FeedView {
 }
 
 impl ChangeFeed {
-    /// The next event. [`FeedEvent`] describes the order of the events. `None` when the feed is
-    /// closed. Dropping the future loses no event.
+    /// The next event. [`FeedEvent`] describes the order of the events. `None` when the feed's
+    /// task has ended or failed. Dropping the future loses no event.
     pub async fn next(&mut self) -> Option<FeedEvent> {
         self.events.recv().await.map(|waiting| waiting.event)
     }
@@ -77,7 +78,7 @@ impl ChangeFeed {
         self.closing.cancel();
         // Wakes the task if it waits for room in the queue.
         self.events.close();
-        let _ended_by_a_panic = (&mut self.task).await;
+        let _ended = (&mut self.task).await;
         self.health.update(|status| status.state = FeedState::Closed);
     }
 }
@@ -95,6 +96,11 @@ impl FeedView {
     /// When the feed is down or closed, or cannot report the changes of some groups.
     pub async fn barrier(&self) -> Result<(), BarrierError> {
         self.barriers.wait().await
+    }
+
+    /// Shows in the status that the feed has stopped for this reason.
+    pub fn fail(&self, reason: &str) {
+        self.health.update(|status| status.fail(reason.to_owned()));
     }
 
     /// See [`ChangeFeed::status`].

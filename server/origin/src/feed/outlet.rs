@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -167,7 +168,7 @@ impl Outlet {
             barriers,
             health,
             closing,
-            task: tokio::spawn(run(outlet)),
+            task: tokio::spawn(forebay_tasks::attempt("feed-reader", run(outlet).boxed())),
         }
     }
 

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::vec;
 
+use forebay_tasks::Supervisor;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -69,6 +70,12 @@ struct UnderWay<'l> {
 impl Batcher {
     /// Runs until the queue is closed and all queries have ended.
     pub(crate) async fn run(mut self, loader: &Loader) {
+        // After a failure, the loads under way get an error, and the queued ones go on.
+        let mut supervisor = Supervisor::new("loads");
+        while supervisor.run(self.batch_all(loader)).await.is_err() {}
+    }
+
+    async fn batch_all(&mut self, loader: &Loader) {
         let mut under_way = UnderWay::default();
         while let Some(first) = under_way.during(self.arrivals.next()).await {
             let mut batch = Gathering::new(first, loader.max_keys());

@@ -47,7 +47,7 @@ impl WindowClock {
     pub(crate) fn start(length: Duration) -> std::io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let of_thread = Arc::clone(&shared);
-        let thread = std::thread::Builder::new().name("forebay-windows".into()).spawn(move || of_thread.run())?;
+        let thread = forebay_tasks::thread("batch-windows", move || of_thread.run())?;
         Ok(WindowClock { length, shared, thread: Some(thread) })
     }
 
@@ -72,9 +72,7 @@ impl Drop for WindowClock {
         self.shared.state.lock().stopped = true;
         self.shared.changed.notify_one();
         if let Some(thread) = self.thread.take() {
-            // If the thread has panicked, there is nothing to repair, because the timer is about to
-            // be dropped.
-            let _ = thread.join();
+            let _ended = thread.join();
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
@@ -34,6 +35,15 @@ impl Channels {
 
     pub fn remove_source(&self, number: NodeNumber) {
         self.registry.write().sources.retain(|source| source.number != number);
+    }
+
+    /// Removes all sources after the task that listens to them has failed. Subscribers are
+    /// disconnected, because they may miss messages.
+    pub fn forget_sources(&self) {
+        self.registry.write().sources.clear();
+        self.cut_off_subscribers();
+        // Later subscribers wait for the sources, so they need no backlog.
+        self.has_confirmed.store(false, Relaxed);
     }
 
     /// True if the source has confirmed this version.

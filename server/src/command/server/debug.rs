@@ -10,6 +10,7 @@ mod inspect;
 mod populate;
 mod protocol;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -63,6 +64,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     takes("digest", 2, 2, digest::digest),
     takes("digest-value", 2, usize::MAX, digest::digest_value),
     takes("error", 3, 3, error),
+    takes("fail", 4, 4, fail),
     takes("guard", 4, 4, guard),
     takes("help", 2, 2, explain),
     takes("htstats", 3, 4, inspect::table_statistics),
@@ -82,6 +84,10 @@ const SUBCOMMANDS: &[Subcommand] = &[
     takes("sleep", 3, 3, sleep),
 ];
 
+/// The places within a task's work at which `DEBUG FAIL` can cause a panic, and the tasks that may
+/// not have run yet.
+const FAIL_POINTS: [&str; 5] = ["feed-event", "journal", "save", "write-batch", "write-result"];
+
 fn debug(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let count = call.args.len();
     let fits = |known: &&Subcommand| call.is(1, known.name) && (known.least..=known.most).contains(&count);
@@ -100,6 +106,7 @@ fn explain(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             ("DIGEST", "Return a signature of all stored data."),
             ("DIGEST-VALUE <key> [<key> ...]", "Return the signatures of the values of these keys."),
             ("ERROR <string>", "Reply with this error."),
+            ("FAIL <task> <times>", "Make a background task panic this many times."),
             ("GUARD <name> <0|1>", "Switch off (0), or on (1), a mechanism that prevents outdated replies."),
             ("HTSTATS <dbid>", "Return the number of keys in a database, and how many of them expire."),
             ("HTSTATS-KEY <key>", "Return the number of fields in the hash table of the key."),
@@ -143,12 +150,35 @@ fn set_switch(call: &mut Call<'_>, switch: fn(&Settings) -> &AtomicBool, inverte
     Ok(Flow::Continue)
 }
 
+fn fail(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let names: BTreeSet<_> = forebay_tasks::failures().into_keys().chain(FAIL_POINTS).collect();
+    let Some(name) = names.iter().find(|name| call.is(2, name)) else {
+        return Err(CommandError::from(format!(
+            "ERR unknown task; the tasks are {}",
+            Vec::from_iter(names).join(", ")
+        )));
+    };
+    let times =
+        u32::try_from(call.integer(3)?).map_err(|_| CommandError::text("ERR the number of times is out of range"))?;
+    forebay_tasks::inject(name, times);
+    call.reply.ok();
+    Ok(Flow::Continue)
+}
+
 fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let Some(guard) = Guard::ALL.into_iter().find(|guard| call.is(2, guard.as_str())) else {
         let names: Vec<&str> = Guard::ALL.iter().map(|guard| guard.as_str()).collect();
         return Err(CommandError::from(format!("ERR unknown guard; the guards are {}", names.join(", "))));
     };
     let is_on = call.integer(3)? != 0;
+    if is_on {
+        tracing::info!(guard = guard.as_str(), "DEBUG GUARD has switched a guard on");
+    } else {
+        tracing::warn!(
+            guard = guard.as_str(),
+            "DEBUG GUARD has switched a guard off, so clients can get wrong replies"
+        );
+    }
     call.node.freshness.guards.set(guard, is_on);
     if let Some(member) = call.node.member() {
         member.replication.guards.set(guard, is_on);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use forebay_origin::{Affected, AffectedKeys, FeedChange, Seen, Xid};
+use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Seen, Xid};
 use tracing::warn;
 
 use super::{EventHandler, until_done};
@@ -28,11 +28,11 @@ struct Commit {
 impl EventHandler {
     /// Notes a change in the order of the feed. If it needs a reverse query, returns the earlier
     /// transactions that may not be visible yet.
-    pub(super) fn begin_change(&self, change: &FeedChange) -> Vec<Xid> {
+    pub(super) fn begin_change(&self, feed: Feed, change: &FeedChange) -> Vec<Xid> {
         let mut under_way = self.transactions.lock();
         let has_rows = change.affected.iter().any(|affected| matches!(affected.keys, AffectedKeys::Rows(..)));
-        let earlier = if has_rows { under_way.clone() } else { Vec::new() };
-        under_way.extend(change.xid);
+        let earlier = if has_rows { under_way.iter().map(|(_, xid)| *xid).collect() } else { Vec::new() };
+        under_way.extend(change.xid.map(|xid| (feed, xid)));
         earlier
     }
 
@@ -61,7 +61,7 @@ impl EventHandler {
             self.report(change, Some(xid)).await;
             seen = visibility.wait_for(xid).await;
         }
-        self.transactions.lock().retain(|other| *other != xid);
+        self.transactions.lock().retain(|(_, other)| *other != xid);
         for other in earlier {
             if visibility.wait_briefly(other).await == Seen::NotYet {
                 self.report(change, Some(xid)).await;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::{Extension, Router};
 use forebay_cluster::Listener;
 use forebay_cluster::peer::{Admitted, ConnectionLimit};
+use forebay_tasks::Supervisor;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -77,7 +78,9 @@ pub(super) async fn serve(listener: Option<Listener>, router: Router, tls: Optio
     };
     let (limit, connections) = (ConnectionLimit::new(MAX_KEPT_ALIVE + MAX_SPARE), TaskTracker::new());
     let server = Server { router, tls, stop };
-    while let Some((stream, admitted)) = server.stop.run_until_cancelled(accept(&mut listener, &limit)).await {
+    let mut supervisor = Supervisor::new("http-port");
+    while let Some(accepted) = server.stop.run_until_cancelled(supervisor.run(accept(&mut listener, &limit))).await {
+        let Ok((stream, admitted)) = accepted else { continue };
         let (server, keeps_alive, admitted) = (server.clone(), limit.count() <= MAX_KEPT_ALIVE, Arc::new(admitted));
         connections.spawn(async move {
             // The connection is polled first, so that a finished request's response is sent.

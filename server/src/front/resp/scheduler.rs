@@ -19,12 +19,10 @@
 mod linger;
 mod nested;
 
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -407,14 +405,8 @@ impl Tasks {
     /// Polls a task. If the task panics, only this task ends.
     fn poll(&self, key: usize, mut task: Task) {
         let mut context = Context::from_waker(&task.waker);
-        let has_ended = match catch_unwind(AssertUnwindSafe(|| task.future.as_mut().poll(&mut context))) {
-            Ok(polled) => polled.is_ready(),
-            Err(panic) => {
-                tracing::error!(panic = panic_message(&*panic), "a connection ended by a panic");
-                true
-            }
-        };
-        if has_ended {
+        let polled = forebay_tasks::catch("connection", || task.future.as_mut().poll(&mut context));
+        if !polled.is_ok_and(|polled| polled.is_pending()) {
             // The task is dropped before its key is free for another one.
             drop(task);
             self.by_key.borrow_mut().remove(key);
@@ -479,12 +471,6 @@ impl Wake for TaskWaker {
             self.woken.wake_thread();
         }
     }
-}
-
-/// The message of a panic.
-fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let owned = panic.downcast_ref::<String>().map(String::as_str);
-    owned.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 
 use forebay_cluster::listener::{CheckedConnection, PeerPort};
 use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, inline, send_gathered};
+use forebay_tasks::{Supervisor, keep, keep_with};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -87,21 +88,8 @@ impl Workers {
             let builder = std::thread::Builder::new().name(format!("worker-{number}"));
             let thread = builder.stack_size(forebay_script::STACK_BYTES).spawn(move || {
                 let _timers = timers.enter();
-                gather_on_this_thread();
-                let engine = Arc::clone(&worker.engine);
-                engine.gather_loads_on_this_thread();
-                let end_round = || {
-                    engine.send_loads();
-                    inline::run();
-                };
-                if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), end_round) {
-                    tracing::error!(%error, "a worker thread stops, because it cannot wait for events on its sockets");
-                }
-                // The last connection may have left loads behind, which other threads' requests
-                // share.
-                inline::begin_round(false);
-                end_round();
-                send_gathered();
+                // The node's requests to other nodes and its replicas depend on each worker.
+                forebay_tasks::essential_blocking("worker", || run(scheduler, arrivals, worker));
             })?;
             queues.push(queue);
             threads.push(thread);
@@ -132,11 +120,28 @@ impl Threads {
     /// Blocks until all threads have ended.
     pub fn join(self) {
         for thread in self.0 {
-            if thread.join().is_err() {
-                tracing::error!("a worker thread ended by a panic");
-            }
+            let _ended = thread.join();
         }
     }
+}
+
+/// The life of a worker thread.
+fn run(scheduler: Scheduler, arrivals: mpsc::Receiver<Arrival>, worker: Worker) {
+    gather_on_this_thread();
+    let engine = Arc::clone(&worker.engine);
+    engine.gather_loads_on_this_thread();
+    let end_round = || {
+        let _logged = forebay_tasks::catch("loads", || engine.send_loads());
+        inline::run();
+    };
+    if let Err(error) = scheduler.run(|spawner| work(arrivals, worker, spawner), end_round) {
+        tracing::error!(%error, "a worker thread cannot wait for events on its sockets");
+        forebay_tasks::exit("worker");
+    }
+    // The last connection may have left loads behind, which other threads' requests share.
+    inline::begin_round(false);
+    end_round();
+    send_gathered();
 }
 
 /// Serves connections, and does background work between their requests. Ends when no more clients
@@ -161,21 +166,36 @@ async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawne
 /// Runs the worker's share of the background work. Never returns.
 async fn run_background_work(worker: &Worker) -> Infallible {
     let (node, number) = (worker.engine.node(), worker.number);
-    let expiring = expire(node, number);
+    let expiring = keep("expiry", || expire(node, number));
     if number != FIRST_WORKER {
         return expiring.await;
     }
+    // These two wait for a notification, which a failed attempt may have used up.
+    let revalidating =
+        keep_with("revalidation", || sweep::revalidate_slots(node), || node.groups.has_marks.notify_one());
+    let purging = keep_with("parts", || parts::purge(node), || node.freshness.parts.has_grown.notify_one());
     tokio::select! {
         never = expiring => never,
-        never = compaction::compact(node) => never,
-        never = eviction::evict(node) => never,
-        never = sweep::revalidate_slots(node) => never,
-        never = parts::purge(node) => never,
+        never = keep("compaction", || compaction::compact(node)) => never,
+        never = keep("eviction", || eviction::evict(node)) => never,
+        never = revalidating => never,
+        never = purging => never,
     }
 }
 
 async fn serve_all(mut arrivals: mpsc::Receiver<Arrival>, worker: &Arc<Worker>, spawner: &Spawner) {
-    let connections = TaskTracker::new();
+    let (connections, mut supervisor) = (TaskTracker::new(), Supervisor::new("arrivals"));
+    while supervisor.run(spawn_all(&mut arrivals, &connections, worker, spawner)).await.is_err() {}
+    connections.close();
+    connections.wait().await;
+}
+
+async fn spawn_all(
+    arrivals: &mut mpsc::Receiver<Arrival>,
+    connections: &TaskTracker,
+    worker: &Arc<Worker>,
+    spawner: &Spawner,
+) {
     let access = Rc::new(WorkerAccess(spawner.clone()));
     while let Some(arrival) = arrivals.recv().await {
         match arrival {
@@ -197,8 +217,6 @@ async fn serve_all(mut arrivals: mpsc::Receiver<Arrival>, worker: &Arc<Worker>, 
             }
         }
     }
-    connections.close();
-    connections.wait().await;
 }
 
 /// The state of one worker thread.

@@ -15,6 +15,10 @@ const LARGE: u64 = 4 << 20;
 /// After a batch was too slow, its keys are written in batches of one part in this many.
 const SPLIT: usize = 8;
 
+/// The key of a failed task is due this long after the other keys of its slot, so that they are
+/// written even if it fails again.
+const AFTER_HOLD: Duration = Duration::from_secs(1);
+
 /// The pending keys, each with the time at which it is due.
 #[derive(Default)]
 pub(crate) struct Schedule {
@@ -67,9 +71,18 @@ impl Setbacks {
     }
 }
 
+/// The keys that a task has taken, for [`Schedule::take_back`].
+pub(crate) struct Receipt {
+    keys: Vec<Bytes>,
+    /// A key that was planned under a higher number is no longer with that task.
+    last_number: u64,
+}
+
 struct Planned {
     /// `None` while the key is being written.
     at: Option<(Instant, u64)>,
+    /// The number under which the key was planned when it was last taken.
+    taken: u64,
     since: Instant,
     bytes: u64,
     setbacks: Setbacks,
@@ -136,8 +149,10 @@ impl Schedule {
             None => {
                 let at = (at, number);
                 self.by_time.insert(at, key.clone());
-                self.by_key
-                    .insert(key, Planned { at: Some(at), since: Instant::now(), bytes, setbacks: Setbacks::NONE });
+                self.by_key.insert(
+                    key,
+                    Planned { at: Some(at), taken: 0, since: Instant::now(), bytes, setbacks: Setbacks::NONE },
+                );
                 0
             }
         };
@@ -167,9 +182,9 @@ impl Schedule {
         let mut due = Vec::new();
         while due.len() < most {
             let Some(first) = self.by_time.first_entry().filter(|first| first.key().0 <= now) else { break };
-            let key = first.remove();
+            let ((_, number), key) = first.remove_entry();
             let Some(planned) = self.by_key.get_mut(&key) else { continue };
-            planned.at = None;
+            (planned.at, planned.taken) = (None, number);
             let batch = if planned.bytes > LARGE { 1 } else { planned.setbacks.batch };
             let setbacks = Setbacks { batch, ..planned.setbacks };
             match self.held_until(&key, now) {
@@ -216,6 +231,24 @@ impl Schedule {
             postponed.insert(due.key.clone());
         }
         self.plan(due, at);
+    }
+
+    /// A receipt for keys from [`Self::take_due`].
+    pub(crate) fn receipt<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) -> Receipt {
+        Receipt { keys: keys.cloned().collect(), last_number: self.last_number }
+    }
+
+    /// Plans the keys again that a failed task has not returned, and holds their slots back. Their
+    /// batches shrink, until a key that causes the failure is alone.
+    pub(crate) fn take_back(&mut self, Receipt { keys, last_number }: Receipt, until: Instant) {
+        let batch = (keys.len() / SPLIT).max(1);
+        for key in keys {
+            let is_lost = |planned: &&Planned| planned.at.is_none() && planned.taken <= last_number;
+            let Some(planned) = self.by_key.get(&key).filter(is_lost) else { continue };
+            let setbacks = Setbacks { batch: batch.min(planned.setbacks.batch), ..planned.setbacks.locked() };
+            self.hold_back(forebay_cluster::slot_of(&key), until);
+            self.postpone(Due { key, setbacks }, until + AFTER_HOLD);
+        }
     }
 
     fn plan(&mut self, Due { key, setbacks }: Due, at: Instant) {
@@ -332,5 +365,25 @@ mod tests {
             let left = schedule.take_due(begin + Duration::from_secs(60), usize::MAX);
             prop_assert_eq!(left.len() + written.len(), pending.len());
         }
+    }
+
+    #[test]
+    fn a_failed_task_returns_only_the_keys_that_it_still_has() {
+        let (mut schedule, now) = (Schedule::new(100), Instant::now());
+        let keys = [Bytes::from("lost"), Bytes::from("returned")];
+        for key in &keys {
+            schedule.add(key.clone(), 1, now);
+        }
+        assert_eq!(schedule.take_due(now, 9).len(), 2);
+        let receipt = schedule.receipt(keys.iter());
+        schedule.again(keys[1].clone(), now);
+        assert_eq!(schedule.take_due(now, 9).len(), 1, "another task takes the returned key");
+
+        let until = now + Duration::from_secs(3600);
+        schedule.take_back(receipt, until);
+        schedule.hurry();
+        assert_eq!(schedule.take_due(Instant::now(), 9), [], "the failed task's statement may still run");
+        let setbacks = Setbacks { count: 1, too_slow_alone: 0, batch: 1 };
+        assert_eq!(schedule.take_due(until, 9), [Due { key: keys[0].clone(), setbacks }]);
     }
 }

@@ -147,6 +147,7 @@ impl Round<'_> {
             let serves = |item: &Item| node.roles.get(forebay_cluster::slot_of(&item.key)).serves();
             let may_begin = || node.has_lease() && items.iter().all(serves);
             let mut outcomes = origin.write_unlocked(group, writes, self.lock_wait, &may_begin).await.into_iter();
+            forebay_tasks::fail_point("write-result");
             for mut item in std::mem::take(&mut items) {
                 let steps = usize::from(item.changes.removes) + usize::from(item.changes.saves.is_some());
                 let outcome = outcomes.by_ref().take(steps).reduce(|first, second| first.and(second));
@@ -227,8 +228,11 @@ impl Round<'_> {
             let added = directory.and_then(|directory| dead_letters::add(&directory, &letters));
             (refused, added)
         });
-        // The task fails only if the runtime ends.
-        let Ok((refused, added)) = adding.await else { return };
+        let (refused, added) = match adding.await {
+            Ok(done) => done,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_runtime_ends) => return,
+        };
         if let Err(error) = added {
             error!("a dead letter cannot be added to {}, so its write stays pending: {error}", dead_letters::FILE);
             self.has_failed = true;

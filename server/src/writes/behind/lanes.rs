@@ -12,11 +12,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::GroupId;
+use forebay_tasks::Tasks;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
-use super::flush::{pause, round};
+use super::flush::{former_owner_has_ended_by, pause, round};
 use crate::node::Node;
 use crate::node::writes::schedule::{Due, Setbacks};
 
@@ -54,8 +55,16 @@ struct Lane {
     failures: u32,
 }
 
-/// Writes pending records to the database. Never returns.
-pub async fn flush(node: Arc<Node>) -> Infallible {
+/// Starts the task that writes pending records to the database.
+pub fn start(node: &Arc<Node>, tasks: &mut Tasks) {
+    tasks.keep_with("write-behind", node, flush, |node| {
+        let mut schedule = node.writes.behind.schedule.lock();
+        let all = schedule.receipt(schedule.keys());
+        schedule.take_back(all, former_owner_has_ended_by(node));
+    });
+}
+
+async fn flush(node: Arc<Node>) -> Infallible {
     let (node, behind) = (&*node, &node.writes.behind);
     let (mut lanes, mut rounds) = (HashMap::<LaneId, Lane>::new(), FuturesUnordered::new());
     let mut is_hurried = false;
@@ -76,7 +85,7 @@ pub async fn flush(node: Arc<Node>) -> Infallible {
         lanes.retain(|_, lane| !lane.due.is_empty() || !lane.is_ready(now));
         for (&id, lane) in lanes.iter_mut().filter(|(_, lane)| lane.is_ready(now)) {
             let keys = lane.begin_round();
-            rounds.push(async move { (id, round(node, keys, id.lock_wait(node)).await) });
+            rounds.push(async move { (id, supervised_round(node, id, keys).await) });
         }
         let next =
             lanes.values().filter(|lane| !lane.due.is_empty()).filter_map(|lane| lane.ready_at).chain(next_due).min();
@@ -90,6 +99,15 @@ pub async fn flush(node: Arc<Node>) -> Infallible {
             () = tokio::time::sleep_until(next.unwrap_or(now).into()), if next.is_some() => {}
         }
     }
+}
+
+/// Runs a round, whose panic affects only its own keys. Their statement may still be running then,
+/// so they wait as they would for a former owner's.
+async fn supervised_round(node: &Node, lane: LaneId, keys: Vec<Due>) -> bool {
+    let schedule = &node.writes.behind.schedule;
+    let receipt = schedule.lock().receipt(keys.iter().map(|due| &due.key));
+    let outcome = forebay_tasks::attempt("write-batch", round(node, keys, lane.lock_wait(node))).await;
+    outcome.inspect_err(|_| schedule.lock().take_back(receipt, former_owner_has_ended_by(node))).unwrap_or(false)
 }
 
 /// Waits until [`flush`] has written all pending records, or has failed to. Stops early at the time

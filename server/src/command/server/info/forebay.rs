@@ -29,6 +29,7 @@ pub(super) fn forebay(report: &mut Report<'_>) {
     freshness(report);
     meter(report);
     writes(report);
+    safeguards(report);
     if let Some(cluster) = &report.node.cluster {
         report.field("forwarded_requests", cluster.forwarded.load(Relaxed));
     }
@@ -117,6 +118,18 @@ fn meter(report: &mut Report<'_>) {
             Verdict::ALL.map(|verdict| (format!("{}_{name}", verdict.as_str()), totals.of(age, place, verdict)))
         });
         report.record_of(&format!("freshness_{}", place.as_str()), &counts.collect::<Vec<_>>());
+    }
+}
+
+/// Panics, and guards that are off.
+fn safeguards(report: &mut Report<'_>) {
+    let off = report.node.freshness.guards.off();
+    report.fields([("panics", forebay_tasks::panics()), ("guards_off", off.len() as u64)]);
+    if !off.is_empty() {
+        report.field("guards_off_names", off.join(" "));
+    }
+    for (task, failures) in forebay_tasks::failures().into_iter().filter(|(_, failures)| *failures > 0) {
+        report.field(&format!("task_{}_failures", task.replace('-', "_")), failures);
     }
 }
 

@@ -1,0 +1,115 @@
+//! Follows one feed during a term of the feed leader, and recovers from panics.
+//!
+//! **Invariant.** *A panic leaves no old value in the cache, and no event stops a feed for good.*
+//!
+//! 1. A failure makes the feed's groups [unfollowed](super::unfollowed) at once, which invalidates
+//!    their entries. They are followed again when the feed works.
+//! 2. After the first failure, the feed continues at its checkpoint, so it repeats the unconfirmed
+//!    events.
+//! 3. One of these events may cause the panic. So after each further failure, the feed skips all
+//!    changes so far, and reports a gap.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use forebay_origin::{ChangeFeed, Feed, FeedMemory};
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
+use tracing::{error, warn};
+
+use super::events::{EventHandler, Handled};
+use crate::node::groups::one_line;
+
+/// Pause before another attempt to follow a feed whose configuration does not work, or whose
+/// reader has failed.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+
+/// The most events that are being applied, or wait to be confirmed. They are confirmed in order, so
+/// one slow event delays all later ones. An example is a transaction that is committed, but not
+/// visible yet. At this limit the feed waits, and the database keeps the later changes.
+const MAX_EVENTS_AT_ONCE: usize = 64;
+
+/// One feed in one term.
+pub(super) struct Follower {
+    handler: Arc<EventHandler>,
+    feed: Feed,
+    term: u64,
+    failures: AtomicU32,
+}
+
+impl Follower {
+    pub(super) fn new(handler: &Arc<EventHandler>, feed: Feed, term: u64) -> Follower {
+        Follower { handler: Arc::clone(handler), feed, term, failures: AtomicU32::new(0) }
+    }
+
+    /// Runs until the future is dropped.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (node, feed) = (self.handler.engine.node(), self.feed);
+        let Some(origin) = &node.origin else { return };
+        let mut reported = None;
+        loop {
+            match origin.follow(feed, origin.feed_config(self.term, self.checkpoint())) {
+                Ok(followed) => {
+                    node.freshness.follows(feed, Some(followed.view()));
+                    handle_all(&self.handler, feed, followed).await;
+                    // The events end only if the task that reads them has failed.
+                    self.note_failure();
+                }
+                Err(fault) => {
+                    let fault = one_line(&fault);
+                    if reported.as_ref() != Some(&fault) {
+                        error!(feed = feed.as_str(), "the change feed cannot be followed: {fault}");
+                    }
+                    reported = Some(fault);
+                }
+            }
+            tokio::time::sleep(REFUSED_PAUSE).await;
+        }
+    }
+
+    /// Shows a panic in the feed's status, and has the feed's groups declared unfollowed.
+    pub(super) fn note_failure(&self) {
+        if let Some(view) = self.handler.engine.node().freshness.view_of(self.feed) {
+            view.fail("its task has failed by an internal error");
+        }
+        self.handler.note_failure(self.feed);
+        if self.failures.fetch_add(1, Relaxed) > 0 {
+            warn!(
+                feed = self.feed.as_str(),
+                "the change feed has failed again, so it skips the changes so far, and invalidates its groups instead"
+            );
+        }
+    }
+
+    fn checkpoint(&self) -> Option<FeedMemory> {
+        let memory = self.handler.memory(self.feed)?;
+        Some(if self.failures.load(Relaxed) > 1 { memory.without_position() } else { memory })
+    }
+}
+
+/// Applies the events of a feed, several at a time, and confirms them in order.
+async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
+    let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
+    loop {
+        tokio::select! {
+            Some(handled) = handling.next(), if !handling.is_empty() => match handled {
+                Handled::UpTo(Some(position)) => events.confirm(position),
+                Handled::UpTo(None) => {}
+                Handled::Barrier(barrier) => events.pass(barrier),
+            },
+            Ok(()) = rules.changed() => handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future()),
+            event = events.next(), if handling.len() < MAX_EVENTS_AT_ONCE => match event {
+                Some(event) => {
+                    // New rules come before the events that follow them, so that a barrier waits for them.
+                    if rules.has_changed().unwrap_or_default() {
+                        rules.mark_unchanged();
+                        handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future());
+                    }
+                    handling.push_back(handler.handle(feed, event).right_future());
+                }
+                None => return,
+            },
+        }
+    }
+}
