@@ -4,6 +4,8 @@
 //! the generator takes longer to build than this crate. After a change of a `.proto` file, run
 //! `make proto`.
 
+#![forbid(unsafe_code)]
+
 /// The version of the protocol between nodes. Nodes of different versions do not form a cluster, so
 /// this number must not change. New formats depend on the cluster's feature level instead.
 pub const PEER_PROTOCOL: u32 = 5;

@@ -1,6 +1,8 @@
 //! Generates Rust code from the `.proto` files, and writes it to `proto/src/generated`. With the
 //! argument `--check`, it writes nothing, and fails if the code there is out of date.
 
+#![forbid(unsafe_code)]
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;

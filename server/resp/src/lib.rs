@@ -11,6 +11,8 @@
 //! or one line of text), so nothing recurses, and input cannot make the stack deep. Behaviour and
 //! error texts are those of redis-server 7.0.15.
 
+#![forbid(unsafe_code)]
+
 mod args;
 mod decode;
 mod double;
