@@ -40,7 +40,7 @@ pub(crate) enum Failure {
     NotCounted { error: std::io::Error },
     #[error("the program `forebay` was not built: correct the error above, or set FOREBAY_BIN")]
     NotBuilt,
-    #[error("{0} is missing: install it by `make setup`")]
+    #[error("{0} is missing: install it by `redis-tests/scripts/setup bench`, or `setup cluster` for network tools")]
     NoProgram(String),
     #[error(
         "the experiment needs {needed} MiB of memory, and {available} MiB are available: end other programs, or use fewer nodes"

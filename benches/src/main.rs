@@ -16,6 +16,7 @@ mod gates;
 mod hit_ratio;
 mod instructions;
 mod interrupt;
+mod invalidation;
 mod large;
 mod load;
 mod memory;
@@ -25,6 +26,7 @@ mod nodes;
 mod option_values;
 mod processor;
 mod progress;
+mod replica_lag;
 mod simulation;
 mod snapshots;
 mod summary;
@@ -57,6 +59,12 @@ enum Measurement {
     Miss(miss::Options),
     Large(large::Options),
     Snapshots(snapshots::Options),
+    /// Measures how often a replica lacks a new value, in comparison with redis-server.
+    ReplicaLag,
+    /// Measures the latency of FOREBAY.SYNC.
+    Sync,
+    /// Measures the latency from a commit to the new value, for each kind of derived rule.
+    DerivedRules,
     Endurance(endurance::Options),
     Experiment(experiment::Options),
     /// Runs all measurements except `hit-ratio`, `simulate`, `endurance` and the experiments.
@@ -82,6 +90,9 @@ const ALL: &[(&str, &str)] = &[
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
     ("Snapshots", "snapshots"),
+    ("The lag of replicas", "replica-lag"),
+    ("FOREBAY.SYNC", "sync"),
+    ("Derived rules", "derived-rules"),
 ];
 
 fn main() -> ExitCode {
@@ -115,6 +126,9 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Snapshots(options) => snapshots::run(options),
+        Measurement::ReplicaLag => forebay_binary().map(|_| replica_lag::run()),
+        Measurement::Sync => forebay_binary().map(|_| invalidation::sync()),
+        Measurement::DerivedRules => forebay_binary().map(|_| invalidation::derived_rules()),
         Measurement::Experiment(options) => experiment::run(options),
         Measurement::Endurance(options) => endurance::run(options),
         Measurement::Floor(options) => floor::run(options).map_err(Failure::Floor),

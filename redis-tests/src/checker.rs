@@ -80,6 +80,8 @@ pub struct Check {
     pub rate: f64,
     /// The kinds of faults. Each time, the check picks one of them at random.
     pub faults: Vec<Fault>,
+    /// Those of `faults` that every run injects, before its `duration` begins.
+    pub first_faults: Vec<Fault>,
     /// A protection to switch off.
     pub mutation: Option<Mutation>,
 }
@@ -252,9 +254,13 @@ fn round(
     let readers = Readers::start(check.readers, check.keys, nodes.to_vec(), seed + 1_000);
     let committers = Committers::start(check.committers, &readers.shared, &writing.url, seed + 2_000);
     let began = Instant::now();
-    let mut last = None;
-    while began.elapsed() < duration && !readers.shared.has_gone_back.load(Relaxed) {
-        let fault = check.faults[injector.nodes.random.random_range(0..check.faults.len())];
+    let (mut last, mut end) = (None, None);
+    while !readers.shared.has_gone_back.load(Relaxed) {
+        let certain = check.first_faults.get(report.injected_faults.len()).copied();
+        if certain.is_none() && Instant::now() >= *end.get_or_insert_with(|| Instant::now() + duration) {
+            break;
+        }
+        let fault = certain.unwrap_or_else(|| check.faults[injector.nodes.random.random_range(0..check.faults.len())]);
         if last == Some(fault) && check.faults.len() > 1 {
             continue;
         }

@@ -104,6 +104,7 @@ impl Drop for DiskNode {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        crate::panics::assert_none("the node", &self.output());
         if std::thread::panicking() {
             eprintln!("---- output of forebay ----\n{}----", self.output());
         }

@@ -5,7 +5,7 @@
 //! - [`server`] starts and stops Forebay and redis-server; [`process`] is the process of a server;
 //! - [`cluster`] starts nodes as processes, injects faults, and checks what clients saw;
 //! - [`database`] is a private Postgres that counts the statements of Forebay;
-//! - [`products`] is a table and a group that many tests share;
+//! - [`products`] is a table and a group that many tests share; [`films`] has joins;
 //! - [`kafka`] runs Kafka brokers; [`small_disk`] is a file system that a test can fill up;
 //! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
 //! - [`memory_cap`] makes the system kill a process that takes too much memory;
@@ -24,10 +24,13 @@
 //! - [`expectation`] compares a reply with the expected reply of a case file;
 //! - [`differential`] sends random commands to two servers and compares the replies;
 //! - [`checker`] looks for stale values while faults are injected;
+//! - [`panics`] injects panics, and looks for others in the output of each node;
 //! - [`sizes`] reads the size of the cluster tests from the environment;
 //! - [`stop_on_drop`] stops client threads when their test ends.
 //!
 //! `README.md` of this directory explains how to write a case and how to run one file.
+
+#![forbid(unsafe_code)]
 
 mod await_state;
 pub mod cases;
@@ -40,12 +43,14 @@ pub mod differential;
 pub mod disk_node;
 pub mod expectation;
 pub mod faulty_disk;
+pub mod films;
 pub mod generated;
 pub mod herd;
 pub mod http;
 pub mod kafka;
 pub mod memory_cap;
 pub mod near_cache;
+pub mod panics;
 pub mod probe;
 pub mod process;
 pub mod products;

@@ -260,6 +260,7 @@ impl Drop for ServerProcess {
         if thread::panicking() {
             eprintln!("---- output of {} ----\n{}----", self.name, self.output());
         }
+        crate::panics::assert_none(self.name, &self.output());
     }
 }
 

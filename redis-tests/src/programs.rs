@@ -39,7 +39,7 @@ pub fn run_script_with(interpreter: &str, script: &str, args: &[String]) {
 /// When `scripts/setup` has not been run.
 pub fn installed(program: &str) -> PathBuf {
     let path = clients_directory().join(program);
-    assert!(path.exists(), "{} is missing: run redis-tests/scripts/setup", path.display());
+    assert!(path.exists(), "{} is missing: run the test by its make target", path.display());
     path
 }
 
@@ -53,6 +53,7 @@ pub fn script_path(script: &str) -> PathBuf {
 /// # Panics
 /// When `scripts/setup` has not been run.
 fn clients_directory() -> PathBuf {
+    forebay_test_postgres::assert_outside_make_test("a client library");
     let target = env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target"), PathBuf::from);
     let directory = target.join("clients");

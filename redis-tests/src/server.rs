@@ -10,6 +10,10 @@ use crate::database::Database;
 use crate::http;
 use crate::process::{ServerProcess, StartError, free_ports, loopback};
 
+/// The commits of releases.
+pub const RELEASE_0_4: &str = "f9502ef8";
+pub const RELEASE_0_9: &str = "f0c364d2";
+
 /// The server that a test runs against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -276,10 +280,18 @@ pub fn forebay_binary() -> PathBuf {
     built
 }
 
-/// Returns the path in `FOREBAY_OLD_BIN`: the program of an earlier release.
+/// The binary of the earlier release whose commit `FOREBAY_FROM` names. The default is the last
+/// release.
+pub fn old_forebay_binary() -> PathBuf {
+    release_binary(&env::var("FOREBAY_FROM").unwrap_or_else(|_| RELEASE_0_9.to_owned()))
+}
+
+/// The binary of an earlier commit.
 ///
 /// # Panics
-/// When the variable is not set.
-pub fn old_forebay_binary() -> PathBuf {
-    env::var_os("FOREBAY_OLD_BIN").expect("FOREBAY_OLD_BIN is not set: run these tests by `make test-upgrade`").into()
+/// When it can be neither unpacked nor compiled.
+pub fn release_binary(commit: &str) -> PathBuf {
+    let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/old-release"));
+    script.arg(commit);
+    crate::programs::output(script, "").trim_end().into()
 }

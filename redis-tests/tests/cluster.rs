@@ -1,7 +1,6 @@
 //! Several nodes. `make test-cluster` runs this suite with an optimized binary.
 
 mod cloudmap;
-mod console;
 mod demo;
 mod faults;
 mod freshness;

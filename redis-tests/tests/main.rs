@@ -3,6 +3,7 @@
 //! Each folder is a suite, and `.config/nextest.toml` selects tests by their folders.
 //! `cargo nextest run -p forebay-redis-tests postgres::writes::` runs the tests of one folder.
 
+mod browser;
 mod cluster;
 mod examples;
 mod kafka;

@@ -1,5 +1,6 @@
 //! Checks the manual, which is README.md and the pages below docs/. The target of every relative
-//! link must exist, and so must the tests and files that docs/internals names.
+//! link must exist, and so must the tests and files that docs/internals names. Each invariant there
+//! needs a test that CI runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -15,6 +16,12 @@ const SOURCES: [&str; 5] = ["benches/", "cluster/", "proto/", "redis-tests/", "s
 
 /// The heading of the table column that names the tests of an invariant.
 const TESTS: &str = "Test";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Runs {
+    InCi,
+    OnRequest,
+}
 
 /// A page of the manual.
 struct Page {
@@ -33,8 +40,28 @@ fn links_of_the_manual_have_targets() {
 fn tests_named_by_the_internals_exist() {
     let (pages, tests) = (pages_below("docs/internals"), tests());
     assert!(pages.iter().any(|page| !page.tests().is_empty()), "no table has a column `{TESTS}` with names");
-    let fault = |name: &str| (!tests.contains(name)).then(|| format!("there is no test `{name}`"));
+    let fault = |name: &str| (!tests.contains_key(name)).then(|| format!("there is no test `{name}`"));
     report(pages.iter().flat_map(|page| page.faults(Page::tests, fault)));
+}
+
+/// `.ci/run` runs every test that is not ignored: `make test-ecosystem` takes all tests that the
+/// other targets leave.
+#[test]
+fn each_invariant_has_a_test_that_ci_runs() {
+    let tests = tests();
+    let fault = |cell: &str| {
+        let is_run = code(cell).any(|name| tests.get(name) == Some(&Runs::InCi));
+        (!is_run).then(|| "this invariant needs a test without `#[ignore]`".to_owned())
+    };
+    report(pages_below("docs/internals").iter().flat_map(|page| page.faults(Page::test_cells, fault)));
+}
+
+#[test]
+fn ignored_tests_and_rows_without_tests_are_recognized() {
+    let source = "#[test]\n#[ignore = \"long\"]\nfn long() {}\n#[tokio::test]\nasync fn short() {}\nfn helper() {}";
+    assert_eq!(tests_in(source), [("long".to_owned(), Runs::OnRequest), ("short".to_owned(), Runs::InCi)]);
+    let page = Page { path: PathBuf::new(), text: "| Invariant | Test |\n|---|---|\n| a | `b` |\n| c | |".to_owned() };
+    assert_eq!(page.test_cells(), [(3, "`b`".to_owned()), (4, String::new())]);
 }
 
 #[test]
@@ -73,21 +100,24 @@ fn files_below(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// The names of all tests in the sources.
-fn tests() -> BTreeSet<String> {
+fn tests() -> BTreeMap<String, Runs> {
     let files = SOURCES.iter().flat_map(|directory| files_below(&Path::new(ROOT).join(directory), "rs"));
     files.flat_map(|file| tests_in(&read(&file))).collect()
 }
 
-fn tests_in(source: &str) -> Vec<String> {
+fn tests_in(source: &str) -> Vec<(String, Runs)> {
     let mut names = Vec::new();
-    let mut is_test = false;
+    let (mut is_test, mut runs) = (false, Runs::InCi);
     for line in source.lines().map(str::trim_start) {
         is_test |= is_test_attribute(line);
+        if line.starts_with("#[ignore") {
+            runs = Runs::OnRequest;
+        }
         let function = line.strip_prefix("async ").unwrap_or(line).strip_prefix("fn ");
         if let Some(function) = function {
             let end = function.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            names.extend(end.filter(|_| is_test).map(|end| function[..end].to_owned()));
-            is_test = false;
+            names.extend(end.filter(|_| is_test).map(|end| (function[..end].to_owned(), runs)));
+            (is_test, runs) = (false, Runs::InCi);
         }
     }
     names
@@ -129,6 +159,12 @@ impl Page {
 
     /// The tests that the page's tables name in their column [`TESTS`].
     fn tests(&self) -> Vec<(usize, String)> {
+        let cells = self.test_cells();
+        cells.iter().flat_map(|(line, cell)| code(cell).map(|name| (*line, name.to_owned()))).collect()
+    }
+
+    /// The cells of the column [`TESTS`], one for each invariant.
+    fn test_cells(&self) -> Vec<(usize, String)> {
         // `None` outside of tables, `Some(None)` in a table without this column.
         let mut column: Option<Option<usize>> = None;
         numbered(&self.text, |line| {
@@ -138,7 +174,8 @@ impl Page {
                 return Vec::new();
             }
             let column = *column.get_or_insert_with(|| cells.iter().position(|cell| *cell == TESTS));
-            column.and_then(|at| cells.get(at)).map(|cell| code(cell).map(str::to_owned).collect()).unwrap_or_default()
+            let cell = column.and_then(|at| cells.get(at)).filter(|cell| **cell != TESTS && !cell.starts_with("--"));
+            cell.map(|cell| (*cell).to_owned()).into_iter().collect()
         })
     }
 

@@ -1,10 +1,11 @@
-//! A node in front of Postgres. `make test` runs this suite on PostgreSQL 15, and
+//! A node in front of Postgres. `make test` runs this suite on the installed version, and
 //! `make test-databases` runs it on each supported version.
 
 pub(crate) mod check;
 pub(crate) mod feeds;
 mod hosted;
 pub(crate) mod loads;
+pub(crate) mod panics;
 mod tables;
 mod tables_follow;
 mod writes;

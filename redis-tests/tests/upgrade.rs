@@ -1,4 +1,5 @@
-//! Upgrades from earlier releases. `make test-upgrade` provides their binaries and runs this suite.
+//! Upgrades from earlier releases. `make test-cluster` runs some of these tests, and
+//! `make test-upgrade` runs all of them for each release.
 
 mod rolling;
 mod secret;

@@ -77,6 +77,6 @@ mod tests {
     #[test]
     fn a_missing_program_is_named_with_the_command_that_installs_it() {
         let refusal = check(0, &["no-such-program"]).unwrap_err().to_string();
-        assert!(refusal.starts_with("no-such-program is missing") && refusal.contains("make setup"), "{refusal}");
+        assert!(refusal.starts_with("no-such-program is missing") && refusal.contains("scripts/setup"), "{refusal}");
     }
 }

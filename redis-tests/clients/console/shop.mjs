@@ -1,4 +1,4 @@
-// The cluster that tests/cluster/console.rs has started, and a browser for its console.
+// The cluster that tests/browser.rs has started, and a browser for its console.
 import { execFile, execFileSync } from "node:child_process";
 import { createRequire } from "node:module";
 import { getPriority, setPriority } from "node:os";

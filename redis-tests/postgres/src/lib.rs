@@ -15,6 +15,8 @@
 //! If something fails, the functions panic with the reason, because the test cannot continue. Only
 //! functions with a `Result` return the error.
 
+#![forbid(unsafe_code)]
+
 use std::ffi::OsStr;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -416,4 +418,13 @@ fn children(parent: u32) -> Vec<u32> {
 fn send(signal: Signal, pid: u32) {
     // A process that has just ended needs no signal any more.
     let _ended = Pid::from_raw(pid.cast_signed()).map(|pid| kill_process(pid, signal));
+}
+
+/// Keeps `make test` free of programs that it does not install, even on a machine that has them.
+///
+/// # Panics
+/// When the running test is part of `make test`.
+pub fn assert_outside_make_test(needed: &str) {
+    let is_inside = std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "basic");
+    assert!(!is_inside, "this test needs {needed}: exclude it from the profile `basic` in .config/nextest.toml");
 }

@@ -37,6 +37,7 @@ impl TestPgBouncer {
 
     /// As [`Self::start`], with settings of `pgbouncer.ini`, such as `("default_pool_size", "3")`.
     pub async fn start_with(postgres: &TestPostgres, mode: PoolMode, settings: &[(&str, &str)]) -> Self {
+        crate::assert_outside_make_test("PgBouncer");
         let directory = own_directory();
         let [port] = free_ports();
         let [users, ini, log] = ["users.txt", "pgbouncer.ini", "log"].map(|name| directory.join(name));

@@ -101,23 +101,6 @@ impl Fault {
         Fault::ReplaceTable,
         Fault::NoFault,
     ];
-
-    /// True if all nodes keep running and stay connected to each other during the fault. By
-    /// default, checks inject only these faults.
-    pub fn is_database_fault(self) -> bool {
-        use Fault::{Cut, CutAndKill, JoinOrLeave, Kill, Partition, Pause, ReplaceNode, Restart};
-        !matches!(
-            self,
-            Kill | Pause
-                | Restart
-                | Fault::RestartWithLaggingReplica
-                | Cut
-                | Partition
-                | CutAndKill
-                | JoinOrLeave
-                | ReplaceNode
-        )
-    }
 }
 
 /// Injects faults.

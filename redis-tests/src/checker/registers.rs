@@ -29,7 +29,7 @@ pub struct RegisterCheck {
     pub seed: u64,
     /// How long faults are injected. The check ends earlier if it finds a violation.
     pub duration: Duration,
-    /// The faults, which are injected in turn. The seed chooses the first.
+    /// The faults, which are injected in turn, each at least once. The seed chooses the first.
     pub faults: Vec<Fault>,
     /// A protection to switch off.
     pub mutation: Option<Mutation>,
@@ -59,7 +59,9 @@ pub fn check(check: &RegisterCheck) -> RegisterReport {
     faults.settle();
     let (mut report, began) = (RegisterReport::default(), Instant::now());
     let mut turns = check.faults.iter().cycle().skip(check.seed as usize % check.faults.len());
-    while let Some(fault) = turns.next().filter(|_| report.violation.is_none() && began.elapsed() < check.duration) {
+    let is_over =
+        |report: &RegisterReport| report.injected_faults >= check.faults.len() && began.elapsed() >= check.duration;
+    while let Some(fault) = turns.next().filter(|_| report.violation.is_none() && !is_over(&report)) {
         println!("{:6.1?} {fault:?}", began.elapsed());
         round(check, *fault, &mut faults, &mut report);
     }

@@ -342,6 +342,7 @@ impl Drop for NodeProcess {
             let _ = child.kill();
             let _ = child.wait();
         }
+        crate::panics::assert_none(&self.to_string(), &self.output());
     }
 }
 

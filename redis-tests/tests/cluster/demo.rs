@@ -100,6 +100,7 @@ impl Drop for Demo {
     fn drop(&mut self) {
         let _ended = self.process.kill();
         let _ended = self.process.wait();
+        forebay_redis_tests::panics::assert_none("the demo", &self.complaint());
     }
 }
 

@@ -7,5 +7,6 @@ mod data_lock;
 mod ecs_task;
 mod hangup;
 mod messages;
+mod panics;
 mod snapshots;
 mod start;

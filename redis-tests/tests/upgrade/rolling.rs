@@ -30,7 +30,6 @@ const FIRST_WITH_SCRIPTS: (u32, u32) = (0, 6);
 const COLLECTIONS: usize = 50;
 
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
     let options = LoadOptions {
         clients: sizes::clients(),
@@ -71,7 +70,7 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 }
 
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+#[ignore = "long: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     assert!(old_release() < FIRST_WITH_SCRIPTS, "the test needs a version before 0.6: make test-upgrade skips it");
     let mut cluster = prepare(ClusterOptions::default());
@@ -146,7 +145,7 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
 
 /// Feed leaders of both releases continue at each other's checkpoints.
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+#[ignore = "long: run it by make test-upgrade"]
 fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     let groups = ["wal", "notify"].map(|feed| {
         format!(
@@ -176,7 +175,7 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
 /// The downgrade shows that the rules which `--tables` derives for a policy do not finish the
 /// upgrade.
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+#[ignore = "long: run it by make test-upgrade"]
 fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
     assert!(old_release() >= FIRST_WITH_PLACEMENTS, "the test needs release 0.4 or later: make test-upgrade skips it");
     let database = Database::start(
@@ -204,7 +203,6 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not
 /// have yet.
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn data_of_an_earlier_release_opens_with_its_pending_writes_and_groups() {
     const GROUPS: &str = r#"
 [[group]]

@@ -9,7 +9,7 @@ use forebay_redis_tests::server::old_forebay_binary;
 use crate::cluster::setup::secret::{SECRET, logged_in, restart, restart_under_load};
 
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+#[ignore = "long: run it by make test-upgrade"]
 fn an_upgrade_brings_the_secret_to_a_cluster_under_load() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
@@ -21,7 +21,7 @@ fn an_upgrade_brings_the_secret_to_a_cluster_under_load() {
 }
 
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
+#[ignore = "long: run it by make test-upgrade"]
 fn an_upgrade_keeps_flushes_working_in_a_cluster_with_a_password() {
     let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass x"));
     cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));

@@ -3,13 +3,12 @@
 use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{forebay_binary, old_forebay_binary};
+use forebay_redis_tests::server::{RELEASE_0_4, forebay_binary, release_binary};
 
 #[test]
-#[ignore = "needs the program of an earlier release: run it by make test-upgrade"]
 fn an_old_node_prevents_users_and_an_old_frontend_forwards_nothing_once_they_exist() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
-    cluster.nodes.iter_mut().for_each(|node| node.set_program(&old_forebay_binary()));
+    cluster.nodes.iter_mut().for_each(|node| node.set_program(&release_binary(RELEASE_0_4)));
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
     upgrade(&mut cluster, 0);
@@ -19,7 +18,7 @@ fn an_old_node_prevents_users_and_an_old_frontend_forwards_nothing_once_they_exi
     upgrade(&mut cluster, 1);
     upgrade(&mut cluster, 2);
     let frontend = cluster.prepare_frontend(&[0, 1]);
-    cluster.frontends[frontend].set_program(&old_forebay_binary());
+    cluster.frontends[frontend].set_program(&release_binary(RELEASE_0_4));
     cluster.frontends[frontend].restart();
     let mut client = cluster.frontends[frontend].connect();
     assert_eq!(client.command("SET k v"), Reply::ok());

@@ -28,7 +28,6 @@ const ENOUGH: u64 = 400;
 
 /// Uses the default settings and measures the effect on clients.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn after_a_kill_errors_end_soon() {
     let options =
         LoadOptions { clients: sizes::clients(), keys: sizes::keys(), seed: sizes::seed(), ..LoadOptions::default() };
@@ -186,7 +185,6 @@ fn count_under_kills(min_acks: u32) {
 /// The Raft leader is killed. All clients are connected to the other nodes and use keys that these
 /// nodes own, so none of their requests fails.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn the_death_of_the_raft_leader_fails_no_request_to_other_owners() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let leader = leader(&cluster);
@@ -225,7 +223,6 @@ fn the_death_of_the_raft_leader_fails_no_request_to_other_owners() {
 /// A node is paused until the others declare it down. When it continues, it must not serve keys
 /// that other nodes own now.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn after_a_pause_a_node_loses_no_write_and_serves_no_stale_value() {
     let cluster = Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2"));
     for round in 0..sizes::rounds() {

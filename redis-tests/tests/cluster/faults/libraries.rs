@@ -19,7 +19,6 @@ const LIBRARIES: [(&str, &str); 2] = [("python/bin/python", "steady.py"), ("node
 /// Plain clients know only the address of a load balancer, and lose their connection when the node
 /// behind it shuts down.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn plain_clients_see_no_error_while_nodes_join_leave_and_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let fourth = cluster.prepare_node();
@@ -29,7 +28,6 @@ fn plain_clients_see_no_error_while_nodes_join_leave_and_restart() {
 
 /// Cluster clients get the address of one node and send requests to the owners.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn cluster_clients_see_no_error_while_nodes_join_leave_and_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let fourth = cluster.prepare_node();

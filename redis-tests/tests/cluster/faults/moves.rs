@@ -27,7 +27,6 @@ use forebay_redis_tests::stop_on_drop::StopOnDrop;
 const REMOVED_WITHIN: Duration = Duration::from_secs(180);
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_join_and_a_drain_fail_no_request() {
     let options = load_options();
     let origin = OriginDatabase::start(&options);
@@ -111,7 +110,6 @@ fn writes_are_linearizable_while_slots_move() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_rolling_restart_fails_no_request() {
     let options = load_options();
     let origin = OriginDatabase::start(&options);
@@ -214,7 +212,6 @@ fn a_cluster_recovers_after_all_nodes_were_killed() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn applied_groups_survive_the_death_of_all_nodes() {
     let options = load_options();
     let origin = OriginDatabase::start(&options);
@@ -236,7 +233,6 @@ fn applied_groups_survive_the_death_of_all_nodes() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_that_lost_its_disk_rejoins_with_a_new_id() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let mut connection = cluster.nodes[0].connect();
@@ -267,7 +263,6 @@ fn a_node_that_lost_its_disk_rejoins_with_a_new_id() {
 /// `forebay cluster status` lists each node. `remove` removes a node as soon as the cluster has
 /// declared it dead.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn cluster_remove_removes_a_dead_node() {
     let mut cluster = Cluster::start(ClusterOptions { nodes: 4, ..ClusterOptions::default() });
     let ids: Vec<String> = cluster.nodes.iter().map(id_of).collect();

@@ -25,7 +25,6 @@ const ENOUGH: u64 = 400;
 
 /// Tests the harness: a cut stops packets in the given direction.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn links_are_cut_and_healed() {
     let options = ClusterOptions { nodes: 1, network: NetworkKind::Namespaces, ..ClusterOptions::default() };
     let mut cluster = Cluster::prepare(options);
@@ -51,7 +50,6 @@ fn reaches(cluster: &mut Cluster, host: &str) -> bool {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_partition_loses_no_write_that_two_nodes_acknowledged() {
     let cluster = partitioned_cluster("--copies 3 --min-acks 2");
     for minority in 0..cluster.nodes.len().min(sizes::rounds()) {
@@ -74,7 +72,6 @@ fn a_partition_loses_no_write_that_two_nodes_acknowledged() {
 /// acknowledged a write of a key, the minority acknowledges no further write of this key. Soon it
 /// acknowledges no write at all.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_minority_stops_accepting_writes_before_the_majority_takes_over() {
     let cluster = partitioned_cluster("--copies 3 --min-acks 1");
     let minority = usize::try_from(sizes::seed() % 3).expect("a small number");
@@ -131,7 +128,6 @@ fn a_minority_stops_accepting_writes_before_the_majority_takes_over() {
 /// All packets to one node are dropped, while the packets that it sends arrive. The node must lose
 /// its slots, although the others receive its heartbeats.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_that_receives_nothing_loses_its_slots() {
     let cluster = partitioned_cluster("--copies 3 --min-acks 2");
     let deaf = usize::try_from(sizes::seed() % 3).expect("a small number");
@@ -151,7 +147,6 @@ fn a_node_that_receives_nothing_loses_its_slots() {
 /// On a slow network that loses packets, requests take longer but do not fail, slots keep their
 /// owners, and the cluster survives the death of a node.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn slow_and_lossy_links_fail_no_request() {
     let mut cluster =
         Cluster::start(ClusterOptions { has_link_proxies: true, ..ClusterOptions::with("--copies 3 --min-acks 2") });

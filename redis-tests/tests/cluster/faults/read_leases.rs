@@ -79,7 +79,7 @@ fn reads_at_all_nodes_are_linearizable_under_faults() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
+#[ignore = "long: run it by make test-long"]
 fn histories_are_not_linearizable_when_a_guard_of_read_leases_is_off() {
     let finds_none = |mutation: &&Mutation| {
         let (faults, mutation) = (mutation.faults.to_vec(), Some(**mutation));
@@ -92,7 +92,7 @@ fn histories_are_not_linearizable_when_a_guard_of_read_leases_is_off() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
+#[ignore = "long: run it by make test-long"]
 fn sequences_are_in_order_unless_a_guard_of_read_leases_is_off() {
     let check = |mutation, duration| {
         let report = sequences::check(&SequenceCheck { seed: sizes::seed(), duration, mutation });

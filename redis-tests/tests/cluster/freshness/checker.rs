@@ -29,16 +29,18 @@ fn default_check() -> Check {
         committers: sizes::check_committers(),
         rate: sizes::check_commits(),
         faults: faults(),
+        first_faults: faults()
+            .into_iter()
+            .filter(|it| matches!(it, Fault::Kill | Fault::Pause | Fault::Partition))
+            .collect(),
         mutation: None,
     }
 }
 
-/// The faults that `FOREBAY_FAULTS` names. The name `all` stands for all faults. Without the
-/// variable, only the faults of the database.
+/// The faults that `FOREBAY_FAULTS` names, or all by default.
 fn faults() -> Vec<Fault> {
     match std::env::var("FOREBAY_FAULTS").as_deref() {
-        Err(_) => Fault::ALL.into_iter().filter(|fault| fault.is_database_fault()).collect(),
-        Ok("all") => Fault::ALL.to_vec(),
+        Err(_) | Ok("all") => Fault::ALL.to_vec(),
         Ok(named) => named.split(',').map(fault).collect(),
     }
 }
@@ -71,7 +73,7 @@ fn no_stale_value_is_served_under_faults() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
+#[ignore = "long: run it by make test-long"]
 fn cache_aside_leaves_stale_keys_behind() {
     let check = default_check();
     println!("seed {}", check.seed);
@@ -81,7 +83,7 @@ fn cache_aside_leaves_stale_keys_behind() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
+#[ignore = "long: run it by make test-long"]
 fn the_checker_finds_stale_values_when_one_guard_is_off() {
     let mut undetected = Vec::new();
     println!("| guard switched off | faults | stale value found after | finding |\n| --- | --- | ---: | --- |");
@@ -105,6 +107,7 @@ fn without(mutation: Mutation) -> Check {
         // Only FOREBAY.SYNC promises that an invalidated group is gone.
         committers: if mutation.guard == "revalidations" { sizes::check_committers() } else { 0 },
         faults: mutation.faults.to_vec(),
+        first_faults: Vec::new(),
         mutation: Some(mutation),
         duration: MUST_SHOW,
         ..default_check()

@@ -55,7 +55,6 @@ fn a_commit_is_seen_on_every_node_and_causes_one_load() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn no_invalidation_is_lost_when_a_node_dies() {
     let (database, mut cluster) = start();
     for victim in 0..3 {
@@ -81,7 +80,6 @@ fn no_invalidation_is_lost_when_a_node_dies() {
 /// Many clients on all nodes read one key all the time. Meanwhile, the key's row changes again and
 /// again, and the node that owns the key is killed.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn a_hot_key_causes_one_load_for_each_commit_and_new_owner() {
     let (database, mut cluster) = start();
     let name = "thing:7";
@@ -125,7 +123,6 @@ fn a_hot_key_causes_one_load_for_each_commit_and_new_owner() {
 /// ones. Otherwise clients read the old values again after its death. The second run switches this
 /// protection off, and must find such old values.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn a_value_seen_before_its_owner_died_is_not_followed_by_an_older_one() {
     let went_back = |guard: &str| {
         let (database, mut cluster) =
@@ -192,7 +189,6 @@ fn a_value_seen_before_its_owner_died_is_not_followed_by_an_older_one() {
 /// feed leader applies only a limited number of transactions at the same time, and more than this
 /// number wait for the hanging node.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
     let (database, cluster) = start();
     for role in ["the feed leader", "another node"] {
@@ -257,7 +253,6 @@ fn longest_delay(cluster: &Cluster, node: usize, commits: &Mutex<Vec<Instant>>, 
 /// protection for hot keys, and then one for owners and replicas. Each time, the meter must find
 /// stale values in the places that have lost their protection.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn the_freshness_meter_samples_owners_replicas_and_hot_copies() {
     let (database, cluster) =
         start_with(ClusterOptions::with("--hot-key-reads 20 --replica-reads off --freshness-samples 200"));

@@ -9,12 +9,12 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::films::{FILMS, films, page};
 use forebay_redis_tests::generated::{Group, ROLE, World};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 
-use crate::postgres::feeds::derived::{FILMS, films, page};
 use crate::postgres::feeds::sync::SYNC;
 use crate::postgres::loads::warm;
 

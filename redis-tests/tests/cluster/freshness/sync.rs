@@ -1,16 +1,12 @@
 //! `FOREBAY.SYNC` and `reads = "current"` in a cluster: hot keys, replicas, frontends and clients
 //! that track.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
-
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::near_cache::NearCache;
 use forebay_redis_tests::reply::Reply;
-use forebay_test_postgres::program;
 
 use crate::postgres::feeds::sync::{SCHEMA, SYNC, groups};
 
@@ -53,45 +49,4 @@ fn a_commit_has_taken_effect_everywhere_after_sync() {
         }
     }
     assert!(cluster.nodes.iter().any(|node| node.counter("hot_take_backs") > 0), "no key was hot");
-}
-
-#[test]
-#[ignore = "measures time: run it by make show-derived"]
-fn sync_takes_few_round_trips() {
-    println!("| feed | before the call | asked node | median wait | round trip to Postgres |\n|---|---|---|--:|--:|");
-    for feed in ["wal", "notify"] {
-        let database = Database::start(SCHEMA);
-        let cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &groups(feed)));
-        cluster.await_feed(feed);
-        let (mut psql, round_trip) = (Psql::open(&database.url()), round_trip(&database));
-        for node in &cluster.nodes {
-            let role = if node.info("forebay", &format!("feed_{feed}")).is_some() { "feed leader" } else { "other" };
-            let mut client = node.connect();
-            for (before, sql) in [("nothing", "SELECT"), ("a commit", "UPDATE items SET name = name WHERE id = 1")] {
-                let mut wait = |_| {
-                    psql.run(sql).expect("the database answers");
-                    let began = Instant::now();
-                    assert_eq!(client.command(SYNC), Reply::ok());
-                    began.elapsed()
-                };
-                let mut waits: Vec<Duration> = (0..1000).map(&mut wait).collect();
-                waits.sort();
-                println!(
-                    "| {feed} | {before} | {role} | {} µs | {round_trip:.0?} |",
-                    waits[waits.len() / 2].as_micros()
-                );
-            }
-        }
-    }
-}
-
-/// The mean latency of a prepared query for one row, by pgbench.
-fn round_trip(database: &Database) -> Duration {
-    let script = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&script, "SELECT name FROM items WHERE id = 1").expect("the file is written");
-    let mut pgbench = Command::new(program("pgbench"));
-    pgbench.args(["--no-vacuum", "--protocol=prepared", "--transactions=5000", "--file"]).arg(script.path());
-    let output = String::from_utf8(pgbench.arg(database.url()).output().expect("pgbench runs").stdout).expect("text");
-    let rate = output.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse::<f64>().ok());
-    Duration::from_secs_f64(1.0 / rate.expect("pgbench prints its rate"))
 }

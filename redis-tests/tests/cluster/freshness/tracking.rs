@@ -34,7 +34,6 @@ invalidated_by = ["things(id)"]
 // ---- without faults -----------------------------------------------------------------------------
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn a_write_on_one_node_invalidates_client_caches_on_others() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let frontend = cluster.add_frontend(&[0]);
@@ -82,7 +81,6 @@ fn a_write_on_one_node_invalidates_client_caches_on_others() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn tracking_options_work_for_keys_of_all_owners() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let frontend = cluster.add_frontend(&[0]);
@@ -135,7 +133,6 @@ fn tracking_options_work_for_keys_of_all_owners() {
 /// After READONLY on the cluster port, a client reads from replicas. It gets an invalidation when
 /// the replica changes.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn readonly_clients_are_invalidated_when_the_replica_changes() {
     let cluster = Cluster::start(ClusterOptions::default());
     let keys = names();
@@ -152,7 +149,6 @@ fn readonly_clients_are_invalidated_when_the_replica_changes() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn a_database_commit_invalidates_client_caches_on_all_nodes() {
     let database = Database::start(&format!(
         "CREATE TABLE things (id int PRIMARY KEY, name text NOT NULL); \
@@ -205,7 +201,6 @@ fn a_database_commit_invalidates_client_caches_on_all_nodes() {
 // ---- dead nodes and moving slots ----------------------------------------------------------------
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn keys_of_a_dead_owner_are_invalidated() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let frontend = cluster.add_frontend(&[0]);
@@ -257,7 +252,6 @@ fn keys_of_a_dead_owner_are_invalidated() {
 /// Some clients write while others cache what they read. Meanwhile nodes are killed, paused,
 /// restarted, and hand over their slots. After the last write, no cache has a stale value.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn no_client_cache_stays_stale_while_owners_fail() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let frontend = cluster.add_frontend(&[0]);

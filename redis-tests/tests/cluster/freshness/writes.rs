@@ -86,7 +86,6 @@ invalidated_by = ["scores(board)"]
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_through_is_linearizable_while_nodes_die() {
     let (database, mut cluster) = start("through");
     let registers = begin(&cluster);
@@ -102,7 +101,6 @@ fn write_through_is_linearizable_while_nodes_die() {
 
 /// A node joins and shuts down cleanly, so slots move during the writes.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_through_is_linearizable_while_slots_move() {
     let (database, mut cluster) = start("through");
     let registers = begin(&cluster);
@@ -178,7 +176,6 @@ fn write_through_has_no_errors_while_other_nodes_restart() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_loses_nothing_while_nodes_die() {
     let (mut database, mut cluster) = start("behind");
     let registers = begin(&cluster);
@@ -199,7 +196,6 @@ fn write_behind_loses_nothing_while_nodes_die() {
 
 /// All nodes are killed during a database outage. Their journals have the acknowledged writes.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_resumes_after_all_nodes_were_killed() {
     let (mut database, mut cluster) = start("behind");
     let mut client = cluster.nodes[0].connect();
@@ -236,7 +232,6 @@ fn write_behind_resumes_after_all_nodes_were_killed() {
 /// After all nodes were killed, only the owner's journal has a pending write. The node with the
 /// damaged log is removed and joins again. Its journal must not become obsolete in between.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_resumes_from_the_journal_of_a_node_whose_raft_log_is_damaged() {
     let (mut database, mut cluster) = start("behind");
     set_all(&cluster.nodes[1], 100, 1);
@@ -280,7 +275,6 @@ fn write_behind_never_repeats_a_replaced_write_after_restarts() {
 /// Nodes are restarted and killed in a random order, one or all at a time. Their clocks are hours
 /// apart. The database and the cache must have the last value of every key.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_keeps_the_last_value_in_any_order_of_restarts() {
     const KEYS: u32 = 200;
     let steps = sizes::restarts();
@@ -328,7 +322,6 @@ fn write_behind_keeps_the_last_value_in_any_order_of_restarts() {
 /// A single node is killed directly after it has acknowledged increments, which may be only in its
 /// journal. After the restart, the next increment must start from their result.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_increments_survive_crashes_of_a_single_node() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
@@ -350,7 +343,6 @@ fn write_behind_increments_survive_crashes_of_a_single_node() {
 /// with the reason. Acknowledged writes are not lost, even if the node is killed before the
 /// database returns.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn write_behind_refuses_writes_on_a_full_disk_and_loses_none() {
     let mut database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
@@ -387,7 +379,6 @@ fn write_behind_refuses_writes_on_a_full_disk_and_loses_none() {
 /// again and again. Each increment must start from the database's current row, even if the key is
 /// not cached.
 #[test]
-#[ignore = "takes minutes: run it by make show-freshness"]
 fn increments_keep_concurrent_changes_of_the_same_row() {
     const CHANGES: usize = 30;
     // A field of a hash, and a string, both for the same column.

@@ -16,7 +16,6 @@ const IN_ONE_SLOT: usize = 300;
 const LARGEST_INTEGER: u64 = 1 << 53;
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_scan_lists_every_key_while_nodes_die_and_restart() {
     let mut cluster = Cluster::start(ClusterOptions { nodes: 4, ..ClusterOptions::default() });
     let names = fill(&cluster);
@@ -46,7 +45,6 @@ fn a_scan_lists_every_key_while_nodes_die_and_restart() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn commands_on_all_keys_wait_for_the_new_owner_after_a_death() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let names = fill(&cluster);
@@ -75,7 +73,6 @@ fn commands_on_all_keys_wait_for_the_new_owner_after_a_death() {
 
 /// Either the old or the new owner of a moving slot must remove its keys.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn flushall_empties_slots_that_are_moving() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let mut client = cluster.nodes[0].connect();
@@ -130,7 +127,6 @@ fn errors_match_redis_server_although_several_nodes_own_keys() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn wait_does_not_count_replicas_of_a_dead_owner() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let names = fill(&cluster);

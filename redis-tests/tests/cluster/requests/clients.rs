@@ -168,7 +168,6 @@ fn wait_returns_the_number_of_replicas() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn replicas_are_in_different_zones_and_slots_follow_weights() {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 6, ..ClusterOptions::default() });
     let zones = ["a", "a", "b", "b", "c", "c"];
@@ -192,7 +191,6 @@ fn replicas_are_in_different_zones_and_slots_follow_weights() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn plain_clients_get_no_error() {
     let cluster = Cluster::start(ClusterOptions::default());
     let before = forwards(&cluster);
@@ -212,7 +210,6 @@ fn plain_clients_get_no_error() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn cluster_clients_cause_no_forwards() {
     let cluster = Cluster::start(ClusterOptions::default());
     let before = forwards(&cluster);
@@ -264,7 +261,6 @@ fn the_misses_of_a_pipeline_are_one_query_at_each_owner() {
 /// Replies and pipelines that exceed the largest message between nodes. They are served, and other
 /// requests on the same connections between nodes are not affected.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn large_values_are_forwarded_without_affecting_other_requests() {
     let cluster = Cluster::start(ClusterOptions::default());
     let (node, view) = (&cluster.nodes[0], cluster.nodes[0].view().expect("a view"));
@@ -308,7 +304,6 @@ fn large_values_are_forwarded_without_affecting_other_requests() {
 
 /// A node without `--join` and `--discover` is a cluster of one, and cluster clients can use it.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_single_node_serves_cluster_clients() {
     let node = Forebay::start(Default::default()).unwrap_or_else(|error| panic!("{error}"));
     let direct = SocketAddr::new(node.address().ip(), node.ports().direct);

@@ -40,7 +40,6 @@ as = "string"
 // ---- clients ------------------------------------------------------------------------------------
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_serves_every_key_and_keeps_pipelines_in_order() {
     let (cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let frontend = &cluster.frontends[frontend];
@@ -72,7 +71,6 @@ fn a_frontend_serves_every_key_and_keeps_pipelines_in_order() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn commands_on_all_keys_cover_all_nodes() {
     let (cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let frontend = &cluster.frontends[frontend];
@@ -99,7 +97,6 @@ fn commands_on_all_keys_cover_all_nodes() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn client_libraries_get_no_error() {
     let (cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let address = cluster.frontends[frontend].address();
@@ -112,7 +109,6 @@ fn client_libraries_get_no_error() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn http_and_read_through_work_as_on_a_node() {
     let options = LoadOptions::default();
     let origin = OriginDatabase::start(&options);
@@ -150,7 +146,6 @@ fn http_and_read_through_work_as_on_a_node() {
 
 /// A frontend keeps none of the values that it forwards.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_keeps_no_values_in_memory() {
     const VALUES: usize = 2000;
     const VALUE: usize = 32 << 10;
@@ -181,7 +176,6 @@ fn a_frontend_keeps_no_values_in_memory() {
 /// Kills each node in turn, including the Raft leader and the node from which the frontend gets the
 /// topology.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn after_a_kill_errors_end_soon() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let options = load_options();
@@ -210,7 +204,6 @@ fn after_a_kill_errors_end_soon() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let options = load_options();
@@ -236,7 +229,6 @@ fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let mut client = cluster.frontends[frontend].connect();
@@ -262,7 +254,6 @@ fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
 /// All nodes restart with empty disks, as container tasks without volumes do. They form a new
 /// cluster.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_exits_when_its_cluster_was_replaced() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     assert_eq!(cluster.frontends[frontend].connect().command("SET lost x"), Reply::ok());
@@ -284,7 +275,6 @@ fn a_frontend_exits_when_its_cluster_was_replaced() {
 // ---- starts and stops ---------------------------------------------------------------------------
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_without_a_cluster_waits_and_logs_its_seeds() {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
     let frontend = cluster.prepare_frontend(&[1, 0]);
@@ -319,7 +309,6 @@ fn a_frontend_without_a_cluster_waits_and_logs_its_seeds() {
 /// A frontend works with a cluster of one node. A wrong seed is logged, and the frontend uses the
 /// next one.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_works_with_a_single_node_and_logs_a_wrong_seed() {
     let mut cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
     let frontend = cluster.prepare_frontend(&[]);
@@ -344,7 +333,6 @@ fn a_frontend_works_with_a_single_node_and_logs_a_wrong_seed() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_needs_a_seed_and_refuses_options_of_nodes() {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
     for (args, words) in [
@@ -367,7 +355,6 @@ fn a_frontend_needs_a_seed_and_refuses_options_of_nodes() {
 /// Nodes accept a frontend by its certificate. Its password for clients is independent of the
 /// nodes' password.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_needs_a_certificate_and_has_its_own_password() {
     let mut cluster = Cluster::prepare(ClusterOptions::with("--requirepass nodes"));
     let [right, refused, none] = [(); 3].map(|()| cluster.prepare_frontend(&[0]));
@@ -404,7 +391,6 @@ fn a_frontend_needs_a_certificate_and_has_its_own_password() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_frontend_shuts_down_cleanly_under_load() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let second = cluster.add_frontend(&[1]);

@@ -26,7 +26,6 @@ type Fault = fn(&mut NodeProcess);
 /// Nodes return cached replies of hot keys while clients write these keys, and while the owner
 /// shuts down, is killed, and is paused. The history must stay linearizable.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_hot_key_is_never_read_stale() {
     let mut cluster =
         Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20 --replica-reads off"));
@@ -105,7 +104,6 @@ fn a_later_write_is_not_shown_before_the_write_of_a_hot_key() {
 /// In a pipeline, reads after a write see it, and reads before the write do not. The client's node
 /// answers some of the reads from the cached reply, and forwards the others to the owner.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
     let cluster = Cluster::start(ClusterOptions::with("--hot-key-reads 20 --replica-reads off"));
     let asked = &cluster.nodes[cluster.others(cluster.owner_of("key"))[0]];

@@ -125,7 +125,6 @@ fn transactions_in_different_slots_have_an_order_that_explains_all_replies() {
 /// One node after the other is cut off, while the clients still reach it. Needs root
 /// (`src/cluster/network.rs`).
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn transactions_have_an_order_when_a_node_is_cut_off() {
     for is_together in [false, true] {
         assert_order(&TransactionCheck { is_together, ..default_check(&[Fault::Partition]) });
@@ -155,7 +154,7 @@ fn default_check(faults: &[Fault]) -> TransactionCheck {
 const MUST_SHOW: Duration = Duration::from_secs(600);
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
+#[ignore = "long: run it by make test-long"]
 fn the_check_finds_a_violation_when_one_guard_of_transactions_is_off() {
     for mutation in TRANSACTION_MUTATIONS {
         for is_together in [false, true] {

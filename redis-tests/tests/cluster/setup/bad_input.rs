@@ -27,7 +27,6 @@ fn an_error_names_the_port_in_use() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn an_unreachable_seed_is_logged_and_retried() {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
     let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
@@ -53,7 +52,6 @@ fn a_node_that_waits_for_others_shuts_down_on_sigterm() {
 /// Two separate clusters have different values under the same keys, so they must never merge by
 /// accident.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_of_another_cluster_is_refused() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let mut elsewhere = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
@@ -84,7 +82,6 @@ fn a_second_node_with_the_same_id_is_refused() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let keys: Vec<String> = (0..200).map(|n| format!("kept:{n}")).collect();
@@ -114,7 +111,6 @@ fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
 /// The disk of one node is full while the cluster changes. The others are not affected, and the
 /// node recovers when there is space again.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_full_disk_affects_only_its_own_node() {
     let mut cluster = Cluster::prepare(ClusterOptions::default());
     let disk = SmallDisk::mount(&cluster.nodes[2].data());
@@ -144,7 +140,6 @@ fn a_full_disk_affects_only_its_own_node() {
 /// A peer may disappear without closing its connections. Then it does not reply to HTTP/2 pings
 /// either, and the node must close these connections.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn silent_peer_connections_are_closed() {
     /// The start of an HTTP/2 connection, with empty settings (RFC 9113, 3.4).
     const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

@@ -28,7 +28,6 @@ fn a_cluster_forms_and_a_new_node_joins_by_dns_addresses() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn nodes_discover_each_other_by_srv_records_with_ports() {
     let service = "_peer._tcp.forebay.test";
     let (mut cluster, mut dns) = prepare(3, service);
@@ -47,7 +46,6 @@ fn nodes_discover_each_other_by_srv_records_with_ports() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn during_a_dns_outage_only_new_nodes_wait() {
     let (mut cluster, mut dns) = prepare(3, NAME);
     (0..3).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
@@ -76,7 +74,6 @@ fn during_a_dns_outage_only_new_nodes_wait() {
 /// The node logs the unknown name once and not at every retry. Another node still joins by
 /// `--join`.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn an_unknown_dns_name_is_logged_once_and_join_still_works() {
     let (mut cluster, mut dns) = prepare(2, "unknown.test");
     dns.start();
@@ -95,7 +92,6 @@ fn an_unknown_dns_name_is_logged_once_and_join_still_works() {
 /// Other nodes may be registered at any moment. If each node formed a cluster when it found only
 /// itself, there would be several clusters.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_that_discovers_only_itself_waits_and_joins_a_later_cluster() {
     let (mut cluster, mut dns) = prepare(2, NAME);
     dns.start();

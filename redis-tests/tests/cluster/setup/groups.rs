@@ -99,7 +99,6 @@ fn compress_and_read_only_apply_on_all_nodes() {
 
 /// Only the ttl changes, so no key has to be loaded again.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_group_with_the_same_query_keeps_its_entries() {
     let database = database();
     let mut cluster = start(&database);
@@ -123,7 +122,6 @@ fn a_group_with_the_same_query_keeps_its_entries() {
 /// The groups change while a load is in flight. Requests that arrive after the change must not get
 /// the value of this load.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_load_in_flight_is_discarded_when_its_group_changes() {
     let database = database();
     let mut cluster = start(&database);
@@ -153,7 +151,6 @@ fn a_load_in_flight_is_discarded_when_its_group_changes() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
     let database = database();
     let mut cluster = start(&database);
@@ -177,7 +174,6 @@ fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn invalid_groups_are_refused_with_the_reason() {
     let mut database = database();
     let mut cluster = start(&database);

@@ -19,7 +19,6 @@ fn nodes_on_ipv6_forward_and_replicate() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn nodes_on_ipv6_use_certificates() {
     forward_and_replicate(&Authority::generate().arguments(&["::1"]));
 }

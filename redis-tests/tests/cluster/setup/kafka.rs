@@ -58,7 +58,6 @@ fn the_next_feed_leader_continues_at_the_stored_position() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_restarted_node_continues_the_feed_at_its_stored_position() {
     let (database, mut kafka) = (Database::start(&products::table(100)), Kafka::start(1));
     // If the node starts at this message instead of the stored position, it counts the message as

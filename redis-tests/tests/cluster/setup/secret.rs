@@ -61,7 +61,6 @@ fn without_a_secret_the_password_guards_changes_and_flushes() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn the_secret_is_switched_on_and_changed_under_load() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let steps = [[SECRET, "", ""], [SECRET, "", "true"], [NEW_SECRET, SECRET, "true"], [NEW_SECRET, "", "true"]];

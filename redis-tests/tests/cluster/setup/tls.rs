@@ -11,7 +11,6 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn nodes_with_certificates_forward_and_replicate() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -30,7 +29,6 @@ fn nodes_with_certificates_forward_and_replicate() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn the_command_line_needs_a_certificate() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -60,7 +58,6 @@ fn a_node_without_a_certificate_is_refused_and_both_sides_log_why() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_node_with_a_certificate_of_another_authority_is_refused_and_both_sides_log_why() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -76,7 +73,6 @@ fn a_node_with_a_certificate_of_another_authority_is_refused_and_both_sides_log_
 /// The authority's signature is not enough: a node must present a certificate for the host that its
 /// peers connect to.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn a_certificate_for_another_host_is_refused() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -95,7 +91,6 @@ fn a_certificate_for_another_host_is_refused() {
 /// All nodes have the same certificate. This is useful if a container service assigns the
 /// addresses, because they are unknown when the certificate is made.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn one_shared_certificate_name_is_valid_for_every_host() {
     let authority = Authority::generate();
     let mut shared = authority.arguments(&["forebay.test"]);
@@ -110,7 +105,6 @@ fn one_shared_certificate_name_is_valid_for_every_host() {
 /// The Raft port refuses connections without a certificate, too. `cluster status` always fails at
 /// this port, so the test checks the reason.
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn the_raft_port_needs_a_certificate() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -129,7 +123,6 @@ fn the_raft_port_needs_a_certificate() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by make show-cluster"]
 fn an_error_names_an_invalid_certificate_file() {
     let authority = Authority::generate();
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });

@@ -1,4 +1,4 @@
-//! The console's JSON API at a single node. `cluster::console` has the tests with a browser.
+//! The console's JSON API at a single node. `browser` has the tests with a browser.
 
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::http;

@@ -209,3 +209,27 @@ fn a_restart_loads_the_used_keys_of_groups_again_and_serves_no_old_value() {
     }
     assert_eq!(client.command("GET session"), Reply::bulk("plain"));
 }
+
+#[test]
+fn a_panic_in_a_save_keeps_the_former_file_and_later_saves_work() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), "--save 1h");
+    let mut client = node.connect();
+    assert_eq!([client.command("SET k first"), client.command("SAVE")], [Reply::ok(), Reply::ok()]);
+    let former = fs::read(file(&data)).unwrap();
+
+    assert_eq!(client.command("SET k second"), Reply::ok());
+    client.inject_panics("save", 1);
+    let failure = client.command("SAVE");
+    assert!(failure.is_error("ERR") && failure.words().contains("internal error"), "{failure}");
+    assert_eq!(client.info("persistence", "rdb_last_bgsave_status").as_deref(), Some("err"));
+    assert_eq!(fs::read(file(&data)).unwrap(), former);
+
+    client.inject_panics("save-schedule", 1);
+    client.await_figure("panics", 2);
+    assert_eq!(client.command("SAVE"), Reply::ok());
+    assert!(node.output().contains("no snapshot was saved, so the former one stays"));
+    println!("{}", node.output());
+    drop(node);
+    assert_eq!(start(data.path(), "--save 1h").connect().command("GET k"), Reply::bulk("second"));
+}

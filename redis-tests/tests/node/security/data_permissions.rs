@@ -49,7 +49,7 @@ fn a_shared_directory_and_the_files_of_other_programs_keep_their_modes() {
 
 #[test]
 fn a_node_starts_and_warns_on_a_volume_of_another_user() {
-    assert!(is_root(), "only root can give a directory to another user: make test skips this test for other users");
+    assert!(is_root(), "only root can give a directory to another user");
     let data = TempDir::new().expect("a directory");
     set_mode(data.path(), 0o777);
     chown(data.path(), Some(12345), None).expect("root may do this");

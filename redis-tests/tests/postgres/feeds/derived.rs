@@ -1,61 +1,19 @@
 //! `invalidated_by = "auto"`, and `*` in a list: a change removes the keys that it affects, and few
-//! others. The tables have the shapes and sizes of those in the sample database pagila.
+//! others.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::films::{FILMS, PAGE, films, group, page};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 
 use crate::postgres::check::check;
 use crate::postgres::feeds::sync::SYNC;
-
-pub(crate) const FILMS: &str = "
-CREATE TABLE film (film_id int PRIMARY KEY, title text, views int);
-CREATE TABLE actor (actor_id int PRIMARY KEY, name text);
-CREATE TABLE film_actor (actor_id int, film_id int, PRIMARY KEY (actor_id, film_id));
-CREATE TABLE customer (store_id int, customer_id int PRIMARY KEY, email text);
-CREATE TABLE payment (payment_id int PRIMARY KEY, customer_id int, amount int);
-CREATE INDEX ON film_actor (film_id); CREATE INDEX ON payment (customer_id); CREATE INDEX ON customer (lower(email));
-ALTER TABLE film REPLICA IDENTITY FULL; ALTER TABLE customer REPLICA IDENTITY FULL; ALTER TABLE payment REPLICA IDENTITY FULL;
-INSERT INTO film SELECT i, 'film ' || i, 0 FROM generate_series(1, 1000) i;
-INSERT INTO actor SELECT i, 'actor ' || i FROM generate_series(0, 199) i;
-INSERT INTO film_actor SELECT (i + 37 * n) % 200, i FROM generate_series(1, 1000) i, generate_series(1, 4) n;
-INSERT INTO customer SELECT i % 2, i, 'User' || i || '@x' FROM generate_series(1, 599) i;
-INSERT INTO payment SELECT i, i % 599 + 1, i FROM generate_series(1, 16000) i;
-ANALYZE;
-";
-
-fn group(name: &str, key: &str, load: &str, more: &str) -> String {
-    format!(
-        "[[group]]\nname = '{name}'\nkey = '{key}'\nload = '''{load} '''\nas = 'string'\nabsent_ttl = '1h'\n{more}\n"
-    )
-}
-
-const PAGE: &str = "SELECT string_agg(amount::text, ' ') FROM (SELECT amount FROM payment WHERE customer_id = $1 \
-                    ORDER BY payment_id DESC LIMIT 10 OFFSET 10 * $2) p HAVING count(*) > 0";
-
-pub(crate) fn films(feed: &str) -> String {
-    let auto = format!("invalidated_by = 'auto'\nfeed = '{feed}'");
-    let film = "SELECT title || ': ' || string_agg(name, ', ' ORDER BY name) FROM film LEFT JOIN film_actor USING (film_id) \
-                LEFT JOIN actor USING (actor_id) WHERE film_id = $1 GROUP BY title";
-    let of_tenant = "SELECT email FROM customer WHERE store_id = $1 AND customer_id = $2";
-    [
-        group("film", "film:{id}", film, &auto),
-        group("feed", "feed:{customer}:{page}", PAGE, &auto),
-        group("customer", "t:{tenant}:customer:{id}", of_tenant, &auto),
-        group("email", "email:{address}", "SELECT customer_id FROM customer WHERE lower(email) = lower($1)", &auto),
-    ]
-    .concat()
-}
-
-pub(crate) fn page(client: &mut Connection, customer: usize, number: usize) -> Reply {
-    client.command(&format!("GET feed:{customer}:{number}"))
-}
 
 struct Store {
     server: Forebay,
@@ -258,42 +216,4 @@ fn a_query_with_a_blind_spot_needs_a_ttl() {
     for spot in spots {
         assert!(refused.complaints.contains(spot) && accepted.sql.contains(spot), "{spot}: {}", refused.complaints);
     }
-}
-
-#[test]
-#[ignore = "measures time: run it by make show-derived"]
-fn the_cost_of_derived_rules() {
-    let mut store = Store::start(&films("wal"));
-    let mut psql = Psql::open(&store.database.url());
-    for (kind, key, sql) in [
-        ("a key", "film:1", "UPDATE film SET title = 'N' WHERE film_id = 1"),
-        ("a part", "feed:1:0", "INSERT INTO payment VALUES (20000 + N, 1, N)"),
-        ("a reverse query", "film:1", "UPDATE actor SET name = 'N' WHERE actor_id = 38"),
-    ] {
-        let mut delay = |round: usize| {
-            let old = store.get(key);
-            psql.run(&sql.replace(" N", &format!(" {round}")).replace("'N'", &format!("'{round}'")));
-            let committed = Instant::now();
-            while store.get(key) == old {}
-            committed.elapsed()
-        };
-        let mut delays: Vec<Duration> = (0..500).map(&mut delay).collect();
-        delays.sort();
-        println!("{kind}: the new value is read after {:.1?} (median), {:.1?} (99 %)", delays[250], delays[495]);
-    }
-    let time = "SELECT round((1000 * sum(total_exec_time) / sum(calls))::numeric) FROM pg_stat_statements WHERE query LIKE 'SELECT DISTINCT changed%'";
-    println!("a reverse query for 20 films runs for {} µs in Postgres", store.database.sql(time));
-
-    let (mut reads, mut loads, began) = (0, 0, Instant::now());
-    for insert in 0..100 {
-        psql.run(&format!("INSERT INTO payment VALUES (30000 + {insert}, {insert} + 1, 1)"));
-        while began.elapsed() < Duration::from_millis(200) * (insert + 1) {
-            page(&mut store.client, reads % 1198 / 2 + 1, reads % 2);
-            reads += 1;
-            loads = if reads == 1198 { store.figure("loads") } else { loads };
-            thread::sleep(Duration::from_millis(1));
-        }
-    }
-    let hits = 1.0 - (store.figure("loads") - loads) as f64 / (reads - 1198) as f64;
-    println!("the paged feed at five inserts a second: {:.1} % hits in {} reads", 100.0 * hits, reads - 1198);
 }

@@ -30,7 +30,7 @@ async fn postgres() -> TestPostgres {
 }
 
 #[tokio::test]
-async fn an_error_puts_no_other_key_or_value_into_the_log_of_postgres() {
+async fn an_error_puts_no_other_key_or_value_into_the_log_of_postgres_with_or_without_a_pooler() {
     let postgres = postgres().await;
     let pooler = TestPgBouncer::start(&postgres, PoolMode::Transaction).await;
     for url in [postgres.url("postgres"), pooler.url("postgres")] {

@@ -40,7 +40,7 @@ async fn items(postgres: &TestPostgres, (id, value): (&str, &str)) -> Origin {
 }
 
 #[tokio::test]
-async fn all_shapes_have_the_new_columns_at_once() {
+async fn all_shapes_have_the_new_columns_at_once_with_or_without_a_pooler() {
     let postgres = TestPostgres::start().await;
     postgres.sql("postgres", "CREATE TABLE users AS SELECT id, 'Ann' AS name FROM generate_series(1, 2) id").await;
     let (one, many) = ("SELECT * FROM users WHERE id = $1", "SELECT * FROM users WHERE id = ANY($1)");

@@ -28,7 +28,13 @@ impl Database {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("forebay-sqlite-{}-{number}.db", std::process::id());
         let database = Database(std::env::temp_dir().join(name));
-        let output = Command::new("sqlite3").arg(&database.0).arg(TABLES).output().expect("sqlite3 can be run");
+        let program = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
+        let output = Command::new("python3")
+            .args(["-c", program])
+            .arg(&database.0)
+            .arg(TABLES)
+            .output()
+            .expect("python3 can be run");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         database
     }

@@ -158,7 +158,7 @@ async fn load_many_finds_a_row_for_each_spelling_that_load_accepts() {
 }
 
 #[tokio::test]
-async fn quotes_and_backslashes_are_only_data_whatever_the_settings_are() {
+async fn quotes_and_backslashes_are_only_data_with_any_settings_and_through_a_pooler() {
     let postgres = shop::postgres().await;
     let file = r#"
         [[group]]

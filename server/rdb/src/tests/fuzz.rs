@@ -1,5 +1,5 @@
 //! Mutates real payloads and files. No input may cause a panic, and the store must keep each value
-//! that the reader accepts. The seed is fixed, so the inputs are the same in every run.
+//! that the reader accepts. The inputs are the same in every run, unless `FOREBAY_SEED` is set.
 
 use super::{LIMIT, NOW, file_of_all_values, items, real_payloads, with_stored};
 use crate::{RdbVersion, payload};
@@ -20,7 +20,9 @@ fn mutated_inputs_cause_no_panic_and_accepted_values_survive_the_store() {
     let inputs = std::env::var("FOREBAY_FUZZ_FRAMES")
         .map_or(INPUTS, |inputs| inputs.parse().expect("FOREBAY_FUZZ_FRAMES is a number of inputs"));
     let (bodies, files) = (bodies(), VERSIONS.map(file_of_all_values));
-    let (mut random, mut accepted) = (SplitMix(0x7264_6266), 0);
+    let seed =
+        std::env::var("FOREBAY_SEED").map_or(0x7264_6266, |seed| seed.parse().expect("FOREBAY_SEED is a number"));
+    let (mut random, mut accepted) = (SplitMix(seed), 0);
     for input in 0..inputs {
         if input % FILE_EVERY == 0 {
             let _any_result = items(&random.mutated(&files));

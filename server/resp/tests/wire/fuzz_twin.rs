@@ -1,6 +1,6 @@
 //! Checks that no input breaks the rules in [`transcript`]. These tests are part of every test run
 //! and need no fuzzer, unlike the fuzz target. The inputs are called frames here. The mutated
-//! frames come from a fixed seed, so they are the same in every run.
+//! frames are the same in every run, unless `FOREBAY_SEED` is set.
 
 use proptest::prelude::*;
 
@@ -13,7 +13,8 @@ const FRAMES: u64 = 200_000;
 fn mutated_frames_break_no_rule() {
     let frames = std::env::var("FOREBAY_FUZZ_FRAMES")
         .map_or(FRAMES, |frames| frames.parse().expect("FOREBAY_FUZZ_FRAMES is a number of frames"));
-    let mut generator = FrameGenerator::new(SEED);
+    let seed = std::env::var("FOREBAY_SEED").map_or(SEED, |seed| seed.parse().expect("FOREBAY_SEED is a number"));
+    let mut generator = FrameGenerator::new(seed);
     for _ in 0..frames {
         transcript::exercise(generator.next_frame());
     }

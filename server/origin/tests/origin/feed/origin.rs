@@ -96,7 +96,7 @@ async fn feeds_use_the_feed_origin_beside_a_pooler() {
 }
 
 #[tokio::test]
-async fn check_warns_of_a_feed_origin_that_leads_to_other_tables() {
+async fn check_warns_of_a_feed_origin_that_leads_to_other_tables_than_the_pooler() {
     let (postgres, other) = tokio::join!(TestPostgres::start(), TestPostgres::start());
     postgres.sql("postgres", "CREATE SCHEMA shop").await;
     let pooler = TestPgBouncer::start(&postgres, PoolMode::Transaction).await;

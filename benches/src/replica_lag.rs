@@ -13,9 +13,11 @@ use forebay_redis_tests::process::{eventually, processor_time};
 use forebay_redis_tests::programs::output;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::RedisServer;
-use forebay_redis_tests::sizes;
 
-/// The loads of redis-benchmark: connections, pipeline, and SETs for each of `FOREBAY_ANSWERS`.
+/// The reads of each measurement of the lag.
+const TRIES: usize = 8000;
+
+/// The loads of redis-benchmark: connections, pipeline, and SETs for each of [`TRIES`].
 const LOADS: [(usize, usize, usize); 3] = [(1, 1, 2), (50, 1, 20), (4, 64, 100)];
 
 /// A master with its replicas.
@@ -26,9 +28,7 @@ struct Subject {
     processes: Vec<u32>,
 }
 
-#[test]
-#[ignore = "measures: run it by make show-cluster"]
-fn a_replica_has_a_key_right_after_its_set() {
+pub(crate) fn run() {
     let cluster = Cluster::start(ClusterOptions::with("--placement together"));
     let owner = cluster.owner_of("k");
     let forebay = Subject {
@@ -63,7 +63,7 @@ impl Subject {
         // A redis-server without cluster mode refuses READONLY, and does not need it.
         readers.iter_mut().for_each(|reader| drop(reader.command("READONLY")));
         self.await_replicas();
-        for (pause, keys) in [(Duration::ZERO, tries()), (Duration::ZERO, 1), (Duration::from_millis(2), tries())] {
+        for (pause, keys) in [(Duration::ZERO, TRIES), (Duration::ZERO, 1), (Duration::from_millis(2), TRIES)] {
             self.measure_lag(&mut readers, pause, keys);
         }
         LOADS.into_iter().for_each(|load| self.measure_sets(load, "with readers"));
@@ -72,9 +72,9 @@ impl Subject {
     /// Writes `keys` keys in turn, and reads each new value at a replica until it is there. The
     /// servers are idle for `pause` before each SET.
     fn measure_lag(&self, readers: &mut [Connection], pause: Duration, keys: usize) {
-        let (mut writer, tries) = (connect(self.master), tries());
+        let mut writer = connect(self.master);
         let mut lags = Vec::new();
-        for n in 0..tries {
+        for n in 0..TRIES {
             thread::sleep(pause);
             let (key, reader) =
                 (format!("lag:{}:{keys}:{}", pause.as_millis(), n % keys), &mut readers[n % readers.len()]);
@@ -90,16 +90,16 @@ impl Subject {
             assert_eq!(reply, value, "{key} at a replica of {}", self.name);
         }
         let (share, longest) =
-            (100.0 * lags.len() as f64 / tries as f64, lags.iter().max().copied().unwrap_or_default());
+            (100.0 * lags.len() as f64 / TRIES as f64, lags.iter().max().copied().unwrap_or_default());
         println!(
-            "{}, {keys} keys, pause {pause:?}: {share:.2} % of {tries} GETs missed the write, for up to {longest:.1?}",
+            "{}, {keys} keys, pause {pause:?}: {share:.2} % of {TRIES} GETs missed the write, for up to {longest:.1?}",
             self.name
         );
     }
 
     fn measure_sets(&self, (connections, pipeline, factor): (usize, usize, usize), readers: &str) {
         let idle_share = self.idle_share();
-        let sets = factor * tries();
+        let sets = factor * TRIES;
         let mut command = Command::new("redis-benchmark");
         command.args(["-h", &self.master.ip().to_string(), "-p", &self.master.port().to_string()]);
         command.args(format!("-q -t set -r 10000 -n {sets} -c {connections} -P {pipeline}").split(' '));
@@ -135,10 +135,6 @@ impl Subject {
             || client.command("SET mark x") == Reply::ok() && client.command("WAIT 2 1000") == Reply::Integer(2);
         assert!(eventually(TIMEOUT, have_all), "the replicas of {} stay behind", self.name);
     }
-}
-
-fn tries() -> usize {
-    usize::try_from(sizes::answers()).expect("a small number")
 }
 
 fn connect(address: SocketAddr) -> Connection {
