@@ -1,17 +1,24 @@
-# The targets install missing programs first, so they work on a new Debian machine with Rust. Tests
-# start their own servers on free ports, and stop them at the end.
+# The targets install missing programs first. `make test` works on Linux and macOS, and the other
+# tests need Debian or Ubuntu. Tests start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup setup-build build-unit-tests build-integration-tests test test-cluster test-deploy test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade check check-code check-proto check-rust-version proto test-upstream show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness fuzz bench
+.PHONY: help setup build-tests test test-cluster test-ecosystem test-deploy test-long test-seeds test-ignored \
+	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
+	check check-code check-proto check-project check-platforms check-advisories check-rust-version \
+	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
+	proto fuzz bench packages image
 
 help:
-	@echo "Before you commit (.ci/run runs the last four):"
-	@echo "  make setup              install the programs that the tests need"
-	@echo "  make test               run all tests except those of test-cluster"
-	@echo "  make test-cluster       run the tests of clusters and of memory limits"
+	@echo "Before you merge (.ci/run runs these; ONLY=TEXT selects tests of the first three by name):"
+	@echo "  make test               run the tests that need only Postgres, and Redis or Valkey"
+	@echo "  make test-cluster       run the tests of clusters, upgrades and memory limits (needs root)"
+	@echo "  make test-ecosystem     run the tests with a browser, examples, client libraries, PgBouncer and Redis 7.0"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
-	@echo "  make check              check the format, lints, doc links, generated code and minimum Rust version"
+	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo
-	@echo "Compatibility:"
+	@echo "Long tests:"
+	@echo "  make test-long          run all of the following with a fresh seed, for hours (needs root; SEED=… repeats one)"
+	@echo "  make test-seeds         run the property tests and the comparison with redis-server on new cases"
+	@echo "  make test-ignored       run the ignored tests that have no target of their own"
 	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
 	@echo "  make test-applications  run job queues, locks and other frameworks in five languages while nodes are killed"
 	@echo "  make test-clients       run the client libraries of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
@@ -20,64 +27,91 @@ help:
 	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root; BINARY=FILE skips the compiler)"
 	@echo "  make test-kubernetes    install the Helm chart on a Kubernetes control plane, with real nodes (the same)"
 	@echo "  make test-upstream      run Redis' own test suite (UNIT=type/string for one unit)"
+	@echo "  make show-cloudmap      discovery by AWS Cloud Map, with a local stand-in for the service"
+	@echo "  make fuzz               send ten million random inputs to the decoders of RESP and RDB (FRAMES=… for another number)"
 	@echo
 	@echo "Tests in full size, which print their results:"
 	@echo "  make show               read-through under load, outages, hostile clients and memory pressure"
 	@echo "  make show-cluster       clusters under kills, partitions, joins, drains and restarts"
 	@echo "  make show-freshness     look for stale values for ten minutes, then again with each guard switched off"
-	@echo "  make show-derived       compare 10,000 random queries with psql, and measure derived rules and FOREBAY.SYNC"
+	@echo "  make show-derived       compare 10,000 random queries with psql, and count the keys that derived rules remove"
 	@echo "  make show-eviction      compare the hit ratios of one node and three, and run an application at its memory limit"
 	@echo "  make show-console       measure the CPU time of an open console, and take the screenshots of the docs"
 	@echo "  make show-disks         damage each file of a node in each way, for docs/damaged-disks.md (needs root)"
-	@echo "  make show-cloudmap      discovery by AWS Cloud Map, with a local stand-in for the service"
 	@echo "  make show-aws           run the containers of the AWS stack with that stand-in, and replace one"
 	@echo "  make show-dashboards    run the query of each panel against a real cluster and a real Prometheus"
 	@echo
 	@echo "Tools:"
 	@echo "  make bench              compare with Valkey, Redis, memcached and twemproxy (ARGS='compare --only get')"
-	@echo "  make fuzz               send ten million random inputs to the decoders of RESP and RDB (FRAMES=… for another number)"
 	@echo "  make proto              generate the Rust code from the .proto files"
-
-setup:
-	redis-tests/scripts/setup
-
-setup-build:
-	redis-tests/scripts/setup build
-
-# The options that tell nextest which tests to build. .ci/run names binaries that are built already.
-#
-# Integration tests start the server, so it is optimized for them. Unit tests run only a little of
-# the server each, and optimizing it a second time would take longer than they do.
-UNIT_TESTS = --workspace --lib
-INTEGRATION_TESTS = --workspace --bins --test '*' --config .config/quick.toml
+	@echo "  make setup              install the programs that make test needs"
+	@echo "  make check-platforms    compile for macOS and Linux on arm64"
+	@echo "  make check-advisories   look up the dependencies in the RustSec database"
+	@echo "  make packages           build the Debian package, the tarball and the Helm chart (BINARY=FILE skips the compiler)"
+	@echo "  make image              build the container image (IMAGE=NAME)"
 
 TARGET = $(abspath $(or $(CARGO_TARGET_DIR),target))
+export PATH := $(PATH):$(TARGET)/tools/bin
+NEXTEST = "$(TARGET)/tools/bin/cargo-nextest" nextest
 
-# For .ci/run: each target builds its tests, and lists the binaries in a file with its name.
-LIST = --list-type binaries-only --message-format json >"$(TARGET)/$@.json"
+# Two tests for each core, because most of them wait for their servers.
+THREADS = --test-threads $(or $(NEXTEST_TEST_THREADS),$$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
-build-unit-tests: setup-build
-	mkdir -p "$(TARGET)"
-	cargo nextest list $(UNIT_TESTS) $(LIST)
+setup:
+	redis-tests/scripts/setup test
 
-build-integration-tests: setup-build
-	mkdir -p "$(TARGET)"
-	cargo nextest list $(INTEGRATION_TESTS) $(LIST)
-
-# Skips the test that needs root, for other users.
-WITHOUT_ROOT = $(if $(filter 0,$(shell id -u)),,-E 'not test(on_a_volume_of_another_user)')
-
+# macOS starts a process with a limit of 256 open files.
 test: setup
-	cargo nextest run $(UNIT_TESTS) --no-fail-fast
-	cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile integration $(WITHOUT_ROOT)
+	[ "$$(uname)" != Darwin ] || ulimit -S -n 10240; \
+	$(NEXTEST) run --workspace --profile basic $(THREADS) $(ONLY)
 
-test-cluster: setup
-	cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile cluster
+# Builds the tests, and an optimized server beside the one of `make test`. With the two lists, nextest
+# needs no Cargo, whose lock the lints hold in .ci/run.
+QUICK = $(TARGET)/quick
+build-tests: setup
+	cargo build --workspace --bin forebay --test end_to_end --config .config/quick.toml \
+		--config 'build.build-dir="$(TARGET)"' --target-dir "$(QUICK)"
+	$(NEXTEST) list --workspace --list-type binaries-only --message-format json >"$(QUICK)/binaries.json"
+	cargo metadata --format-version 1 --all-features --filter-platform host-tuple >"$(QUICK)/cargo.json"
 
-test-deploy: setup
+RUN_BUILT = FOREBAY_BIN="$(QUICK)/debug/forebay" $(NEXTEST) run \
+	--cargo-metadata "$(QUICK)/cargo.json" --binaries-metadata "$(QUICK)/binaries.json"
+REFERENCE = REDIS_SERVER_BIN="$(TARGET)/tools/redis-server-7.0"
+
+# The commits of the releases that `make test-cluster` upgrades: 0.4.1 and 0.9.0.
+RELEASES = f9502ef8 f0c364d2
+
+test-cluster: build-tests
+	redis-tests/scripts/setup cluster
+	for commit in $(RELEASES); do redis-tests/scripts/old-release $$commit || exit; done
+	$(RUN_BUILT) --profile cluster $(ONLY)
+
+test-ecosystem: build-tests
+	redis-tests/scripts/setup ecosystem
+	$(REFERENCE) $(RUN_BUILT) --profile ecosystem --ignore-default-filter \
+		-E 'not default() & not (binary(end_to_end) & test(/^(cluster|memory|upgrade)::/))' $(THREADS) $(ONLY)
+
+test-deploy:
+	redis-tests/scripts/setup clients
 	deploy/aws/test
 	deploy/monitoring/test
 	deploy/packages/test chart
+	deploy/packages/test licenses
+
+SEED := $(or $(SEED),$(shell date +%s))
+LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
+	test-packages test-kubernetes show-cloudmap fuzz
+test-long:
+	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
+
+test-seeds: build-tests
+	redis-tests/scripts/setup reference
+	PROPTEST_RNG_SEED=$(SEED) FOREBAY_DIFF_SEED=$(SEED) $(REFERENCE) $(RUN_BUILT) --profile seeds $(THREADS)
+
+test-ignored: setup
+	redis-tests/scripts/setup cluster
+	cargo build --release -p forebay
+	$(RELEASE) $(NEXTEST) run --workspace --profile ignored --run-ignored only --no-capture $(ONLY)
 
 BINARY ?=
 test-packages test-kubernetes:
@@ -86,20 +120,21 @@ test-packages test-kubernetes:
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
-test-databases: setup
-	cargo nextest run $(INTEGRATION_TESTS) --no-run
+test-databases: build-tests
+	redis-tests/scripts/setup servers
+	redis-tests/scripts/setup clients
 	@failed=; \
 	for version in $(POSTGRES); do \
 		echo "== PostgreSQL $$version" && programs=$$(redis-tests/scripts/postgres $$version) && \
-		POSTGRES_BIN="$$programs" cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile postgres \
+		POSTGRES_BIN="$$programs" $(RUN_BUILT) --profile postgres $(THREADS) \
 			|| failed="$$failed postgres-$$version"; \
 		[ "$$version" -lt 17 ] || \
-		POSTGRES_BIN="$$programs" cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile failover-slots --run-ignored all \
+		POSTGRES_BIN="$$programs" $(RUN_BUILT) --profile failover-slots --run-ignored all \
 			|| failed="$$failed failover-slots-$$version"; \
 	done; \
 	for release in $(KAFKA); do \
 		echo "== Kafka $$release" && \
-		FOREBAY_KAFKA_RELEASE=$$release cargo nextest run $(INTEGRATION_TESTS) --no-fail-fast --profile real-kafka --run-ignored all \
+		FOREBAY_KAFKA_RELEASE=$$release $(RUN_BUILT) --profile real-kafka --run-ignored all \
 			|| failed="$$failed kafka-$$release"; \
 	done; \
 	[ -z "$$failed" ] || { echo "tests failed on:$$failed"; exit 1; }
@@ -122,9 +157,8 @@ test-migration: setup
 	cargo build --release -p forebay
 	FOREBAY_FILLING=$(KEYS) $(call IN_FULL_SIZE,migration)
 
-# The commits of release 0.1, of format 0.3 and of release 0.4.1. A test that needs another release
-# is skipped.
-FROM ?= cf5729d e5533a2d f9502ef8
+# The commits of all releases, and of format 0.3. A test that needs another release is skipped.
+FROM ?= cf5729d e5533a2d $(RELEASES)
 test-upgrade: setup
 	cargo build --release -p forebay
 	for commit in $(FROM); do \
@@ -134,7 +168,7 @@ test-upgrade: setup
 			*" 0.4."*) skipped='none()' ;; \
 			*) skipped='test(earlier_releases_are_refused)' ;; \
 		esac; \
-		FOREBAY_OLD_BIN="$$old" $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
+		FOREBAY_FROM=$$commit $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
 	done
 
 # $(call LINT,MANIFEST,BUILD DIRECTORY): rustfmt, clippy and rustdoc for a workspace. The lints use
@@ -149,15 +183,23 @@ GENERATOR = proto/generator/Cargo.toml
 GENERATOR_TARGET = $(TARGET)/generator
 GENERATE = cargo run --quiet --locked --target-dir "$(GENERATOR_TARGET)" --manifest-path $(GENERATOR)
 
-check: check-code check-proto
+check: check-code check-proto check-project
 
-check-code: setup check-rust-version
+check-code: check-rust-version
+	redis-tests/scripts/setup check
 	.ci/lint-scripts
 	$(call LINT,Cargo.toml,$(TARGET))
 	$(call LINT,cluster/histogram/Cargo.toml,$(TARGET))
 	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
 
-check-proto: setup-build
+check-project check-platforms:
+	.ci/$@
+
+check-advisories:
+	.ci/check-project advisories
+
+check-proto:
+	redis-tests/scripts/setup check
 	$(call LINT,$(GENERATOR),$(GENERATOR_TARGET))
 	$(GENERATE) -- --check
 
@@ -175,24 +217,26 @@ proto:
 UNIT ?=
 test-upstream:
 	redis-tests/scripts/setup upstream
-	cargo build -p forebay
-	redis-tests/scripts/upstream $(if $(UNIT),--unit $(UNIT))
+	cargo build --release -p forebay
+	$(RELEASE) redis-tests/scripts/upstream $(if $(UNIT),--unit $(UNIT))
 
 RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
 
 # $(call IN_FULL_SIZE,PROFILE): all tests of a profile of .config/nextest.toml, one at a time, with
 # their output. .config/sizes/PROFILE.toml sets their sizes, if it exists.
-IN_FULL_SIZE = $(RELEASE) cargo nextest run -p forebay-redis-tests --profile $(1) \
-	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-fail-fast --no-capture
+IN_FULL_SIZE = $(RELEASE) $(NEXTEST) run --workspace --test end_to_end --profile $(1) \
+	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-capture
 
 show show-cluster show-console show-freshness show-derived show-eviction: setup
+	redis-tests/scripts/setup cluster
+	$(if $(filter show-console,$@),redis-tests/scripts/setup ecosystem)
 	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,$@)
 
 show-disks: setup
 	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,$@)
-	cargo nextest run -p forebay-cluster --run-ignored all --no-capture membership::disk::
+	$(NEXTEST) run --workspace --run-ignored all --no-capture membership::disk::
 
 show-dashboards: setup
 	cargo build --release -p forebay
@@ -205,11 +249,11 @@ show-aws: setup
 	cargo build -p forebay --features cloudmap
 	$(DEBUG) deploy/aws/trial
 
-show-cloudmap:
+show-cloudmap: setup
 	redis-tests/scripts/setup cloudmap
 	cargo build -p forebay --features cloudmap
-	$(DEBUG) cargo nextest run -p forebay-redis-tests --profile $@ --run-ignored all --no-capture
-	cargo nextest run -p forebay-cluster --features cloudmap discovery
+	$(DEBUG) $(NEXTEST) run -p forebay-redis-tests --profile $@ --run-ignored all --no-capture
+	$(NEXTEST) run -p forebay-cluster --features cloudmap discovery
 
 FRAMES ?= 10000000
 fuzz:
@@ -223,3 +267,10 @@ bench:
 	valkey=$${VALKEY_SERVER:-$$(redis-tests/scripts/valkey)}; [ -z "$$valkey" ] || export VALKEY_SERVER="$$valkey"; \
 	redis=$${REDIS_8_SERVER:-$$(redis-tests/scripts/release redis-server=8.8)}; [ -z "$$redis" ] || export REDIS_8_SERVER="$$redis"; \
 	"$${CARGO_TARGET_DIR:-target}/release/forebay-benches" $(ARGS)
+
+packages:
+	deploy/packages/release $(if $(BINARY),--binary "$(BINARY)")
+
+IMAGE ?= forebay
+image:
+	docker build -f deploy/Dockerfile --build-arg PGO=true -t "$(IMAGE)" .

@@ -61,7 +61,7 @@ def node() -> Path:
 
 def go(package: str = "...") -> Path:
     """Builds one Go example or all of them, and returns the folder with the binaries."""
-    # `make setup` puts a compiler there if the machine has none.
+    # `make test-ecosystem` puts a compiler there if the machine has none.
     folders = os.pathsep.join([*os.get_exec_path(), str(TARGET / "clients/go/bin")])
     compiler = find("go", "install Go from https://go.dev/dl/", folders)
     built = INSTALLED / "go"
