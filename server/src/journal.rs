@@ -157,7 +157,7 @@ impl Journal {
         let gone = || Arc::from("the journal is closed");
         let messages = self.messages.lock().clone().ok_or_else(gone)?;
         messages.send(message(answer)).await.map_err(|_| gone())?;
-        written.await.unwrap_or_else(|_| Err(Arc::from("the journal has failed by an internal error")))
+        written.await.unwrap_or_else(|_| Err(Arc::from("the journal has failed with an internal error")))
     }
 
     /// Closes the journal, and waits until all earlier messages are written.

@@ -315,7 +315,7 @@ impl Link {
     async fn run_stream(&self, queue: &Arc<Queue>, stream: impl Future<Output = Result<Streaming<Batch>, Status>>) {
         // A panic ends the stream as a broken connection does, and the next call opens another one.
         let ended = forebay_tasks::attempt("peer-link", self.exchange(stream)).await;
-        let ended = ended.unwrap_or_else(|_| Err(Status::internal("the connection has ended by an internal error")));
+        let ended = ended.unwrap_or_else(|_| Err(Status::internal("the connection has ended with an internal error")));
         queue.close();
         let mut calls = self.calls.lock();
         calls.queue = None;

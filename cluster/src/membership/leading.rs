@@ -122,7 +122,7 @@ impl LocalNode {
         is_changing.store(true, Ordering::Relaxed);
         tracing::debug!("cluster: {members}");
         let (node, is_changing) = (Arc::clone(self), Arc::clone(is_changing));
-        tokio::spawn(async move {
+        super::spawn_essential(Box::pin(async move {
             let Some(raft_node) = node.raft_node.get() else { return };
             let change = raft_node.raft.change_membership(members, retain);
             // After a timeout the next round checks again.
@@ -130,7 +130,7 @@ impl LocalNode {
                 tracing::debug!("cluster: {error}");
             }
             is_changing.store(false, Ordering::Relaxed);
-        });
+        }));
     }
 }
 

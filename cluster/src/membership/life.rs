@@ -311,7 +311,7 @@ impl LocalNode {
         let mut roles = raft_node.raft.server_metrics();
         while roles.changed().await.is_ok() {}
         if !self.closing.is_cancelled() && raft_node.metrics().running_state.is_ok() {
-            self.fail("Raft has stopped on this node by an internal error".to_owned());
+            self.fail("Raft has stopped on this node with an internal error".to_owned());
         }
     }
 

@@ -42,7 +42,7 @@ pub fn has_panicked_within(time: Duration) -> bool {
     LAST_PANIC.lock().is_some_and(|at| at.elapsed() <= time)
 }
 
-/// Each task that has run in this process, with the number of its failures.
+/// The number of failures of each async task that has run, and of each thread that has failed.
 pub fn failures() -> BTreeMap<&'static str, u64> {
     FAILURES.lock().clone()
 }

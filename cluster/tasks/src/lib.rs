@@ -64,7 +64,7 @@ pub async fn keep_with<F: Future>(task: &'static str, mut start: impl FnMut() ->
 pub fn thread(task: &'static str, mut work: impl FnMut() + Send + 'static) -> io::Result<JoinHandle<()>> {
     Builder::new().name(task.to_owned()).spawn(move || {
         let mut supervisor = Supervisor::new(task);
-        while attempt_blocking(task, &mut work).is_err() {
+        while catch(task, &mut work).is_err() {
             supervisor.note_failure(Instant::now());
             std::thread::sleep(supervisor.pause);
             supervisor.log_restart();
@@ -79,7 +79,7 @@ pub async fn essential<F: Future>(task: &'static str, work: F) -> F::Output {
 
 /// As [`essential`], for the work of a thread.
 pub fn essential_blocking<T>(task: &'static str, work: impl FnOnce() -> T) -> T {
-    attempt_blocking(task, work).unwrap_or_else(|TaskFailed| exit(task))
+    catch(task, work).unwrap_or_else(|TaskFailed| exit(task))
 }
 
 /// Ends the process, because an essential task has failed. It does not drain, because a drain would
@@ -106,16 +106,7 @@ pub async fn attempt<F: Future>(task: &'static str, work: F) -> Result<F::Output
     .await
 }
 
-/// As [`attempt`], for the work of a thread.
-///
-/// # Errors
-/// If the task panics.
-pub fn attempt_blocking<T>(task: &'static str, work: impl FnOnce() -> T) -> Result<T, TaskFailed> {
-    failures::register(task);
-    catch(task, work)
-}
-
-/// Runs one step of a task, and logs and counts its panic. Without a panic, this costs nothing.
+/// Runs one step of a task, or the work of a thread, and logs and counts its panic.
 ///
 /// # Errors
 /// If the step panics.

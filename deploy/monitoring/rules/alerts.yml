@@ -126,7 +126,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A task or a request of {{ $labels.instance }} has failed by an internal error."
+          summary: "A task or a request of {{ $labels.instance }} has failed with an internal error."
           runbook: docs/alerts.md#forebaypanics
       - alert: ForebayFileDamaged
         expr: |-

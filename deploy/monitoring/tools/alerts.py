@@ -106,7 +106,7 @@ ALERTS = [
            on("forebay_failed_logins_total", 'listener="resp"', "b"): counter(3, 3),
            on("forebay_failed_logins_total", 'listener="peer"'): counter(5, 5)}),
     Alert("ForebayPanics", "warning", "increase(forebay_panics_total[5m]) > 0", "1m",
-          "A task or a request of {{ $labels.instance }} has failed by an internal error.",
+          "A task or a request of {{ $labels.instance }} has failed with an internal error.",
           NODE, {on("forebay_panics_total"): counter(0, 1)}),
     Alert("ForebayFileDamaged", "warning", "forebay_damaged_files > 0", "1m",
           "{{ $labels.instance }} has found a damaged file in its data directory.",

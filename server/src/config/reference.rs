@@ -9,7 +9,7 @@ use super::table::{CONFIG_FILE, settings};
 
 /// The text of the page before the tables.
 const HEAD: &str = r#"<!-- Generated from the table of settings. To change it, edit server/src/config/table.rs, and run
-     FOREBAY_WRITE_DOCS=1 cargo nextest run -p forebay -E 'test(settings_page)' -->
+     FOREBAY_WRITE_DOCS=1 make test ONLY=settings_page -->
 
 # Settings
 

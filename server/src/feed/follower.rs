@@ -1,21 +1,23 @@
 //! Follows one feed during a term of the feed leader, and recovers from panics.
 //!
-//! **Invariant.** *A panic leaves no old value in the cache, and no event stops a feed for good.*
+//! **Invariant.** *After a panic, no value is older than `--feed-down-ttl`, and no event stops a
+//! feed for good.*
 //!
 //! 1. A failure makes the feed's groups [unfollowed](super::unfollowed) at once, which invalidates
 //!    their entries. They are followed again when the feed works.
 //! 2. After the first failure, the feed continues at its checkpoint, so it repeats the unconfirmed
 //!    events.
-//! 3. One of these events may cause the panic. So after each further failure, the feed skips all
+//! 3. One of these events may cause the panic. So after a repeated failure, the feed skips all
 //!    changes so far, and reports a gap.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use forebay_origin::{ChangeFeed, Feed, FeedMemory};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
 use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
@@ -30,17 +32,28 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 /// visible yet. At this limit the feed waits, and the database keeps the later changes.
 const MAX_EVENTS_AT_ONCE: usize = 64;
 
+/// A failure counts as repeated within this time after the last one. A feed can take minutes to
+/// reach the same place in a large transaction again.
+const REPEATED_WITHIN: Duration = Duration::from_secs(3600);
+
 /// One feed in one term.
 pub(super) struct Follower {
     handler: Arc<EventHandler>,
     feed: Feed,
     term: u64,
-    failures: AtomicU32,
+    failed_at: Mutex<Option<Instant>>,
+    must_skip: AtomicBool,
 }
 
 impl Follower {
     pub(super) fn new(handler: &Arc<EventHandler>, feed: Feed, term: u64) -> Follower {
-        Follower { handler: Arc::clone(handler), feed, term, failures: AtomicU32::new(0) }
+        Follower {
+            handler: Arc::clone(handler),
+            feed,
+            term,
+            failed_at: Mutex::new(None),
+            must_skip: AtomicBool::new(false),
+        }
     }
 
     /// Runs until the future is dropped.
@@ -71,10 +84,13 @@ impl Follower {
     /// Shows a panic in the feed's status, and has the feed's groups declared unfollowed.
     pub(super) fn note_failure(&self) {
         if let Some(view) = self.handler.engine.node().freshness.view_of(self.feed) {
-            view.fail("its task has failed by an internal error");
+            view.fail("its task has failed with an internal error");
         }
         self.handler.note_failure(self.feed);
-        if self.failures.fetch_add(1, Relaxed) > 0 {
+        let is_repeated =
+            self.failed_at.lock().replace(Instant::now()).is_some_and(|at| at.elapsed() < REPEATED_WITHIN);
+        self.must_skip.store(is_repeated, Relaxed);
+        if is_repeated {
             warn!(
                 feed = self.feed.as_str(),
                 "the change feed has failed again, so it skips the changes so far, and invalidates its groups instead"
@@ -84,7 +100,7 @@ impl Follower {
 
     fn checkpoint(&self) -> Option<FeedMemory> {
         let memory = self.handler.memory(self.feed)?;
-        Some(if self.failures.load(Relaxed) > 1 { memory.without_position() } else { memory })
+        Some(if self.must_skip.load(Relaxed) { memory.without_position() } else { memory })
     }
 }
 

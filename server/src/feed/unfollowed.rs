@@ -58,7 +58,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
     let mut next_error = Instant::now();
     loop {
         let _elapsed = tokio::time::timeout(CHECK_INTERVAL, handler.failure.notified()).await;
-        let (groups, mut unfollowed) = (origin.groups(), BTreeSet::new());
+        let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
             let names: Vec<&String> = names.collect();
@@ -70,6 +70,8 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             let has_panicked = handler.has_failed[feed as usize].swap(false, Relaxed);
             if has_panicked {
                 observed.run = None;
+                // The status may be that of the restarted feed already.
+                panicked = Some(format!("feed {}: its task has failed with an internal error", feed.as_str()));
             }
             observed.note(&status);
             let is_down =
@@ -91,7 +93,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             announced = unfollowed;
         }
         if let Some(notice) = notice(origin).filter(|_| Instant::now() >= next_error) {
-            error!("{notice}; {}", causes(node));
+            error!("{notice}; {}", panicked.unwrap_or_else(|| causes(node)));
             next_error = Instant::now() + REMINDER;
         }
     }

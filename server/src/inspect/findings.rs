@@ -226,7 +226,11 @@ impl Findings {
             self.add(Level::Error, "The last snapshot was not saved", error);
         }
         if forebay_tasks::has_panicked_within(RECENT) {
-            self.add(Level::Error, "A task has failed by an internal error", "Report the log's lines with `panicked`");
+            self.add(
+                Level::Error,
+                "A task has failed with an internal error",
+                "Report the log's lines with `panicked`",
+            );
         }
         for guard in node.freshness.guards.off() {
             let problem = format!("The guard `{guard}` is off, so clients can get wrong replies");

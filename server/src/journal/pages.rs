@@ -131,8 +131,7 @@ impl Pages {
     pub(super) fn write(&mut self, messages: Vec<Message>) {
         let (out, waits) = self.lines(&messages);
         let began = Instant::now();
-        let written = if out.is_empty() { Ok(()) } else { self.put(&out, waits) };
-        forebay_tasks::fail_point("journal");
+        let written = if out.is_empty() { Ok(()) } else { self.put_or_undo(&out, waits) };
         self.slow_writes.note(self.path.display(), began);
         let written = written.map_err(|error| Arc::<str>::from(error.to_string()));
         let mut answers = Vec::new();
@@ -165,7 +164,16 @@ impl Pages {
         self.shorten();
     }
 
-    /// Rewrites the file after a panic. It may have records whose clients have got an error.
+    /// As [`Self::put`]. After a panic, the lines leave the file before their clients get an error.
+    fn put_or_undo(&mut self, out: &[u8], syncs: bool) -> io::Result<()> {
+        let put = || self.put(out, syncs).inspect(|()| forebay_tasks::fail_point("journal"));
+        forebay_tasks::catch("journal", put).unwrap_or_else(|_| {
+            self.undo_unanswered();
+            Err(io::Error::other("the journal has failed with an internal error"))
+        })
+    }
+
+    /// Rewrites the file after a panic. It may have records that were not acknowledged.
     pub(super) fn undo_unanswered(&mut self) {
         self.is_bad = true;
         let _logged = self.put(&[], true);

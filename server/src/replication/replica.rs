@@ -58,9 +58,10 @@ impl Replication {
     /// Applies the records that a peer sends, until the feed ends. Called for each feed that a peer
     /// opens to this node.
     pub async fn follow(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) {
-        let error = match self.follow_to_end(host, from, feed).await {
-            Ok(()) | Err(FeedError::Disconnected | FeedError::Superseded) => return,
-            Err(error) => error,
+        // A panic ends the feed as a broken connection does, and the owner opens another one.
+        let error = match forebay_tasks::attempt("replica", self.follow_to_end(host, from, feed)).await {
+            Ok(Ok(()) | Err(FeedError::Disconnected | FeedError::Superseded)) | Err(_) => return,
+            Ok(Err(error)) => error,
         };
         tracing::warn!(peer = from.0, %error, "replication with a peer was interrupted, and starts again");
     }

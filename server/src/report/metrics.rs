@@ -73,7 +73,7 @@ fn process(node: &Node, families: &mut Families) {
     families.counter("forebay_panics_total", "Internal errors of tasks and requests.", forebay_tasks::panics());
     let failed = forebay_tasks::failures().into_iter().filter(|(_, failures)| *failures > 0);
     let failed = failed.map(|(task, failures)| (labels_of(&[("task", task)]), failures));
-    families.counters("forebay_task_failures_total", "Panics by the task that they have stopped.", failed);
+    families.counters("forebay_task_failures_total", "Panics per task.", failed);
     let draining = f64::from(u8::from(node.gates.is_draining()));
     families.gauge("forebay_draining", "1 while the node shuts down, otherwise 0.", draining);
     let help = "Bytes of memory: allocated now, the peak since the start, resident, and the limit (0 for none).";

@@ -65,7 +65,7 @@ pub enum SaveError {
     Overrun,
     #[error("the node is shutting down")]
     Cancelled,
-    #[error("the save has failed by an internal error: see the log")]
+    #[error("the save has failed with an internal error: see the log")]
     Internal,
     #[error("the file cannot be written: {0}")]
     Io(#[from] io::Error),
@@ -78,7 +78,7 @@ pub enum SaveError {
 pub fn save(node: &Node, terms: SaveTerms) -> Result<Saved, SaveError> {
     let path = node.snapshots.path.as_deref().ok_or(SaveError::NoDirectory)?;
     let _alone = node.snapshots.in_use.lock();
-    let saved = forebay_tasks::attempt_blocking("save", || save_to(node, path, terms));
+    let saved = forebay_tasks::catch("save", || save_to(node, path, terms));
     node.snapshots.note_step(None);
     saved.unwrap_or(Err(SaveError::Internal))
 }

@@ -164,7 +164,13 @@ pub async fn save_at_the_end(node: &Arc<Node>) -> bool {
         let ownerless: Vec<u16> = (0..SLOT_COUNT).filter(|slot| topology.owner_of(*slot).is_none()).collect();
         super::load::load_lost(node, &ownerless).await;
     }
-    match save_on_a_thread(node, SaveTerms { skips_unchanged: false, keeps_all_slots: false }).await {
+    let terms = SaveTerms { skips_unchanged: false, keeps_all_slots: false };
+    let saved = match save_on_a_thread(node, terms).await {
+        // No later save would make up for a panic in this one.
+        Err(SaveError::Internal) => save_on_a_thread(node, terms).await,
+        saved => saved,
+    };
+    match saved {
         Ok(Saved::Written { keys, bytes, .. }) => info!(keys, bytes, took = ?began.elapsed(), "saved a snapshot"),
         Ok(Saved::Unchanged) | Err(SaveError::Incomplete) => {
             info!("the former snapshot stays, as this node lacks slots")

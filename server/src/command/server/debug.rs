@@ -86,7 +86,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
 
 /// The places within a task's work at which `DEBUG FAIL` can cause a panic, and the tasks that may
 /// not have run yet.
-const FAIL_POINTS: [&str; 5] = ["feed-event", "journal", "save", "write-batch", "write-result"];
+const FAIL_POINTS: [&str; 6] = ["feed-event", "housekeeping", "journal", "save", "write-batch", "write-result"];
 
 fn debug(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let count = call.args.len();

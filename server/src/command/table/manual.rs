@@ -8,7 +8,7 @@ use crate::call::spec::{Find, Flags, KeySpec, Load, Spec};
 /// The beginning of the page, up to the lists of [`cluster_facts`].
 const INTRODUCTION: &str = "\
 <!-- Generated from the command table. To change it, edit the table, and run
-     FOREBAY_WRITE_DOCS=1 cargo nextest run -p forebay -E 'test(commands_page)' -->
+     FOREBAY_WRITE_DOCS=1 make test ONLY=commands_page -->
 
 # Commands
 

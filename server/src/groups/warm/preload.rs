@@ -45,7 +45,12 @@ impl Warmings {
             let (progress, watched) = watch::channel(Warming::default());
             runs.insert(rules.group.name.clone(), watched);
             let engine = Arc::clone(engine);
-            tokio::spawn(async move { warm(&engine, &rules, |_| true, &progress).await });
+            tokio::spawn(async move {
+                if forebay_tasks::attempt("warm", warm(&engine, &rules, |_| true, &progress)).await.is_err() {
+                    let error = Some("the run has failed with an internal error".to_owned());
+                    progress.send_modify(|run| (run.is_over, run.error) = (true, error));
+                }
+            });
         }
     }
 
