@@ -65,7 +65,7 @@ test: setup
 	[ "$$(uname)" != Darwin ] || ulimit -S -n 10240; \
 	$(NEXTEST) run --workspace --profile basic $(THREADS) $(ONLY)
 
-# Builds the tests, and an optimized server beside the one of `make test`. With the two lists, nextest
+# Builds the tests, and an optimized server in the place of the plain one. With the two lists, nextest
 # needs no Cargo, whose lock the lints hold in .ci/run.
 QUICK = $(TARGET)/quick
 build-tests: setup
@@ -73,10 +73,11 @@ build-tests: setup
 		--config 'build.build-dir="$(TARGET)"' --target-dir "$(QUICK)"
 	$(NEXTEST) list --workspace --list-type binaries-only --message-format json >"$(QUICK)/binaries.json"
 	cargo metadata --format-version 1 --all-features --filter-platform host-tuple >"$(QUICK)/cargo.json"
+	ln -f "$(QUICK)/debug/forebay" "$(TARGET)/debug/forebay"
 
-RUN_BUILT = FOREBAY_BIN="$(QUICK)/debug/forebay" $(NEXTEST) run \
+RUN_BUILT = $(NEXTEST) run \
 	--cargo-metadata "$(QUICK)/cargo.json" --binaries-metadata "$(QUICK)/binaries.json"
-REFERENCE = REDIS_SERVER_BIN="$(TARGET)/tools/redis-server-7.0"
+REFERENCE = REDIS_SERVER_BIN="$(or $(REDIS_SERVER_BIN),$(TARGET)/tools/redis-server-7.0)"
 
 # The commits of the releases that `make test-cluster` upgrades: 0.4.1 and 0.9.0.
 RELEASES = f9502ef8 f0c364d2
@@ -225,7 +226,7 @@ RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
 # $(call IN_FULL_SIZE,PROFILE): all tests of a profile of .config/nextest.toml, one at a time, with
 # their output. .config/sizes/PROFILE.toml sets their sizes, if it exists.
 IN_FULL_SIZE = $(RELEASE) $(NEXTEST) run --workspace --test end_to_end --profile $(1) \
-	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-capture
+	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-capture $(ONLY)
 
 show show-cluster show-console show-freshness show-derived show-eviction: setup
 	redis-tests/scripts/setup cluster

@@ -1,7 +1,7 @@
 //! All end-to-end tests in one binary, because linking one binary for each file takes minutes.
 //!
 //! Each folder is a suite, and `.config/nextest.toml` selects tests by their folders.
-//! `cargo nextest run -p forebay-redis-tests postgres::writes::` runs the tests of one folder.
+//! `make test ONLY=postgres::writes::` runs the tests of one folder.
 
 mod browser;
 mod cluster;

@@ -37,9 +37,7 @@ fn a_panic_in_the_feed_leaves_no_old_value() {
         }
         let log = server.process().output();
         println!("{log}");
-        for words in
-            ["a task has failed", "task=\"feed\"", "no feed reports the changes", "changes may have been missed"]
-        {
+        for words in ["a task has failed", "task=\"feed\"", "its task has failed", "changes may have been missed"] {
             assert!(log.contains(words), "{feed}: the log lacks {words:?}");
         }
     }
@@ -106,6 +104,8 @@ fn after_a_panic_the_journal_has_exactly_the_acknowledged_writes() {
     client.inject_panics("journal", 1);
     let refusal = client.command("SET product:2 refused");
     assert!(refusal.is_error("") && refusal.words().contains("internal error"), "{refusal}");
+    let journal = std::fs::read(data.path().join("pending-writes")).expect("the journal exists");
+    assert!(!String::from_utf8_lossy(&journal).contains("refused"), "a crash would bring the refused write back");
     assert_eq!(client.command("SET product:3 after"), Reply::ok());
     drop(node);
 

@@ -28,6 +28,7 @@ const ENOUGH: u64 = 400;
 
 /// Uses the default settings and measures the effect on clients.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn after_a_kill_errors_end_soon() {
     let options =
         LoadOptions { clients: sizes::clients(), keys: sizes::keys(), seed: sizes::seed(), ..LoadOptions::default() };

@@ -19,6 +19,7 @@ const LIBRARIES: [(&str, &str); 2] = [("python/bin/python", "steady.py"), ("node
 /// Plain clients know only the address of a load balancer, and lose their connection when the node
 /// behind it shuts down.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn plain_clients_see_no_error_while_nodes_join_leave_and_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let fourth = cluster.prepare_node();
@@ -28,6 +29,7 @@ fn plain_clients_see_no_error_while_nodes_join_leave_and_restart() {
 
 /// Cluster clients get the address of one node and send requests to the owners.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn cluster_clients_see_no_error_while_nodes_join_leave_and_restart() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let fourth = cluster.prepare_node();

@@ -27,6 +27,7 @@ use forebay_redis_tests::stop_on_drop::StopOnDrop;
 const REMOVED_WITHIN: Duration = Duration::from_secs(180);
 
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn a_join_and_a_drain_fail_no_request() {
     let options = load_options();
     let origin = OriginDatabase::start(&options);

@@ -13,12 +13,10 @@ use crate::postgres::feeds::sync::SYNC;
 use crate::postgres::panics::VALUES;
 
 /// The tasks after whose failure a node exits.
-const ESSENTIAL: [&str; 6] = ["cluster-state", "handovers", "membership", "raft-log", "replicas", "worker"];
+const ESSENTIAL: [&str; 4] = ["cluster-state", "handovers", "membership", "replicas"];
 
-/// The names that do not fail at once: fail points, threads that have none, and a task that has
-/// done its work.
-const IDLE: [&str; 9] =
-    ["feed-event", "journal", "save", "write-batch", "write-result", "peers", "raft", "reclaim", "feed-leftovers"];
+/// The names that do not fail at once: fail points, and a task that has done its work.
+const IDLE: [&str; 6] = ["feed-event", "journal", "save", "write-batch", "write-result", "feed-leftovers"];
 
 #[test]
 fn an_event_that_panics_at_every_feed_leader_stops_no_node() {

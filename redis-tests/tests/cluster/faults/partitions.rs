@@ -128,6 +128,7 @@ fn a_minority_stops_accepting_writes_before_the_majority_takes_over() {
 /// All packets to one node are dropped, while the packets that it sends arrive. The node must lose
 /// its slots, although the others receive its heartbeats.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn a_node_that_receives_nothing_loses_its_slots() {
     let cluster = partitioned_cluster("--copies 3 --min-acks 2");
     let deaf = usize::try_from(sizes::seed() % 3).expect("a small number");
@@ -147,6 +148,7 @@ fn a_node_that_receives_nothing_loses_its_slots() {
 /// On a slow network that loses packets, requests take longer but do not fail, slots keep their
 /// owners, and the cluster survives the death of a node.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn slow_and_lossy_links_fail_no_request() {
     let mut cluster =
         Cluster::start(ClusterOptions { has_link_proxies: true, ..ClusterOptions::with("--copies 3 --min-acks 2") });

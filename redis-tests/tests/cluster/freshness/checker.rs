@@ -73,6 +73,13 @@ fn no_stale_value_is_served_under_faults() {
 }
 
 #[test]
+fn the_checker_finds_stale_values_when_changes_remove_no_keys() {
+    let mutation = *MUTATIONS.iter().find(|mutation| mutation.guard == "drop").expect("a known guard");
+    let report = checker::check(&Check { duration: Duration::from_secs(3), ..without(mutation) });
+    assert!(report.has_faults(), "{report}");
+}
+
+#[test]
 #[ignore = "long: run it by make test-long"]
 fn cache_aside_leaves_stale_keys_behind() {
     let check = default_check();

@@ -189,6 +189,7 @@ fn a_value_seen_before_its_owner_died_is_not_followed_by_an_older_one() {
 /// feed leader applies only a limited number of transactions at the same time, and more than this
 /// number wait for the hanging node.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
     let (database, cluster) = start();
     for role in ["the feed leader", "another node"] {

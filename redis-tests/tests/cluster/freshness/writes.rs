@@ -232,6 +232,7 @@ fn write_behind_resumes_after_all_nodes_were_killed() {
 /// After all nodes were killed, only the owner's journal has a pending write. The node with the
 /// damaged log is removed and joins again. Its journal must not become obsolete in between.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn write_behind_resumes_from_the_journal_of_a_node_whose_raft_log_is_damaged() {
     let (mut database, mut cluster) = start("behind");
     set_all(&cluster.nodes[1], 100, 1);
@@ -322,6 +323,7 @@ fn write_behind_keeps_the_last_value_in_any_order_of_restarts() {
 /// A single node is killed directly after it has acknowledged increments, which may be only in its
 /// journal. After the restart, the next increment must start from their result.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn write_behind_increments_survive_crashes_of_a_single_node() {
     let database = Database::start(SCHEMA);
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };

@@ -176,6 +176,7 @@ fn a_frontend_keeps_no_values_in_memory() {
 /// Kills each node in turn, including the Raft leader and the node from which the frontend gets the
 /// topology.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn after_a_kill_errors_end_soon() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let options = load_options();
@@ -229,6 +230,7 @@ fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
 }
 
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
     let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
     let mut client = cluster.frontends[frontend].connect();
@@ -336,7 +338,7 @@ fn a_frontend_works_with_a_single_node_and_logs_a_wrong_seed() {
 fn a_frontend_needs_a_seed_and_refuses_options_of_nodes() {
     let mut cluster = Cluster::prepare(ClusterOptions { nodes: 1, ..ClusterOptions::default() });
     for (args, words) in [
-        (&[][..], ["--join", "where the cluster is"]),
+        (&[][..], ["--join", "needs a node of its cluster"]),
         (&["--join", "127.0.0.1:8001", "--maxmemory", "1gb"], ["--maxmemory", "holds no data"]),
         (&["--join", "127.0.0.1:8001", "--origin", "sqlite://x"], ["--origin", "loads nothing"]),
         (&["--join", "127.0.0.1:8001", "--raft-port", "1"], ["--raft-port", "not a member"]),

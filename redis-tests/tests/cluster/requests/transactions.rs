@@ -125,6 +125,7 @@ fn transactions_in_different_slots_have_an_order_that_explains_all_replies() {
 /// One node after the other is cut off, while the clients still reach it. Needs root
 /// (`src/cluster/network.rs`).
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn transactions_have_an_order_when_a_node_is_cut_off() {
     for is_together in [false, true] {
         assert_order(&TransactionCheck { is_together, ..default_check(&[Fault::Partition]) });

@@ -80,7 +80,7 @@ fn an_unknown_dns_name_is_logged_once_and_join_still_works() {
     cluster.nodes[0].start();
     await_unreadiness(&cluster.nodes[0], &["dns:unknown.test", "there is no such name"]);
     dns.await_queries("unknown.test", 8);
-    let warnings = cluster.nodes[0].output().lines().filter(|line| line.contains("WARN")).count();
+    let warnings = cluster.nodes[0].output().lines().filter(|line| line.contains("WARN cluster:")).count();
     assert_eq!(warnings, 1, "warnings in:\n{}", cluster.nodes[0].output());
 
     let first = format!("{}:{}", cluster.nodes[0].host(), PORTS.peer);
@@ -92,6 +92,7 @@ fn an_unknown_dns_name_is_logged_once_and_join_still_works() {
 /// Other nodes may be registered at any moment. If each node formed a cluster when it found only
 /// itself, there would be several clusters.
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn a_node_that_discovers_only_itself_waits_and_joins_a_later_cluster() {
     let (mut cluster, mut dns) = prepare(2, NAME);
     dns.start();

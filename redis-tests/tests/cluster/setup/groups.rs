@@ -108,13 +108,16 @@ fn a_group_with_the_same_query_keeps_its_entries() {
     for n in 1..=ROWS {
         assert_eq!(connection.command(&format!("GET thing:{n}")), Reply::bulk(&format!("old {n}")));
     }
-    database.reset_statistics();
+    // The database's statistics would also count the checks of the new groups.
+    let loads = |cluster: &Cluster| cluster.running().map(|node| node.counter("loads")).sum::<u64>();
+    let before = loads(&cluster);
+    assert!(before >= ROWS as u64);
     apply(&mut cluster, 0, &groups("old", "ttl = \"1h\"")).expect("the groups are right");
     await_version(&cluster, 2);
     for n in 1..=ROWS {
         assert_eq!(connection.command(&format!("GET thing:{n}")), Reply::bulk(&format!("old {n}")));
     }
-    assert_eq!(database.statement_count("FROM things"), 0, "a key was loaded again");
+    assert_eq!(loads(&cluster), before, "a key was loaded again");
     let again = apply(&mut cluster, 1, &groups("old", "ttl = \"60m\" # the same")).expect("the groups are right");
     assert!(again.contains("nothing differs") && again.contains("version 2"), "{again}");
 }
@@ -174,6 +177,7 @@ fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn invalid_groups_are_refused_with_the_reason() {
     let mut database = database();
     let mut cluster = start(&database);

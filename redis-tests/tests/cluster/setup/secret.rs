@@ -61,6 +61,7 @@ fn without_a_secret_the_password_guards_changes_and_flushes() {
 }
 
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn the_secret_is_switched_on_and_changed_under_load() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let steps = [[SECRET, "", ""], [SECRET, "", "true"], [NEW_SECRET, SECRET, "true"], [NEW_SECRET, "", "true"]];

@@ -11,6 +11,7 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 #[test]
+#[ignore = "long: run it by make test-long"]
 fn nodes_with_certificates_forward_and_replicate() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);

@@ -231,5 +231,10 @@ fn a_panic_in_a_save_keeps_the_former_file_and_later_saves_work() {
     assert!(node.output().contains("no snapshot was saved, so the former one stays"));
     println!("{}", node.output());
     drop(node);
-    assert_eq!(start(data.path(), "--save 1h").connect().command("GET k"), Reply::bulk("second"));
+
+    let node = start(data.path(), "--save 1h");
+    assert_eq!(node.connect().command("SET k third GET"), Reply::bulk("second"));
+    node.connect().inject_panics("save", 1);
+    shut_down(node, &["SHUTDOWN"]);
+    assert_eq!(start(data.path(), "--save 1h").connect().command("GET k"), Reply::bulk("third"));
 }
