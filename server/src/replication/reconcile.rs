@@ -194,11 +194,12 @@ impl SlotLog {
         // This node continues the former owner's sequence numbers, so that replicas at the same
         // position need no full sync. If a full sync to this node was interrupted (`resync`), some
         // entries here are newer than the position. Then every replica needs a full sync. The same
-        // holds if this node lacks entries, because it would never tell the replicas to remove
-        // theirs.
-        let is_exact = self.resync.take().is_none() && !self.is_restored && !self.skips_digests;
+        // holds if this node lacks an effect or entries, because it would never tell the replicas
+        // to remove theirs.
+        let is_exact = self.resync.take().is_none() && !self.is_restored && !self.skips_digests && !self.lacks_effect;
         let is_held_elsewhere = held != Position::default() && is_exact;
         self.is_restored = false;
+        self.lacks_effect = false;
         self.inherited = is_held_elsewhere.then_some(held.epoch);
         self.position = Position { epoch: since, sequence: held.sequence };
         self.replicas.clear();

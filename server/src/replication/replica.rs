@@ -324,7 +324,7 @@ fn apply_to_slot(
             // check below finds that it needs a full sync.
             log.state = ReplicaState::default();
             let inherited = Position { epoch: *former_epoch, ..*position };
-            if log.resync.is_some() || (log.position != *position && log.position != inherited) {
+            if log.resync.is_some() || log.lacks_effect || (log.position != *position && log.position != inherited) {
                 return Err(DIVERGED);
             }
             log.position = *position;
@@ -356,11 +356,15 @@ fn apply_to_slot(
                 resync.finish(host.store(), keyspace, slot);
             }
             log.position = at;
+            log.lacks_effect = false;
             log.state = ReplicaState::Following { feed };
         }
         Record::Effect { sequence, effect, .. } => {
             log.advance(feed, *sequence)?;
+            // The mark stays after an error, and after a panic.
+            let lacked_effect = std::mem::replace(&mut log.lacks_effect, true);
             apply_effect(host, keyspace, log, slot, effect, bytes)?;
+            log.lacks_effect = lacked_effect;
         }
         Record::Digest { sequence, horizon, digest, .. } => {
             let ReplicaState::Following { .. } = log.state_in(feed)? else { return Err(DIVERGED) };

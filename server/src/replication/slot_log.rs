@@ -27,6 +27,9 @@ pub(super) struct SlotLog {
     /// Set during a full sync to this node, if its replica was complete before. Until the full sync
     /// ends, some entries are newer than `position`.
     pub(super) resync: Option<Box<Resync>>,
+    /// The position counts an effect that has failed here. Only a full sync repairs the replica,
+    /// even if the feed ends before the owner learns of the failure.
+    pub(super) lacks_effect: bool,
     /// The epoch at which the former owner took the slot over. While it is set, replicas with all
     /// changes of the former owner need no full sync. This owner's first change sets it to `None`.
     pub(super) inherited: Option<u64>,

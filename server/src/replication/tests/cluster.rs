@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use forebay_cluster::state::{ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
@@ -27,6 +27,8 @@ pub(super) struct Node {
     pub(super) incarnation: Incarnation,
     pub(super) store: Store,
     pub(super) replication: Arc<Replication>,
+    /// The next command of an owner panics here.
+    pub(super) will_panic: AtomicBool,
     now: Arc<AtomicI64>,
     state: Mutex<Option<ClusterState>>,
 }
@@ -41,6 +43,7 @@ impl Host for Node {
     }
 
     fn run(&self, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'_>) {
+        assert!(!self.will_panic.swap(false, Relaxed), "injected");
         run_command(&self.store, keyspace, db, args);
     }
 
@@ -121,6 +124,7 @@ impl Node {
             incarnation,
             store: Store::new(StoreConfig { shards: 4, databases: 2, seed: incarnation.0 }),
             replication,
+            will_panic: AtomicBool::new(false),
             now: Arc::clone(now),
             state: Mutex::new(None),
         })

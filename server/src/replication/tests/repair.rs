@@ -263,3 +263,21 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
         assert_eq!(repaired(&scene), 1);
     });
 }
+
+/// No digests are sent here, so only the new feed can start the repair.
+#[test]
+fn a_replica_that_panics_in_an_effect_gets_a_full_sync() {
+    run(async {
+        let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(b"k"));
+        cluster.settle(&[slot]).await;
+        let (owner, replica) = (cluster.owner(slot), cluster.other(slot));
+        owner.execute(0, &[b"set", b"k", &[b'x'; 100_000]]);
+        cluster.settle(&[slot]).await;
+
+        replica.will_panic.store(true, Relaxed);
+        owner.execute(0, &[b"append", b"k", b"y"]);
+        cluster.settle(&[slot]).await;
+        assert!(!replica.will_panic.load(Relaxed), "the replica ran no command");
+        assert_eq!(replica.digest(slot), owner.digest(slot));
+    });
+}
