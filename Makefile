@@ -1,7 +1,7 @@
 # The targets install missing programs first. `make test` works on Linux and macOS, and the other
 # tests need Debian or Ubuntu. Tests start their own servers on free ports, and stop them at the end.
 
-.PHONY: help setup build-tests test test-cluster test-ecosystem test-deploy test-long test-seeds test-ignored \
+.PHONY: help setup build-tests build-release test test-cluster test-ecosystem test-deploy test-long test-seeds test-ignored \
 	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
 	check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
@@ -15,7 +15,7 @@ help:
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo
-	@echo "Long tests:"
+	@echo "Long tests (BINARY=FILE replaces the release build, here and in full size):"
 	@echo "  make test-long          run all of the following with a fresh seed, for hours (needs root; SEED=… repeats one)"
 	@echo "  make test-seeds         run the property tests and the comparison with redis-server on new cases"
 	@echo "  make test-ignored       run the ignored tests that have no target of their own"
@@ -24,8 +24,8 @@ help:
 	@echo "  make test-clients       run the client libraries of docs/clients.md (LIBRARIES=jedis SCENARIOS=tls for a part)"
 	@echo "  make test-upgrade       upgrade and downgrade clusters of earlier releases under load (FROM=COMMIT for one)"
 	@echo "  make test-migration     import from and export to Redis 6.2 to 8 and Valkey 9.1 (KEYS=10000000 for a large live import)"
-	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root; BINARY=FILE skips the compiler)"
-	@echo "  make test-kubernetes    install the Helm chart on a Kubernetes control plane, with real nodes (the same)"
+	@echo "  make test-packages      build the packages, and install them in a bare Debian (needs root)"
+	@echo "  make test-kubernetes    install the Helm chart on a Kubernetes control plane, with real nodes (needs root)"
 	@echo "  make test-upstream      run Redis' own test suite (UNIT=type/string for one unit)"
 	@echo "  make show-cloudmap      discovery by AWS Cloud Map, with a local stand-in for the service"
 	@echo "  make fuzz               send ten million random inputs to the decoders of RESP and RDB (FRAMES=… for another number)"
@@ -109,15 +109,12 @@ test-seeds: build-tests
 	redis-tests/scripts/setup reference
 	PROPTEST_RNG_SEED=$(SEED) FOREBAY_DIFF_SEED=$(SEED) $(REFERENCE) $(RUN_BUILT) --profile seeds $(THREADS)
 
-test-ignored: setup
+test-ignored: setup build-release
 	redis-tests/scripts/setup cluster
-	cargo build --release -p forebay
 	$(RELEASE) $(NEXTEST) run --workspace --profile ignored --run-ignored only --no-capture $(ONLY)
 
-BINARY ?=
-test-packages test-kubernetes:
-	$(if $(BINARY),,cargo build --release -p forebay)
-	FOREBAY_BIN="$(abspath $(or $(BINARY),$(TARGET)/release/forebay))" deploy/packages/test $(@:test-%=%)
+test-packages test-kubernetes: build-release
+	$(RELEASE) deploy/packages/test $(@:test-%=%)
 
 POSTGRES ?= 14 15 16 17 18
 KAFKA ?= 3.9.2 4.4.0
@@ -140,28 +137,24 @@ test-databases: build-tests
 	done; \
 	[ -z "$$failed" ] || { echo "tests failed on:$$failed"; exit 1; }
 
-test-applications: setup
+test-applications: setup build-release
 	redis-tests/scripts/setup applications
-	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,applications)
 
 # With FOREBAY_WRITE_DOCS=1, the run writes its tables into docs/clients.md.
 LIBRARIES ?=
 SCENARIOS ?=
-test-clients: setup
+test-clients: setup build-release
 	redis-tests/scripts/setup matrix
-	cargo build --release -p forebay
 	FOREBAY_LIBRARIES="$(LIBRARIES)" FOREBAY_SCENARIOS="$(SCENARIOS)" $(call IN_FULL_SIZE,clients)
 
 KEYS ?= 200000
-test-migration: setup
-	cargo build --release -p forebay
+test-migration: setup build-release
 	FOREBAY_FILLING=$(KEYS) $(call IN_FULL_SIZE,migration)
 
 # The commits of all releases, and of format 0.3. A test that needs another release is skipped.
 FROM ?= cf5729d e5533a2d $(RELEASES)
-test-upgrade: setup
-	cargo build --release -p forebay
+test-upgrade: setup build-release
 	for commit in $(FROM); do \
 		old=$$(redis-tests/scripts/old-release $$commit) || exit; \
 		case $$("$$old" --version) in \
@@ -216,31 +209,30 @@ proto:
 	$(GENERATE)
 
 UNIT ?=
-test-upstream:
+test-upstream: build-release
 	redis-tests/scripts/setup upstream
-	cargo build --release -p forebay
 	$(RELEASE) redis-tests/scripts/upstream $(if $(UNIT),--unit $(UNIT))
 
-RELEASE = FOREBAY_BIN="$(TARGET)/release/forebay"
+BINARY ?=
+RELEASE = FOREBAY_BIN="$(abspath $(or $(BINARY),$(TARGET)/release/forebay))"
+build-release:
+	$(if $(BINARY),,cargo build --release -p forebay)
 
 # $(call IN_FULL_SIZE,PROFILE): all tests of a profile of .config/nextest.toml, one at a time, with
 # their output. .config/sizes/PROFILE.toml sets their sizes, if it exists.
 IN_FULL_SIZE = $(RELEASE) $(NEXTEST) run --workspace --test end_to_end --profile $(1) \
 	$(addprefix --config ,$(wildcard .config/sizes/$(1).toml)) --run-ignored all --no-capture $(ONLY)
 
-show show-cluster show-console show-freshness show-derived show-eviction: setup
+show show-cluster show-console show-freshness show-derived show-eviction: setup build-release
 	redis-tests/scripts/setup cluster
 	$(if $(filter show-console,$@),redis-tests/scripts/setup ecosystem)
-	cargo build --release -p forebay
 	$(call IN_FULL_SIZE,$@)
 
-show-disks: setup
-	cargo build --release -p forebay
+show-disks: setup build-release
 	$(call IN_FULL_SIZE,$@)
 	$(NEXTEST) run --workspace --run-ignored all --no-capture membership::disk::
 
-show-dashboards: setup
-	cargo build --release -p forebay
+show-dashboards: setup build-release
 	$(RELEASE) deploy/monitoring/trial
 
 # Only these two targets build the AWS SDK, because that takes long.
