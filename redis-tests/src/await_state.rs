@@ -1,6 +1,6 @@
 //! Reads fields of `INFO`, and waits until a node or a database reaches a state.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::cluster::nodes::Cluster;
@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::database::Database;
 use crate::process::eventually;
 use crate::reply::Reply;
-use crate::server::{Forebay, forebay_binary};
+use crate::server::{Forebay, forebay_command};
 
 /// The longest that a test waits for an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ impl Forebay {
     /// # Errors
     /// The command's error output, if it fails.
     pub fn administer(&self, args: &[&str]) -> Result<String, String> {
-        let mut command = Command::new(forebay_binary());
+        let mut command = forebay_command();
         command.args(args).args(["--node", &format!("127.0.0.1:{}", self.ports().peer)]);
         let done = command.stdin(Stdio::null()).output().expect("the binary can be run");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

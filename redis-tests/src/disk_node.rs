@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::NamedTempFile;
@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::connection::Connection;
 use crate::http;
 use crate::process::{eventually, free_ports, loopback};
-use crate::server::{ForebayPorts, forebay_binary};
+use crate::server::{ForebayPorts, forebay_binary, forebay_command, without_settings};
 
 /// Time limit from the start until the node is ready or has ended.
 const START_LIMIT: Duration = Duration::from_secs(90);
@@ -58,7 +58,7 @@ impl DiskNode {
         let ports = ForebayPorts { resp, direct, http, peer, raft, metrics };
         let output = NamedTempFile::new().expect("a file for the output");
         let handle = || output.as_file().try_clone().expect("a handle to the output");
-        let mut command = Command::new("sh");
+        let mut command = without_settings("sh");
         command.args(["-c", &format!("umask {:o} && exec \"$@\"", options.umask), "sh"]);
         if is_root() {
             command.args(["setpriv", "--inh-caps=-all", WITHOUT_PRIVILEGES]);
@@ -94,7 +94,7 @@ impl DiskNode {
     pub fn apply_groups(&self, text: &str) -> bool {
         let file = NamedTempFile::new().expect("a file for the groups");
         fs::write(file.path(), text).expect("the file is written");
-        let mut command = Command::new(forebay_binary());
+        let mut command = forebay_command();
         command.args(["groups", "apply", "--unchecked", "--node", &loopback(self.ports.peer).to_string()]);
         command.arg(file.path()).stdin(Stdio::null()).output().expect("the binary can be run").status.success()
     }

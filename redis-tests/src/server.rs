@@ -1,6 +1,7 @@
 //! The servers under test: Forebay, and redis-server as the reference.
 
 use std::env;
+use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,7 +79,7 @@ impl RedisServer {
     pub fn start_binary(binary: &Path, args: &[&str]) -> Result<Self, StartError> {
         let command = |_: &Path| {
             let [port] = free_ports();
-            let mut command = Command::new(binary);
+            let mut command = without_settings(binary);
             command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
             command.args(args);
             (command, port)
@@ -261,6 +262,21 @@ fn answers(port: u16) -> bool {
 
 fn redis_server_binary() -> PathBuf {
     env::var_os("REDIS_SERVER_BIN").map_or_else(|| "redis-server".into(), PathBuf::from)
+}
+
+/// A command that runs [`forebay_binary`], [`without_settings`] from the test's environment.
+pub fn forebay_command() -> Command {
+    without_settings(forebay_binary())
+}
+
+/// A command that inherits no `FOREBAY_` variable. A developer's `FOREBAY_ORIGIN` must not reach a
+/// test's node, and a node warns about the tests' own variables, such as `FOREBAY_SEED`.
+pub fn without_settings(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"FOREBAY_")) {
+        command.env_remove(name);
+    }
+    command
 }
 
 /// Returns the path in `FOREBAY_BIN`, or else `target/<profile>/forebay`, with the profile of the

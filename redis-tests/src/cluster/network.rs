@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::node::PORTS;
+use crate::server::without_settings;
 
 /// The most nodes in a network.
 const MAX_NODES: u8 = 99;
@@ -83,12 +84,12 @@ impl Network {
     /// Creates the command that runs `program` in the node's network.
     pub fn command(&mut self, node: usize, program: &std::path::Path) -> Command {
         match self {
-            Self::Loopback { .. } => Command::new(program),
+            Self::Loopback { .. } => without_settings(program),
             Self::Namespaces(namespaces) => {
                 namespaces.add(node);
                 // `ip netns exec` is replaced by the program, so the child's pid is that of the
                 // program.
-                let mut command = Command::new("ip");
+                let mut command = without_settings("ip");
                 command.args(["netns", "exec", &namespaces.name(node)]).arg(program);
                 command
             }

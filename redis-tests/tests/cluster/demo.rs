@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::forebay_binary;
+use forebay_redis_tests::server::forebay_command;
 use tempfile::TempDir;
 
 /// The time limit for a line of output, and for the end of the demo.
@@ -27,7 +27,7 @@ struct Demo {
 impl Demo {
     fn start(args: &[&str]) -> Demo {
         let temporary = TempDir::new().expect("a temporary directory");
-        let mut process = Command::new(forebay_binary())
+        let mut process = forebay_command()
             .arg("demo")
             .args(args)
             .env("TMPDIR", temporary.path())
@@ -122,8 +122,7 @@ fn each_of_three_nodes_serves_every_key() {
     }
     let shards = connections[0].command("CLUSTER SHARDS");
     assert_eq!(shards.items().map(<[Reply]>::len), Some(3), "{shards}");
-    let printed =
-        Command::new(forebay_binary()).args(["cluster", "status", "--node", &peer]).output().expect("it runs");
+    let printed = forebay_command().args(["cluster", "status", "--node", &peer]).output().expect("it runs");
     assert!(printed.status.success(), "{}", String::from_utf8_lossy(&printed.stderr));
     assert_eq!(String::from_utf8_lossy(&printed.stdout).matches(" up ").count(), 3);
     // SHUTDOWN on one node stops the whole demo.

@@ -1,7 +1,6 @@
 //! The `kafka` feed: a message invalidates the keys that it names. If a message is unreadable, or
 //! if messages may be missing, all keys are invalidated that could be stale.
 
-use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
@@ -10,7 +9,7 @@ use forebay_redis_tests::kafka::Kafka;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, forebay_binary};
+use forebay_redis_tests::server::{Forebay, forebay_command};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -265,7 +264,7 @@ pub(crate) fn check(database: &Database, args: &[&str]) -> (bool, String) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("groups.toml");
     std::fs::write(&file, groups()).expect("a file");
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.args(["check", "--origin", &database.url(), "--groups"]).arg(&file).args(args);
     let output = command.output().expect("forebay runs");
     (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())

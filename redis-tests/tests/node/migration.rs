@@ -8,9 +8,8 @@ mod releases;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
-use forebay_redis_tests::server::{Forebay, ForebayOptions, RedisServer, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, RedisServer, forebay_command};
 
 fn forebay() -> Forebay {
     Forebay::start(ForebayOptions::default()).expect("Forebay starts")
@@ -39,7 +38,7 @@ fn fails(args: &[&str], parts: &[&str]) -> String {
 }
 
 fn run(args: &[&str], is_success: bool, parts: &[&str]) -> String {
-    let output = Command::new(forebay_binary()).args(args).output().expect("forebay runs");
+    let output = forebay_command().args(args).output().expect("forebay runs");
     let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert_eq!(output.status.code(), Some(i32::from(!is_success)), "{args:?}: {printed}");
     for part in parts {

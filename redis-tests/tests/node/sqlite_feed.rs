@@ -6,7 +6,7 @@ use std::process::Command;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 use tempfile::TempDir;
 
 use crate::postgres::feeds::sync::SYNC;
@@ -177,8 +177,7 @@ impl Shop {
 
     /// All output of a command.
     fn run(&self, args: &[&str]) -> String {
-        let output =
-            Command::new(forebay_binary()).args(args).args(["--origin", &self.url()]).output().expect("it runs");
+        let output = forebay_command().args(args).args(["--origin", &self.url()]).output().expect("it runs");
         String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
     }
 

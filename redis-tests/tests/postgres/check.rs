@@ -9,7 +9,7 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::{eventually, free_ports};
 use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, forebay_binary};
+use forebay_redis_tests::server::{Forebay, forebay_command};
 
 /// Time limit for a node to report a problem.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(crate) fn check(url: &str, groups: &str) -> Checked {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("groups.toml");
     std::fs::write(&file, groups).expect("a file");
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     let command = command.args(["check", "--origin", url, "--groups"]).arg(&file);
     let output = command.output().expect("forebay runs");
     Checked {
@@ -253,15 +253,14 @@ fn check_reports_unusable_files_and_flags() {
     std::fs::write(&file, "").expect("a file");
     let file = file.display().to_string();
     let flags = ["--tls-cert", "--tls-key", "--peer-tls-cert", "--peer-tls-key", "--peer-tls-ca"];
-    let printed =
-        run(Command::new(forebay_binary()).arg("check").args(flags.into_iter().flat_map(|flag| [flag, &file])));
+    let printed = run(forebay_command().arg("check").args(flags.into_iter().flat_map(|flag| [flag, &file])));
     assert!(printed.contains("error: --tls-cert:") && printed.contains("error: --tls-key:"), "{printed}");
     assert!(printed.contains("error: --peer-tls-cert") && printed.contains("3 errors"), "{printed}");
     for wrong in [["--weight", "1000"], ["--advertise", "a:8001"], ["--discover", "nowhere"]] {
-        let printed = run(Command::new(forebay_binary()).arg("check").args(wrong));
+        let printed = run(forebay_command().arg("check").args(wrong));
         assert!(printed.contains(&format!("error: {}:", wrong[0])), "{printed}");
     }
-    let printed = run(Command::new(forebay_binary()).args(["check", "--peer-port", "off", "--join", "a:8001"]));
+    let printed = run(forebay_command().args(["check", "--peer-port", "off", "--join", "a:8001"]));
     assert!(printed.contains("error: --join: --peer-port is off"), "{printed}");
 }
 
@@ -270,7 +269,7 @@ fn check_reports_unusable_files_and_flags() {
 fn check_succeeds_when_its_output_pipe_is_closed() {
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
-    let output = Command::new(forebay_binary()).arg("check").stdout(writer).output().expect("forebay runs");
+    let output = forebay_command().arg("check").stdout(writer).output().expect("forebay runs");
     assert!(output.status.success() && output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 

@@ -1,13 +1,12 @@
 //! A node in front of Postgres as it is hosted: with a role that is no superuser, forced TLS, a
 //! token in a file, and a pooler.
 
-use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 use forebay_test_postgres::PoolMode;
 
 /// Time limit for each wait.
@@ -101,7 +100,7 @@ fn root_certificates_and_passwords_are_found_where_libpq_looks_for_them() {
     let home = tempfile::tempdir().unwrap();
     let check = |parameters: &str, env: &[(&str, &str)]| {
         let url = format!("{}&{parameters}", as_app(&database.url()));
-        let mut command = Command::new(forebay_binary());
+        let mut command = forebay_command();
         let output = command
             .args(["check", "--tables", "orders", "--origin", &url])
             .env("HOME", home.path())

@@ -1,14 +1,14 @@
 //! With `--tables`, a node serves the tables of a database, and needs no groups file. It selects
 //! the best change feed that the database allows.
 
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 use crate::node::sqlite_feed::sqlite;
 
@@ -327,7 +327,7 @@ fn await_log(server: &mut Forebay, line: &str) {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    Command::new(forebay_binary()).args(arguments).output().expect("forebay runs")
+    forebay_command().args(arguments).output().expect("forebay runs")
 }
 
 /// Asserts that a command has succeeded, and returns its output.

@@ -1,13 +1,12 @@
 //! `--tables` follows migrations, leaves out what it is told to, and respects rights and policies.
 
-use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 use crate::postgres::feeds::sync::SYNC;
 
@@ -40,7 +39,7 @@ fn await_log(server: &mut Forebay, words: &str) {
 
 /// The success of a command, and all its output.
 fn run(args: &[&str]) -> (bool, String) {
-    let output = Command::new(forebay_binary()).args(args).output().expect("forebay runs");
+    let output = forebay_command().args(args).output().expect("forebay runs");
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
 }
 

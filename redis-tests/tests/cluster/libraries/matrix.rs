@@ -22,7 +22,7 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
 use forebay_redis_tests::products;
-use forebay_redis_tests::server::forebay_binary;
+use forebay_redis_tests::server::forebay_command;
 
 use self::checks::{Readers, both_kinds, caches, loads, parses_info, reads_replicas, serves, transacts};
 use self::driver::{Checked, Driver, Fault, Feature, Kind, LIBRARIES};
@@ -203,7 +203,7 @@ fn local_node(directory: &Path) -> (Command, [u16; 6]) {
     let ports = free_ports();
     let config = directory.join("site=a,b.toml");
     fs::write(&config, "").expect("the configuration file is written");
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.arg("--config").arg(config);
     let flags = ["--port", "--direct-port", "--http-port", "--peer-port", "--raft-port", "--metrics-port"];
     for (flag, port) in flags.into_iter().zip(ports) {

@@ -3,7 +3,6 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
-use std::process::Command;
 
 use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::node::TIMEOUT;
@@ -11,7 +10,7 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::forebay_binary;
+use forebay_redis_tests::server::forebay_command;
 
 #[test]
 fn nodes_on_ipv6_forward_and_replicate() {
@@ -66,7 +65,7 @@ impl Node {
     fn start(joins: Option<&Node>, tls: &[String]) -> Node {
         let command = |directory: &Path| {
             let [resp, http, peer, raft, metrics] = free_ports();
-            let mut command = Command::new(forebay_binary());
+            let mut command = forebay_command();
             command.args(["node", "--bind", "::1", "--direct-port", "off", "--data-dir"]).arg(directory.join("data"));
             let ports = [
                 ("--port", resp),
@@ -97,7 +96,7 @@ impl Node {
     /// The output of `forebay cluster status`.
     fn status(&self, tls: &[String]) -> String {
         let node = format!("[::1]:{}", self.ports.peer);
-        let output = Command::new(forebay_binary()).args(["cluster", "status", "--node", &node]).args(tls).output();
+        let output = forebay_command().args(["cluster", "status", "--node", &node]).args(tls).output();
         let output = output.expect("it can be run");
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
     }

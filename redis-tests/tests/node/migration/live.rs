@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -11,7 +10,7 @@ use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{RedisServer, forebay_binary};
+use forebay_redis_tests::server::{RedisServer, forebay_command};
 use forebay_redis_tests::sizes;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;
 use rand::rngs::StdRng;
@@ -179,7 +178,7 @@ fn write_until(client: &mut Connection, keys: usize, should_stop: &AtomicBool) {
 
 fn start(args: &[&str]) -> ServerProcess {
     let command = |_: &Path| {
-        let mut command = Command::new(forebay_binary());
+        let mut command = forebay_command();
         command.arg("import").args(args);
         (command, ())
     };

@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary, forebay_command};
 
 const SCREEN_LINES: usize = 30;
 const SCREEN_COLUMNS: usize = 80;
@@ -113,7 +113,7 @@ fn parameter(node: &Forebay, name: &str) -> String {
 
 /// Runs the binary with a broken configuration, which must not affect the help.
 fn run(arguments: &str) -> Output {
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.args(arguments.split_whitespace()).env("COLUMNS", SCREEN_COLUMNS.to_string());
     command.envs([("FOREBAY_CONFIG", "missing.toml"), ("FOREBAY_PORT", "none")]).output().expect("forebay runs")
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
-use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,7 +52,7 @@ fn waiting_behind(first: &mut Forebay) -> (ServerProcess, ForebayPorts) {
 }
 
 fn node(ports: ForebayPorts, directory: &Path) -> Command {
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.args(["node", "--bind", "127.0.0.1", "--data-dir"]).arg(directory.join("data")).args(ports.arguments());
     command
 }

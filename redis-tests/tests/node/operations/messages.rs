@@ -3,14 +3,13 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 /// Time limit for each wait.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -47,7 +46,7 @@ as = "string"
 fn run(arguments: &[&str], file: &[u8]) -> (bool, String) {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("groups.toml"), file).expect("a file");
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     let output = command.args(arguments).arg("groups.toml").current_dir(&directory).output().expect("forebay runs");
     (output.status.success(), String::from_utf8(output.stderr).expect("text"))
 }

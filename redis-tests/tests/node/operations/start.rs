@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports};
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ fn a_start_ends_with_a_summary_and_short_advice() {
 fn ports_in_use_give_one_error_with_the_flags_for_a_second_node() {
     let first = Forebay::start(ForebayOptions::default()).expect("it starts");
     let directory = tempfile::tempdir().expect("a directory");
-    let mut second = Command::new(forebay_binary());
+    let mut second = forebay_command();
     let output = second.args(first.ports().arguments()).current_dir(&directory).output().expect("forebay runs");
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.matches("error:").count() == 1, "{error}");
@@ -46,7 +46,7 @@ fn a_node_and_a_frontend_with_offsets_join_the_first_node() {
     let first = Forebay::start(ForebayOptions::default()).expect("it starts");
     let start = |task: &str, flags: [&str; 3]| {
         let command = |_: &Path| {
-            let (mut command, ports) = (Command::new(forebay_binary()), free_ports::<3>());
+            let (mut command, ports) = (forebay_command(), free_ports::<3>());
             command.args([task, "--port-offset=10", &format!("--join=127.0.0.1:{}", first.ports().peer)]);
             command.envs(["DIRECT", "HTTP", "METRICS"].map(|name| (format!("FOREBAY_{name}_PORT"), "off")));
             command.args(flags.iter().zip(ports).map(|(flag, port)| format!("{flag}={}", port - 10)));

@@ -7,7 +7,7 @@ use forebay_redis_tests::cluster::certificates::Authority;
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 #[test]
 fn changed_certificates_are_used_unless_they_are_incomplete_and_plain_clients_share_the_ports() {
@@ -55,8 +55,7 @@ fn await_lines(node: &mut Forebay, text: &str) {
 /// For RESP, HTTP and the peer port: true if a client that trusts only this authority is served.
 fn trusts(node: &Forebay, authority: &Authority) -> [bool; 3] {
     let (ports, ca) = (node.ports(), authority.file());
-    let (mut resp, mut http, mut peer) =
-        (Command::new("redis-cli"), Command::new("curl"), Command::new(forebay_binary()));
+    let (mut resp, mut http, mut peer) = (Command::new("redis-cli"), Command::new("curl"), forebay_command());
     resp.args(["--tls", "-p", &ports.resp.to_string(), "--cacert"]).arg(&ca).arg("PING");
     http.args(["--fail", "--noproxy", "*", &format!("https://{}/api?key=k", loopback(ports.http)), "--cacert"])
         .arg(&ca);

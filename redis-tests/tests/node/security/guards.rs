@@ -11,7 +11,7 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, listed_arguments, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 #[test]
 fn the_slow_log_has_no_passwords() {
@@ -76,11 +76,11 @@ fn failed_logins_are_counted_each_time_and_logged_once() {
         assert_eq!(status(node.ports().http, "/", "Accept: text/html"), 401);
     }
     let peer = loopback(node.ports().peer).to_string();
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.args(["cluster", "status", "--node", &peer, "--cluster-secret", "guessed-guessed-guessed"]);
     let refused = String::from_utf8(command.output().expect("it runs").stderr).expect("text");
     assert!(refused.contains("have different secrets"), "{refused}");
-    let mut command = Command::new(forebay_binary());
+    let mut command = forebay_command();
     command.args(["cluster", "rebalance", "--node", &peer, "--requirepass", "guessed"]);
     assert!(!command.output().expect("it runs").status.success());
 
@@ -164,7 +164,7 @@ fn no_name_forges_a_line_of_the_log_the_console_or_the_metrics() {
     assert!(client.call(&["GET", &format!("g:{forged}")]).expect("a reply").starts_with(b"-ORIGINERR"));
     assert!(eventually(TIMEOUT, || node.process().output().contains("bad JSON path")), "the error is not logged");
     let peer = loopback(node.ports().peer).to_string();
-    let status = Command::new(forebay_binary()).args(["cluster", "status", "--node", &peer]).output().expect("it runs");
+    let status = forebay_command().args(["cluster", "status", "--node", &peer]).output().expect("it runs");
     let get = |port: u16, path| http::request(loopback(port), "GET", path, "").expect("a response").body;
     let (console, metrics) = (get(node.ports().http, "/"), get(node.ports().metrics, "/metrics"));
     let json = exchange(node.ports().http, "/api/console/cluster", "Accept: text/html");
@@ -192,7 +192,7 @@ fn start_at(bind: Option<String>, args: &str) -> Forebay {
 fn start_plainly(add_arguments: impl Fn(&mut Command)) -> (ServerProcess, [u16; 2]) {
     let command = |directory: &std::path::Path| {
         let ports = free_ports();
-        let mut command = Command::new(forebay_binary());
+        let mut command = forebay_command();
         command.args(["--direct-port=0", "--metrics-port=0", "--peer-port=0", "--raft-port=0"]);
         command.args([format!("--port={}", ports[0]), format!("--http-port={}", ports[1])]);
         add_arguments(command.arg("--data-dir").arg(directory.join("data")));

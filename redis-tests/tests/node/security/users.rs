@@ -3,13 +3,12 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 const FILE: &str =
     "# The shop\nuser default off\nuser admin on >hunter2 ~* &* +@all\nuser app on >hunter2 ~app:* +get\n";
@@ -28,7 +27,7 @@ fn users_are_loaded_from_their_file_and_saved_to_it_with_and_without_a_cluster()
         fs::write(&file, format!("{FILE}user new on > hunter2\n")).expect("it is written");
         let refused = admin.command("ACL LOAD").words();
         assert!(refused.contains(":5: rule 3: Syntax error") && !refused.contains("hunter2"), "{refused}");
-        let checked = Command::new(forebay_binary()).arg("check").arg("--aclfile").arg(file.path()).output();
+        let checked = forebay_command().arg("check").arg("--aclfile").arg(file.path()).output();
         let errors = String::from_utf8(checked.expect("it runs").stderr).expect("text");
         assert!(errors.contains(":5: rule 3: Syntax error") && !errors.contains("hunter2"), "{errors}");
 

@@ -2,7 +2,6 @@
 //! publications, triggers and functions. They never make a write of the application fail, and the
 //! last node that uses them removes them when it shuts down.
 
-use std::process::Command;
 use std::time::Duration;
 
 use forebay_redis_tests::cluster::node::NodeProcess;
@@ -11,7 +10,7 @@ use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::products;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_binary};
+use forebay_redis_tests::server::{Forebay, ForebayOptions, forebay_command};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -112,8 +111,7 @@ fn the_next_start_takes_over_the_objects_of_a_killed_node() {
 fn feed_remove_takes_away_the_objects_of_a_killed_node() {
     let database = Database::start(SCHEMA);
     let feed = |action: &str, url: &str| {
-        let output =
-            Command::new(forebay_binary()).args(["feed", action, "--origin", url]).output().expect("forebay runs");
+        let output = forebay_command().args(["feed", action, "--origin", url]).output().expect("forebay runs");
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
     };
     let server = Forebay::with_database(&database, &groups(), &[]);
