@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, setpriority_process};
 
 use super::network::socket;
 use crate::connection::Connection;
@@ -18,6 +18,10 @@ use crate::http;
 use crate::process::{eventually, is_stopped, states};
 use crate::reply::Reply;
 use crate::server::{ForebayPorts, forebay_binary};
+
+/// Nodes get the CPU before the tests' clients, whose hundreds of threads could delay the renewal of
+/// a lease.
+const NICENESS: i32 = -5;
 
 /// The ports of every node. Each node has its own address.
 pub const PORTS: ForebayPorts =
@@ -81,7 +85,9 @@ impl NodeProcess {
             OpenOptions::new().create(true).append(true).open(self.output_path()).expect("a file for the output");
         let errors = output.try_clone().expect("a second handle to the output");
         let child = self.command.stdout(output).stderr(errors).spawn();
-        self.child = Some(child.unwrap_or_else(|error| panic!("{:?}: {error}", self.command)));
+        let child = child.unwrap_or_else(|error| panic!("{:?}: {error}", self.command));
+        let _needs_root = setpriority_process(Some(Pid::from_child(&child)), NICENESS);
+        self.child = Some(child);
     }
 
     /// Adds arguments for all later starts.
