@@ -17,7 +17,7 @@ pub fn rounds() -> usize {
 
 /// The number of clients that read and write in a cluster.
 pub fn clients() -> usize {
-    number("FOREBAY_CLIENTS", 9)
+    number("FOREBAY_CLIENTS", 24)
 }
 
 /// The number of correct replies that a test awaits before, between and after faults.
@@ -89,7 +89,7 @@ pub fn returns() -> usize {
 
 /// How many times nodes are restarted or killed.
 pub fn restarts() -> u32 {
-    number("FOREBAY_RESTARTS", 5)
+    number("FOREBAY_RESTARTS", 12)
 }
 
 /// Seconds for which the database is down.

@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, setpriority_process};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::network::socket;
 use crate::connection::Connection;
@@ -18,10 +18,6 @@ use crate::http;
 use crate::process::{eventually, is_stopped, states};
 use crate::reply::Reply;
 use crate::server::{ForebayPorts, forebay_binary};
-
-/// Nodes get the CPU before the tests' clients, whose hundreds of threads could delay the renewal of
-/// a lease.
-const NICENESS: i32 = -5;
 
 /// The ports of every node. Each node has its own address.
 pub const PORTS: ForebayPorts =
@@ -85,9 +81,7 @@ impl NodeProcess {
             OpenOptions::new().create(true).append(true).open(self.output_path()).expect("a file for the output");
         let errors = output.try_clone().expect("a second handle to the output");
         let child = self.command.stdout(output).stderr(errors).spawn();
-        let child = child.unwrap_or_else(|error| panic!("{:?}: {error}", self.command));
-        let _needs_root = setpriority_process(Some(Pid::from_child(&child)), NICENESS);
-        self.child = Some(child);
+        self.child = Some(child.unwrap_or_else(|error| panic!("{:?}: {error}", self.command)));
     }
 
     /// Adds arguments for all later starts.
@@ -147,8 +141,8 @@ impl NodeProcess {
     /// # Panics
     /// When the process ends, or the time limit is over, before the node is ready.
     pub fn await_ready(&self) {
-        let is_ready = eventually(TIMEOUT, || self.is_ready() || self.is_dead()) && !self.is_dead();
-        assert!(is_ready, "{self} does not become ready:\n{}", self.output_tail());
+        eventually(TIMEOUT, || self.is_ready() || self.is_dead());
+        assert!(self.is_ready(), "{self} does not become ready:\n{}", self.output_tail());
     }
 
     /// Waits until the node is ready, and asserts that it writes and reads keys of all nodes.
