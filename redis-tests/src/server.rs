@@ -79,7 +79,7 @@ impl RedisServer {
     pub fn start_binary(binary: &Path, args: &[&str]) -> Result<Self, StartError> {
         let command = |_: &Path| {
             let [port] = free_ports();
-            let mut command = without_settings(binary);
+            let mut command = Command::new(binary);
             command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
             command.args(args);
             (command, port)
@@ -202,7 +202,7 @@ impl ForebayOptions {
     }
 
     fn command(&self, binary: &Path, directory: &Path, ports: ForebayPorts) -> Command {
-        let mut command = Command::new(binary);
+        let mut command = without_settings(binary);
         let ports = ports.arguments();
         command.arg("node");
         for flag_and_port in ports.chunks(2) {
