@@ -26,6 +26,9 @@ use forebay_redis_tests::stop_on_drop::StopOnDrop;
 /// Time limit until the cluster has replaced a node that will never return.
 const REMOVED_WITHIN: Duration = Duration::from_secs(180);
 
+/// The ttl of prices in [`GROUPS`], with its jitter.
+const LONGEST_TTL: Duration = Duration::from_secs(6);
+
 #[test]
 #[ignore = "long: run it by make test-long"]
 fn a_join_and_a_drain_fail_no_request() {
@@ -44,7 +47,10 @@ fn a_join_and_a_drain_fail_no_request() {
         println!("{when}:\n    products {}\n    prices   {}", intervals[0], intervals[1]);
         intervals
     };
+    // The rate of queries is steady only after the first prices have expired.
+    thread::sleep(LONGEST_TTL);
     look("warm-up");
+    thread::sleep(LONGEST_TTL);
     let before = look("before the join");
 
     let (began, owned) = (Instant::now(), owners(&cluster.nodes[0]));
