@@ -19,9 +19,6 @@ interface Client extends AutoCloseable {
      */
     boolean transfer(String name, String source, String target);
 
-    /** How often the library may have sent commands again without an error. */
-    int repetitions();
-
     /** False for errors that no failure of a server explains, such as a wrong type. */
     boolean isFailureOfTheServer(RuntimeException error);
 

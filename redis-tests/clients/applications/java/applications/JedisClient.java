@@ -54,12 +54,6 @@ final class JedisClient implements Client {
         transaction.incr(Transactions.TOTAL);
     }
 
-    /** Jedis sends each command once. */
-    @Override
-    public int repetitions() {
-        return 0;
-    }
-
     @Override
     public boolean isFailureOfTheServer(RuntimeException error) {
         return error instanceof JedisConnectionException;

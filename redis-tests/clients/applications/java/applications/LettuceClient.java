@@ -1,55 +1,62 @@
 package applications;
 
-import io.lettuce.core.RedisChannelHandler;
+import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
-import io.lettuce.core.RedisConnectionException;
-import io.lettuce.core.RedisConnectionStateListener;
+import io.lettuce.core.RedisCommandExecutionException;
+import io.lettuce.core.RedisCommandTimeoutException;
+import io.lettuce.core.RedisException;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.api.StatefulRedisConnection;
+import io.lettuce.core.api.sync.RedisCommands;
 import java.util.Map;
-import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.CancellationException;
 
+/**
+ * Reconnects only between transactions. Lettuce's own reconnection would send the rest of a
+ * transaction without its MULTI and WATCH.
+ */
 final class LettuceClient implements Client {
     private final RedisClient client;
-    private final StatefulRedisConnection<String, String> connection;
-    private final AtomicInteger disconnections = new AtomicInteger();
+    private StatefulRedisConnection<String, String> connection;
 
     LettuceClient(String host, int port) {
         client = RedisClient.create(RedisURI.create(host, port));
-        client.addListener(new RedisConnectionStateListener() {
-            @Override
-            public void onRedisDisconnected(RedisChannelHandler<?, ?> handler) {
-                disconnections.incrementAndGet();
-            }
-        });
+        client.setOptions(ClientOptions.builder().autoReconnect(false).build());
         connection = client.connect();
+    }
+
+    private RedisCommands<String, String> connected() {
+        if (!connection.isOpen()) {
+            connection = client.connect();
+        }
+        return connection.sync();
     }
 
     @Override
     public void set(String key, String value) {
-        connection.sync().set(key, value);
+        connected().set(key, value);
     }
 
     @Override
     public String get(String key) {
-        return connection.sync().get(key);
+        return connected().get(key);
     }
 
     @Override
     public Map<String, String> getHash(String key) {
-        return connection.sync().hgetall(key);
+        return connected().hgetall(key);
     }
 
     @Override
     public void note(String name) {
-        connection.sync().multi();
+        connected().multi();
         queueNote(name);
         connection.sync().exec();
     }
 
     @Override
     public boolean transfer(String name, String source, String target) {
-        var commands = connection.sync();
+        var commands = connected();
         commands.watch(source, target);
         long from = Long.parseLong(commands.get(source));
         long to = Long.parseLong(commands.get(target));
@@ -65,15 +72,10 @@ final class LettuceClient implements Client {
         connection.sync().incr(Transactions.TOTAL);
     }
 
-    /** After a new connection, Lettuce repeats the commands that had no reply. */
-    @Override
-    public int repetitions() {
-        return disconnections.get();
-    }
-
     @Override
     public boolean isFailureOfTheServer(RuntimeException error) {
-        return error instanceof RedisConnectionException;
+        boolean isConnected = error instanceof RedisCommandExecutionException || error instanceof RedisCommandTimeoutException;
+        return error instanceof RedisException && !isConnected || error instanceof CancellationException;
     }
 
     @Override

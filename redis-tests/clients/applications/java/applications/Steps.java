@@ -9,19 +9,14 @@ import java.util.stream.Collectors;
 final class Steps {
     enum Outcome {
         ONCE,
-        AT_LEAST_ONCE,
         UNKNOWN
     }
 
     private final Map<String, Outcome> outcomes = new ConcurrentHashMap<>();
     private final Map<String, Integer> errors = new ConcurrentHashMap<>();
 
-    /**
-     * Notes a step without an error. The library may have sent it several times if
-     * {@code wasRepeated} is true.
-     */
-    void succeeded(String name, boolean wasRepeated) {
-        outcomes.put(name, wasRepeated ? Outcome.AT_LEAST_ONCE : Outcome.ONCE);
+    void succeeded(String name) {
+        outcomes.put(name, Outcome.ONCE);
     }
 
     void failed(String name, Exception error) {
@@ -49,9 +44,8 @@ final class Steps {
     public String toString() {
         var counts = new TreeMap<>(outcomes.values().stream()
                 .collect(Collectors.groupingBy(outcome -> outcome, Collectors.counting())));
-        var text = "%d once, %d at least once, %d with an error".formatted(
+        var text = "%d once, %d with an error".formatted(
                 counts.getOrDefault(Outcome.ONCE, 0L),
-                counts.getOrDefault(Outcome.AT_LEAST_ONCE, 0L),
                 counts.getOrDefault(Outcome.UNKNOWN, 0L));
         return text + errors.entrySet().stream()
                 .map(error -> "\n    %d × %s".formatted(error.getValue(), error.getKey()))

@@ -59,14 +59,13 @@ public final class Transactions {
 
     private void round(Client client, int worker, int number) {
         var name = worker + ":" + number;
-        int repetitions = client.repetitions();
         try {
             if (number % 2 == 0) {
                 client.note(name);
             } else {
                 transfer(client, name, account(number), account(number + 1 + worker));
             }
-            steps.succeeded(name, client.repetitions() > repetitions);
+            steps.succeeded(name);
         } catch (RuntimeException error) {
             if (!client.isFailureOfTheServer(error) && !CLUSTER_ERROR.matcher(error.toString()).find()) {
                 throw error;
