@@ -1,6 +1,7 @@
 //! Measures Forebay, mostly in comparison with Valkey, Redis and memcached. benches/README.md
 //! explains the results.
 
+mod application;
 mod callgrind;
 mod cluster;
 mod compare;
@@ -24,6 +25,7 @@ mod messaging;
 mod miss;
 mod nodes;
 mod option_values;
+mod postgres_wire;
 mod processor;
 mod progress;
 mod replica_lag;
@@ -49,6 +51,7 @@ struct Invocation {
 
 #[derive(Subcommand)]
 enum Measurement {
+    Application(application::Options),
     Compare(compare::Options),
     CrossCheck(cross_check::Options),
     Memory(memory::Options),
@@ -79,6 +82,7 @@ enum Measurement {
 
 /// The measurements of `all`, with the headings of their tables.
 const ALL: &[(&str, &str)] = &[
+    ("The database's work for an application", "application"),
     ("Processor time, throughput and latency", "compare --floor"),
     ("Two worker threads", "compare --threads 2 --without-memcached --only get,set --pipelines 1,16,64"),
     ("Processor time under the load of redis-benchmark", "cross-check"),
@@ -116,6 +120,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         return Err(Failure::NeedsLinux);
     }
     match measurement {
+        Measurement::Application(options) => application::run(options),
         Measurement::Compare(options) => compare::run(options),
         Measurement::CrossCheck(options) => cross_check::run(options),
         Measurement::Memory(options) => memory::run(options),

@@ -13,7 +13,6 @@ mod link;
 mod node;
 mod options;
 mod plan;
-mod postgres_wire;
 mod report;
 mod results;
 mod stage;

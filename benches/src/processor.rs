@@ -49,6 +49,12 @@ impl Sub for CpuTime {
     }
 }
 
+/// The CPU time of a process with one thread, or `None` if it has exited.
+pub(crate) fn running_time(process: ProcessId) -> Option<Duration> {
+    let account = fs::read_to_string(format!("/proc/{process}/schedstat")).ok()?;
+    account.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+}
+
 /// How often the threads of the process have gone to sleep since its start.
 pub(crate) fn wake_ups(process: ProcessId) -> u64 {
     let of_task = |task| {

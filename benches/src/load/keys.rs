@@ -67,7 +67,7 @@ impl fmt::Display for Spread {
 }
 
 /// The cumulative probabilities of Zipf's law for `keys` ranks.
-fn zipf(keys: usize, exponent: f64) -> Vec<f64> {
+pub(crate) fn zipf(keys: usize, exponent: f64) -> Vec<f64> {
     let mut sum = 0.0;
     let mut cumulated: Vec<f64> = (1..=keys)
         .map(|rank| {

@@ -13,8 +13,8 @@ use super::database::WRITTEN;
 use super::keys::KeyType;
 use super::link::{Link, READ_BYTES, TIMEOUT};
 use super::plan::Case;
-use super::postgres_wire::{Response, Statement};
 use crate::load::replies::{Replies, Wire};
+use crate::postgres_wire::{Response, Statement};
 
 /// The keys of the cache are this prefix and the primary key.
 pub(super) const KEY_PREFIX: &str = "row:";

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::database::{Database, role};
 use super::plan::Route;
-use crate::processor::{CpuTime, ProcessId};
+use crate::processor::{CpuTime, ProcessId, running_time};
 
 /// The servers of a route.
 pub(super) struct Servers<'s> {
@@ -58,10 +58,4 @@ impl Servers<'_> {
         let title = String::from_utf8_lossy(&title);
         Route::NODES.into_iter().any(|node| node != self.route && title.contains(&role(node)))
     }
-}
-
-/// The CPU time of a process with one thread, or `None` if it has exited.
-fn running_time(process: ProcessId) -> Option<Duration> {
-    let account = fs::read_to_string(format!("/proc/{process}/schedstat")).ok()?;
-    account.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }

@@ -9,7 +9,7 @@ use mio::unix::SourceFd;
 use mio::{Interest, Poll, Token};
 
 use super::plan::CLIENTS;
-use super::postgres_wire::{self, Response};
+use crate::postgres_wire::{self, Response};
 
 /// Time limit for a reply.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);

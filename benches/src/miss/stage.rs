@@ -14,11 +14,11 @@ use super::keys::{KeyType, Scattered};
 use super::link::Link;
 use super::node::{Node, NodeSetup};
 use super::plan::{Case, Part, Route, Turn};
-use super::postgres_wire::Statement;
 use super::results::Measured;
 use crate::contender::{Contender, Kind};
 use crate::failure::Failure;
 use crate::load::replies::Wire;
+use crate::postgres_wire::Statement;
 use crate::{progress, wire};
 
 /// How long a new node gets requests, so that it opens its pool and its backends read the table.
@@ -124,13 +124,14 @@ impl<'s> Site<'s> {
     /// PgBouncer 1.18 has no named statements in transaction mode, so its clients use the unnamed
     /// one.
     fn statement(&self, name: &'static str, text: fn(KeyType) -> String) -> Statement {
-        Statement { name: if self.pooler.is_some() { "" } else { name }, text: text(self.key) }
+        Statement { name: if self.pooler.is_some() { "" } else { name }.to_owned(), text: text(self.key) }
     }
 
     /// Opens the clients' connections to Postgres, and prepares `statements` on them.
     fn connect(&self, statements: &[&Statement]) -> Result<Vec<Link>, Failure> {
         let mut setup = vec![Vec::new(); 1 + statements.len()];
-        Statement { name: "", text: database::touch_pages(self.key, self.options.rows) }.execute(&[], &mut setup[0]);
+        Statement { name: "".to_owned(), text: database::touch_pages(self.key, self.options.rows) }
+            .execute(&[], &mut setup[0]);
         for (statement, request) in statements.iter().zip(&mut setup[1..]) {
             statement.prepare(request);
         }

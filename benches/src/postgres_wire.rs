@@ -3,8 +3,6 @@
 
 use std::io;
 
-use super::database;
-
 /// Version 3.0 of the protocol.
 const VERSION: u32 = 3 << 16;
 
@@ -12,26 +10,26 @@ const VERSION: u32 = 3 << 16;
 const HEADER_BYTES: usize = 5;
 
 /// A statement that clients run.
-pub(super) struct Statement {
+pub(crate) struct Statement {
     /// Empty for the unnamed statement, which is parsed again for each execution.
-    pub(super) name: &'static str,
-    pub(super) text: String,
+    pub(crate) name: String,
+    pub(crate) text: String,
 }
 
 impl Statement {
     /// Appends the messages that prepare the statement.
-    pub(super) fn prepare(&self, output: &mut Vec<u8>) {
+    pub(crate) fn prepare(&self, output: &mut Vec<u8>) {
         self.parse(output);
         message(output, b'S', |_| {});
     }
 
     /// Appends the messages that run the statement. Parameters and results are text, as in pgbench.
-    pub(super) fn execute(&self, parameters: &[&str], output: &mut Vec<u8>) {
+    pub(crate) fn execute(&self, parameters: &[&str], output: &mut Vec<u8>) {
         if self.name.is_empty() {
             self.parse(output);
         }
         message(output, b'B', |body| {
-            strings(body, &["", self.name]);
+            strings(body, &["", &self.name]);
             body.extend(0_u16.to_be_bytes());
             body.extend((parameters.len() as u16).to_be_bytes());
             for parameter in parameters {
@@ -45,9 +43,10 @@ impl Statement {
         message(output, b'S', |_| {});
     }
 
-    fn parse(&self, output: &mut Vec<u8>) {
+    /// As [`Self::prepare`], without a response of its own.
+    pub(crate) fn parse(&self, output: &mut Vec<u8>) {
         message(output, b'P', |body| {
-            strings(body, &[self.name, &self.text]);
+            strings(body, &[&self.name, &self.text]);
             body.extend(0_u16.to_be_bytes());
         });
     }
@@ -55,16 +54,16 @@ impl Statement {
 
 /// Postgres' response to the messages up to a Sync.
 #[derive(Default)]
-pub(super) struct Response<'i> {
+pub(crate) struct Response<'i> {
     /// True if the statement has returned or changed exactly one row.
-    pub(super) has_one_row: bool,
+    pub(crate) has_one_row: bool,
     /// The bytes of the last row after the first column's length: the value, if it is the only one.
-    pub(super) value: &'i [u8],
+    pub(crate) value: &'i [u8],
 }
 
 impl Response<'_> {
     /// Returns `None` until `input` has the whole response. Fails if Postgres reports an error.
-    pub(super) fn parse(mut input: &[u8]) -> io::Result<Option<Response<'_>>> {
+    pub(crate) fn parse(mut input: &[u8]) -> io::Result<Option<Response<'_>>> {
         let mut response = Response::default();
         while let Some(&[tag, a, b, c, d]) = input.first_chunk::<HEADER_BYTES>() {
             let end = 1 + u32::from_be_bytes([a, b, c, d]) as usize;
@@ -84,10 +83,10 @@ impl Response<'_> {
 }
 
 /// Appends the first message of a connection. The role needs no password.
-pub(super) fn startup(output: &mut Vec<u8>) {
+pub(crate) fn startup(output: &mut Vec<u8>) {
     with_length(output, |body| {
         body.extend(VERSION.to_be_bytes());
-        strings(body, &["user", "postgres", "database", database::NAME, ""]);
+        strings(body, &["user", "postgres", "database", "postgres", ""]);
     });
 }
 
