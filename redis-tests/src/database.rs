@@ -77,6 +77,11 @@ impl Database {
         self.postgres.port()
     }
 
+    /// The ids of the server's processes.
+    pub fn processes(&self) -> Vec<u32> {
+        self.postgres.processes()
+    }
+
     /// Runs SQL and returns the rows as lines, with columns separated by `|`.
     pub fn sql(&self, text: &str) -> String {
         self.runtime.block_on(self.postgres.sql(NAME, text))
@@ -169,7 +174,7 @@ fn runtime() -> Runtime {
 /// The condition for statements that contain `part`. It leaves out the tests' own queries of the
 /// statistics, which contain `part` too.
 fn of(part: &str) -> String {
-    format!("WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_%' AND query NOT LIKE 'CREATE TEMP VIEW%'")
+    format!("WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_%' AND query !~ '^(CREATE TEMP VIEW|EXPLAIN)'")
 }
 
 /// Samples `pg_stat_activity` over a connection of its own.

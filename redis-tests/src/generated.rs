@@ -1,7 +1,8 @@
 //! Random schemas, queries, writes and migrations, for the test of `invalidated_by = "auto"`.
 //!
 //! Every table, view and subquery has the columns `id`, `a`, `b`, `s` and `v`, so that any of them
-//! can stand for any other. The columns have few values, so that joins and keys find rows.
+//! can stand for any other. The columns have few values, so that joins and keys find rows. Tables also have
+//! `c`, `p` and `n`, whose equalities ignore case or spaces.
 
 mod query;
 
@@ -14,8 +15,9 @@ use query::{Captures, Writer};
 const TABLES: usize = 4;
 const VIEWS: usize = 2;
 
-/// The role of the loads. It owns the tables, and their policies apply to it.
-pub const ROLE: &str = "CREATE ROLE app LOGIN REPLICATION; GRANT ALL ON DATABASE postgres TO app";
+/// The types, and the role of the loads. It owns the tables, and their policies apply to it.
+pub const ROLE: &str = "CREATE ROLE app LOGIN REPLICATION; GRANT ALL ON DATABASE postgres TO app; CREATE EXTENSION citext; \
+    CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)";
 
 /// A schema of its own, with its groups.
 pub struct World {
@@ -36,7 +38,14 @@ impl World {
         let random = StdRng::seed_from_u64(seed.wrapping_add(number as u64));
         let mut world = World { schema: format!("w{number}"), random, groups: Vec::new() };
         for place in 0..groups {
-            let kinds = [Captures::Integer, Captures::Integer, Captures::TwoIntegers, Captures::Text];
+            let kinds = [
+                Captures::Integer,
+                Captures::Integer,
+                Captures::TwoIntegers,
+                Captures::Text,
+                Captures::Text,
+                Captures::List,
+            ];
             let captures = *kinds.choose(&mut world.random).expect("a kind");
             let load = world.writer(VIEWS, captures).load();
             world.groups.push(Group { name: format!("w{number}g{place}"), load, captures });
@@ -47,10 +56,12 @@ impl World {
     /// The SQL that creates and fills the tables. A superuser runs it.
     pub fn creation(&mut self) -> String {
         let schema = self.schema.clone();
-        let mut sql = format!("CREATE SCHEMA {schema} AUTHORIZATION app; SET ROLE app;");
+        let mut sql = format!("CREATE SCHEMA {schema} AUTHORIZATION app; SET ROLE app; CREATE PUBLICATION {schema};");
         for number in 0..TABLES {
             let table = format!("{schema}.t{number}");
-            sql += &format!("CREATE TABLE {table} (id int PRIMARY KEY, a int, b bigint, s varchar(9), v int)");
+            sql += &format!(
+                "CREATE TABLE {table} (id int PRIMARY KEY, a int, b bigint, s varchar(9), v int, c citext, p char(2), n text COLLATE caseless)"
+            );
             let mut tables = vec![table.clone()];
             match self.random.random_range(0..6) {
                 0 => {
@@ -69,12 +80,16 @@ impl World {
                 }
                 _ => sql += ";",
             }
-            if self.random.random_bool(0.8) {
-                sql.extend(tables.iter().map(|table| format!("ALTER TABLE {table} REPLICA IDENTITY FULL;")));
+            match self.random.random_range(0..4) {
+                0 => sql.extend(tables.iter().map(|table| format!("ALTER TABLE {table} REPLICA IDENTITY FULL;"))),
+                // The feed leaves the default identity of such a table as it is.
+                1 => sql += &format!("ALTER PUBLICATION {schema} ADD TABLE {table};"),
+                _ => {}
             }
             let rows: Vec<String> = (0..7).map(|_| self.row()).collect();
             sql += &format!("INSERT INTO {table} VALUES {} ON CONFLICT DO NOTHING;", rows.join(", "));
         }
+        sql += &self.function();
         sql.extend((0..VIEWS).map(|number| self.view(number)));
         if self.random.random_bool(0.5) {
             sql += &self.policy();
@@ -89,7 +104,7 @@ impl World {
     }
 
     pub fn removal(&self) -> String {
-        format!("DROP SCHEMA {} CASCADE", self.schema)
+        format!("DROP SCHEMA {0} CASCADE; DROP PUBLICATION {0}", self.schema)
     }
 
     /// The groups as a file.
@@ -117,10 +132,12 @@ impl World {
 
     pub fn migration(&mut self) -> String {
         let (table, view) = (self.table(), self.random.random_range(0..VIEWS));
-        let change = match self.random.random_range(0..6) {
+        let change = match self.random.random_range(0..8) {
             0 | 1 => self.view(view),
             2 | 3 => self.policy(),
             4 => format!("ALTER TABLE {table} ADD COLUMN IF NOT EXISTS extra int DEFAULT 1, REPLICA IDENTITY DEFAULT;"),
+            5 => self.function(),
+            6 => format!("ALTER TABLE {table} ALTER v SET DEFAULT 1, ALTER a SET STATISTICS 9;"),
             _ => format!("TRUNCATE {table}; INSERT INTO {table} VALUES {};", self.row()),
         };
         format!("SET ROLE app; {change} RESET ROLE")
@@ -131,7 +148,7 @@ impl World {
         match self.random.random_range(0..8) {
             0 | 1 => format!("INSERT INTO {table} VALUES {} ON CONFLICT DO NOTHING;", self.row()),
             2 => format!("DELETE FROM {table} WHERE id = {id};"),
-            3 => format!("UPDATE {table} SET s = {} WHERE id = {id};", self.text()),
+            3 => format!("UPDATE {table} SET s = {0}, c = {0}, p = {0}, n = {0} WHERE id = {id};", self.text()),
             4 => format!("UPDATE {table} SET v = v + 1 WHERE id = {id};"),
             _ => format!("UPDATE {table} SET {} = {number} WHERE id = {id};", self.pick(&["a", "a", "b", "b", "id"])),
         }
@@ -141,6 +158,15 @@ impl World {
         let query = self.writer(number, Captures::None).select(1);
         let columns = "id::int, a::int, b::bigint, s::text, v::int";
         format!("CREATE OR REPLACE VIEW {}.v{number} AS SELECT {columns} FROM ({query}) q;", self.schema)
+    }
+
+    fn function(&mut self) -> String {
+        let (table, column) = (self.table(), self.pick(&["id", "a", "b"]));
+        format!(
+            "CREATE OR REPLACE FUNCTION {}.f(bigint) RETURNS int STABLE LANGUAGE sql \
+             AS 'SELECT sum(v + 1)::int FROM {table} WHERE {column} = $1';",
+            self.schema
+        )
     }
 
     /// A policy that reads a later table, because policies must not form a cycle.
@@ -164,7 +190,13 @@ impl World {
     }
 
     fn row(&mut self) -> String {
-        format!("({}, {}, {}, {}, 0)", self.random.random_range(0..6), self.number(), self.number(), self.text())
+        format!(
+            "({}, {}, {}, {3}, 0, {3}, {3}, {3})",
+            self.random.random_range(0..6),
+            self.number(),
+            self.number(),
+            self.text()
+        )
     }
 
     fn number(&mut self) -> &'static str {
@@ -172,7 +204,7 @@ impl World {
     }
 
     fn text(&mut self) -> &'static str {
-        self.pick(&["'x'", "'X'", "'y'", "'Y'", "'1'", "NULL"])
+        self.pick(&["'x'", "'X'", "'y'", "'Y'", "'1'", "'x '", "'ｘ'", "NULL"])
     }
 
     fn pick(&mut self, among: &[&'static str]) -> &'static str {
@@ -188,10 +220,10 @@ impl Group {
 
     /// The query for the values of [`Self::keys`], one row for each. An absent key is `nil`.
     pub fn truth(&self) -> String {
-        let of = if self.captures == Captures::Text { "text" } else { "int" };
+        let of = if matches!(self.captures, Captures::Text | Captures::List) { "text" } else { "int" };
         let load =
             self.load.replace("$1", &format!("split_part(k, ':', 1)::{of}")).replace("$2", "split_part(k, ':', 2)");
-        let keys = self.captures.values().join(",");
+        let keys = format!("\"{}\"", self.captures.values().join("\",\""));
         format!(
             "SELECT coalesce(({load}), 'nil') FROM unnest('{{{keys}}}'::text[]) WITH ORDINALITY keys(k, place) ORDER BY place"
         )

@@ -6,6 +6,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
+use forebay_origin::RuleKind;
+
 /// A mechanism that protects clients from outdated values, or from a part of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -63,11 +65,23 @@ pub enum Guard {
     Clocks,
     /// A replica forwards the read of a key that it lacks.
     Lacking,
+    /// A change removes the keys that switch an optional filter off.
+    OptionalFilters,
+    /// A change removes its keys if a condition makes an outer join an inner one.
+    OuterJoins,
+    /// A change removes the keys whose lists have its value.
+    Lists,
+    /// A change removes its key in all spellings that a type or a collation equates.
+    LooseTexts,
+    /// A change of a row that passes a constant filter removes its keys.
+    Filters,
+    /// A change of a table that a function reads removes its keys.
+    Functions,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 23] = [
+    pub const ALL: [Guard; 29] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -91,6 +105,12 @@ impl Guard {
         Guard::Revalidations,
         Guard::Clocks,
         Guard::Lacking,
+        Guard::OptionalFilters,
+        Guard::OuterJoins,
+        Guard::Lists,
+        Guard::LooseTexts,
+        Guard::Filters,
+        Guard::Functions,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -119,6 +139,25 @@ impl Guard {
             Guard::Revalidations => "revalidations",
             Guard::Clocks => "clocks",
             Guard::Lacking => "lacking",
+            Guard::OptionalFilters => "optional-filters",
+            Guard::OuterJoins => "outer-joins",
+            Guard::Lists => "lists",
+            Guard::LooseTexts => "loose-texts",
+            Guard::Filters => "filters",
+            Guard::Functions => "functions",
+        }
+    }
+
+    /// The kind of derived rule that the guard stands for.
+    pub fn rule_kind(self) -> Option<RuleKind> {
+        match self {
+            Guard::OptionalFilters => Some(RuleKind::OptionalFilter),
+            Guard::OuterJoins => Some(RuleKind::OuterJoin),
+            Guard::Lists => Some(RuleKind::List),
+            Guard::LooseTexts => Some(RuleKind::LooseText),
+            Guard::Filters => Some(RuleKind::ConstantFilter),
+            Guard::Functions => Some(RuleKind::Function),
+            _ => None,
         }
     }
 }

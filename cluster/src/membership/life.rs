@@ -223,7 +223,10 @@ impl LocalNode {
         let cluster = raft_node.identity.cluster;
         let outcome = self.write(raft_node, Command::Form { cluster, copies }, self.timing.proposal).await;
         if matches!(outcome, AttemptResult::Applied(_)) && is_new() {
-            let change = Command::Change { id: rand::random(), change: StateChange::begin(release, self.placement) };
+            let begin = StateChange::begin(release, self.placement);
+            let has_past = self.lost_log.is_some() || self.succession.is_some();
+            let change =
+                Command::Change { id: rand::random(), change: if has_past { begin } else { begin.formed_by(release) } };
             let outcome = self.write(raft_node, change, self.timing.proposal).await;
             tracing::debug!("cluster: the feature level is {release}: {outcome}");
         }

@@ -236,6 +236,15 @@ groups:
         annotations:
           summary: "A node had an old value a second or more after the database had replaced it."
           runbook: docs/alerts.md#forebaystalevalues
+      - alert: ForebayGroupEmptied
+        expr: |-
+          sum by (job, group, table) (rate(forebay_group_emptied_total[5m])) > 0.05 and on (job, group) (sum by (job, group) (rate(forebay_group_loads_total[5m])) > 1) > 0.5 * sum by (job, group) (rate(forebay_group_reads_total[5m]))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes of {{ $labels.table }} keep emptying the group {{ $labels.group }}. forebay check prints the fix."
+          runbook: docs/alerts.md#forebaygroupemptied
       - alert: ForebayWritesLag
         expr: |-
           forebay_behind_oldest_seconds > 60

@@ -161,6 +161,15 @@ ALERTS = [
           CLUSTER, {on("forebay_freshness_samples_total", 'verdict="stale", age="1s"'): counter(0, 1),
                     on("forebay_freshness_samples_total", 'verdict="stale", age="100ms"'): counter(1, 1),
                     on("forebay_freshness_samples_total", 'verdict="fresh", age="1s"'): counter(900, 900)}),
+    Alert("ForebayGroupEmptied", "warning",
+          "sum by (job, group, table) (rate(forebay_group_emptied_total[5m])) > 0.05 and on (job, group) "
+          "(sum by (job, group) (rate(forebay_group_loads_total[5m])) > 1) "
+          "> 0.5 * sum by (job, group) (rate(forebay_group_reads_total[5m]))", "5m",
+          "Changes of {{ $labels.table }} keep emptying the group {{ $labels.group }}. forebay check prints the fix.",
+          {**CLUSTER, "group": "page", "table": "public.reviews"},
+          {on("forebay_group_emptied_total", 'group="page", table="public.reviews"'): counter(60, 60),
+           on("forebay_group_loads_total", 'group="page"'): counter(400, 900),
+           on("forebay_group_reads_total", 'group="page"'): counter(1000, 1000)}),
     Alert("ForebayWritesLag", "warning", "forebay_behind_oldest_seconds > 60", "2m",
           "{{ $labels.instance }} has writes that have waited for the database for more than a minute.",
           NODE, {on("forebay_behind_oldest_seconds"): gauge(59, 61)}),

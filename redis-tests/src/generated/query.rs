@@ -1,5 +1,7 @@
 //! Writes random queries.
 
+mod shapes;
+
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -15,6 +17,8 @@ pub(super) enum Captures {
     Integer,
     TwoIntegers,
     Text,
+    /// Integers with dots between them.
+    List,
 }
 
 pub(super) struct Writer<'w> {
@@ -33,7 +37,8 @@ impl Captures {
             Captures::None => &[],
             Captures::Integer => &["0", "1", "2", "3", "4", "01"],
             Captures::TwoIntegers => &["0:0", "0:1", "1:0", "1:1", "1:2", "2:1", "2:2"],
-            Captures::Text => &["x", "X", "y", "Y", "1"],
+            Captures::Text => &["x", "X", "y", "Y", "1", "x ", "ｘ", "X.y"],
+            Captures::List => &["0", "1.2", "0.3", "02.4", "5.5"],
         }
     }
 }
@@ -46,19 +51,21 @@ impl<'w> Writer<'w> {
     /// A query for one text, or for no row. The text does not depend on the order of the rows.
     pub(super) fn load(mut self) -> String {
         let typed = match self.captures {
-            Captures::Text => "$1::text IS NOT NULL",
+            Captures::Text | Captures::List => "$1::text IS NOT NULL",
             Captures::TwoIntegers => "$1::int + $2::int IS NOT NULL",
             Captures::Integer | Captures::None => "$1::int IS NOT NULL",
         };
+        // In a large query, a rule for the whole group often hides the errors of the others.
+        let depth = self.pick(&[0, 2, 2]);
         let (rows, outside) =
-            (self.select(2), if self.chance(0.3) { self.with_capture("q") } else { "true".to_owned() });
+            (self.select(depth), if self.chance(0.3) { self.with_capture("q") } else { "true".to_owned() });
         format!(
             "SELECT string_agg(q::text, ' ' ORDER BY q::text) FROM ({rows}) q WHERE {typed} AND {outside} HAVING count(*) > 0"
         )
     }
 
     pub(super) fn select(&mut self, depth: usize) -> String {
-        let mut aliases = vec![self.alias()];
+        let (is_outermost, mut aliases) = (self.aliases == 0 && self.captures != Captures::None, vec![self.alias()]);
         let mut from = format!("{} {}", self.relation(depth), aliases[0]);
         for _ in 0..self.pick(&[0, 1, 1, 2]) {
             let (alias, earlier) = (self.alias(), self.one_of(&aliases));
@@ -66,12 +73,17 @@ impl<'w> Writer<'w> {
             aliases.push(alias);
         }
         let mut conditions = vec!["true".to_owned()];
-        for _ in 0..if depth == 2 { self.pick(&[1, 1, 2]) } else { self.pick(&[0, 0, 1]) } {
+        for _ in 0..if is_outermost { self.pick(&[1, 1, 2]) } else { self.pick(&[0, 0, 1]) } {
             conditions.push(self.condition(depth, &aliases));
+        }
+        if self.chance(0.3) {
+            let alias = self.one_of(&aliases);
+            conditions.push(self.constant_filter(&alias));
         }
         let [id, a, b, s, v] = [(); 5].map(|()| self.one_of(&aliases));
         let v = match self.chance(0.15) {
             true => format!("(SELECT sum(z.v + 1)::int {})", self.correlated(depth, &v)),
+            false if self.chance(0.1) => format!("{1}.f({v}.{0})", self.column(), self.schema),
             false => format!("{v}.v"),
         };
         format!("SELECT {id}.id, {a}.a, {b}.b, {s}.s, {v} AS v FROM {from} WHERE {}", conditions.join(" AND "))
@@ -90,7 +102,11 @@ impl<'w> Writer<'w> {
             let side = self.pick(&[alias, earlier]);
             on = format!(
                 "{on} AND {}",
-                if self.chance(0.5) { self.with_capture(side) } else { self.equality(alias, earlier) }
+                match self.random.random_range(0..3) {
+                    0 => self.with_capture(side),
+                    1 => self.constant_filter(side),
+                    _ => self.equality(alias, earlier),
+                }
             );
         }
         format!(" {kind} {} {alias} ON {on}", self.relation(depth))
@@ -176,6 +192,9 @@ impl<'w> Writer<'w> {
     }
 
     fn with_capture(&mut self, alias: &str) -> String {
+        if self.captures == Captures::List || self.chance(0.4) {
+            return self.everyday(alias);
+        }
         let column = self.column();
         let capture =
             if self.captures == Captures::TwoIntegers { self.pick(&["$1::int", "$2::int"]) } else { "$1::int" };

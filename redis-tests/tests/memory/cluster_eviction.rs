@@ -174,7 +174,10 @@ fn run_mixed_application(policy: &str) {
             scope.spawn(move || repeat(client(2), stop, Duration::from_millis(5), job)),
         ];
         let is_full = || cluster.running().any(|node| node.connect().figure("stats", "evicted_keys") > 0);
-        assert!(forebay_redis_tests::process::eventually(Duration::from_secs(600), is_full), "the nodes do not fill up");
+        assert!(
+            forebay_redis_tests::process::eventually(Duration::from_secs(600), is_full),
+            "the nodes do not fill up"
+        );
         let kills = kill_in_turn(&mut cluster, sizes::check_time(60));
         drop(stopping);
         (kills, threads.map(|thread| thread.join().expect("a client does not panic")))

@@ -121,6 +121,8 @@ fn check_reports_an_incomplete_publication_and_prints_the_fix() {
         assert!(!checked.is_right && checked.complaints.contains(problem), "{publication}: {}", checked.complaints);
         assert!(checked.sql.lines().any(|line| line == statement), "{publication}: {}", checked.sql);
         database.sql(&statements(&checked.sql).join("\n"));
+        assert_eq!(database.sql("SELECT relreplident FROM pg_class WHERE relname = 'prices'"), "f");
+        database.sql("ALTER TABLE prices REPLICA IDENTITY DEFAULT");
         let checked = check(&as_feed(&database), &groups);
         assert!(checked.is_right, "{publication}: {}", checked.complaints);
         // When a row of `prices` changes, the feed reports the old row without `product_id`. So the
@@ -134,6 +136,9 @@ fn check_reports_an_incomplete_publication_and_prints_the_fix() {
 #[test]
 fn check_reports_tables_that_no_feed_can_follow() {
     let database = Database::start(TABLES);
+    assert!(check(&database.url(), &groups("'keyless(id)'", "wal")).is_right);
+    // The feed may not alter the table any more.
+    database.sql("CREATE PUBLICATION other FOR TABLE keyless");
     for (tables, problem, hint) in [
         ("'keyless(id)'", "`public.keyless` has no key", "ALTER TABLE public.keyless REPLICA IDENTITY FULL"),
         ("'nowhere(id)'", "there is no table `nowhere`", "search path"),

@@ -1,10 +1,13 @@
 //! Change feeds invalidate the keys of changed rows.
 
+mod costs;
 pub(crate) mod derived;
 mod down;
+mod everyday;
 mod footprint;
 mod freshness;
 mod history;
+mod identity;
 mod migrations;
 mod quiet;
 pub(crate) mod sync;

@@ -2,6 +2,7 @@
 
 mod collections;
 mod large;
+mod plans;
 mod readthrough;
 mod scripts;
 mod users;

@@ -9,6 +9,7 @@ use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::films::group;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{forebay_binary, old_forebay_binary};
@@ -122,17 +123,17 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("version 0.9"), "{finished}");
+    assert!(finished.contains("version 0.10"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend].await_words(&["uses format 0.9", &format!("this frontend has version {old}")]);
+    cluster.frontends[frontend].await_words(&["uses format 0.10", &format!("this frontend has version {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.9\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.10\n")));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["0.9 or a later one", &old]);
+    cluster.nodes[2].await_words(&["0.10 or a later one", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());
@@ -198,6 +199,52 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
             database.await_same_values(&mut cluster.nodes[node].connect(), values);
         }
     }
+}
+
+/// The present release derives narrower rules for these queries, which earlier nodes cannot apply.
+#[test]
+#[ignore = "long: run it by make test-upgrade"]
+fn an_upgraded_cluster_stays_fresh_and_alters_tables_only_with_the_setting() {
+    const IDENTITY: &str = "SELECT relreplident FROM pg_class WHERE relname = 'counters'";
+    let rules = if old_release() >= FIRST_WITH_SCRIPTS { "'auto'" } else { "['counters', 'counters(parent)']" };
+    let conditions = [
+        ("child", "parent = $1"),
+        ("optional", "$1 = 0 OR id = $1"),
+        ("list", "id = ANY (string_to_array($1, ',')::int[])"),
+        ("filtered", "id = $1 AND parent > 0"),
+    ];
+    let groups = conditions.map(|(name, condition)| {
+        let load = format!("SELECT sum(count) FROM counters WHERE {condition}");
+        group(name, &format!("{name}:{{id}}"), &load, &format!("invalidated_by = {rules}"))
+    });
+    let database = Database::start("CREATE TABLE counters (id int PRIMARY KEY, parent int, count int)");
+    database.sql("INSERT INTO counters SELECT n, n, 0 FROM generate_series(1, 20) n");
+    let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), &groups.concat()));
+    cluster.nodes.iter_mut().for_each(NodeProcess::start);
+    let assert_fresh = |cluster: &Cluster| {
+        let values = "SELECT name || id, count FROM counters, unnest('{child:,optional:,list:,filtered:}'::text[]) name \
+                      UNION ALL SELECT 'optional:0', sum(count) FROM counters";
+        cluster.await_settled();
+        for node in &cluster.nodes {
+            database.sql("UPDATE counters SET count = count + 1 WHERE id % 2 = 0");
+            database.await_same_values(&mut node.connect(), values);
+        }
+    };
+    for node in 0..cluster.nodes.len() {
+        assert_fresh(&cluster);
+        replace(&mut cluster.nodes[node], &forebay_binary());
+    }
+    assert_fresh(&cluster);
+    cluster.forebay(0, &["cluster", "finish-upgrade"]).expect("all nodes are upgraded");
+    assert_fresh(&cluster);
+    assert_eq!(database.sql(IDENTITY), "d");
+
+    for node in 0..cluster.nodes.len() {
+        cluster.nodes[node].add_args(&["--feed-replica-identity", "full"]);
+        replace(&mut cluster.nodes[node], &forebay_binary());
+        assert_fresh(&cluster);
+    }
+    database.await_sql(IDENTITY, "f");
 }
 
 /// When the nodes are killed, their journals contain acknowledged writes that the database does not

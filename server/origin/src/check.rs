@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
+use crate::config::script::create_index;
 use crate::derived::{self, DerivedGroups, Findings};
 use crate::feed;
 use crate::group::{GroupConfig, WriteStrategy};
@@ -13,6 +14,7 @@ use crate::load::TargetId;
 use crate::load::preload;
 use crate::load::shared::GroupLoad;
 use crate::origin::ParsedConfig;
+use crate::postgres::LargeScan;
 use crate::session::{LoadedColumn, Session, SessionError};
 use crate::status::TargetRole;
 use crate::targets::Target;
@@ -136,6 +138,14 @@ pub(crate) fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFutu
     .boxed()
 }
 
+/// The warnings about groups with derived rules whose loads scan a large table of the primary.
+pub(crate) async fn scans(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fault> {
+    let groups: Vec<GroupConfig> = groups.iter().filter(|it| it.is_auto && !it.is_of_table).cloned().collect();
+    let (Ok(parsed), false) = (ParsedConfig::parse(config, &groups), groups.is_empty()) else { return Vec::new() };
+    let checked = check_target(parsed.targets.target(TargetId(0)), &groups, &parsed.loads).await;
+    checked.into_iter().flat_map(|found| found.advice).filter(|fault| fault.place.ends_with(".load")).collect()
+}
+
 /// A fault that one or more databases report. It is listed once.
 struct ReportedFault {
     fault: Fault,
@@ -196,7 +206,13 @@ async fn check_target(target: &Target, groups: &[GroupConfig], loads: &[Arc<Grou
 
 async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut Session, found: &mut CheckReport) {
     match load.describe(session).await {
-        Ok(columns) => found.advice.extend(advice_on_normalised(group, &columns)),
+        Ok((columns, plan)) => {
+            found.advice.extend(advice_on_normalised(group, &columns));
+            // The group of a table selects by its primary key, and a group without captures has one key.
+            if !group.is_of_table && group.key.names().len() > 0 {
+                found.advice.extend(session.large_scans(&plan).await.iter().map(|scan| advice_on_scan(group, scan)));
+            }
+        }
         Err((setting, error)) => found.faults.push(statement_fault(group, setting, error)),
     }
     // A statement that cannot be parsed was reported when the groups were read.
@@ -205,6 +221,15 @@ async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut Sessio
             found.faults.push(statement_fault(group, setting, error));
         }
     }
+}
+
+fn advice_on_scan(group: &GroupConfig, LargeScan { table, pages, columns }: &LargeScan) -> Fault {
+    let problem = format!("each miss reads all {pages} pages of `{table}`");
+    if columns.is_empty() {
+        return group.fault("load", problem, "run EXPLAIN on the query, and create an index for its conditions");
+    }
+    let statement = create_index(table, columns, false);
+    group.fault("load", problem, format!("run: {statement};")).fixed_by(vec![statement])
 }
 
 /// With `through` and `behind`, the cache keeps the text that a client has written. A load may

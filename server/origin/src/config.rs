@@ -12,13 +12,14 @@ pub(crate) mod duration;
 pub(crate) mod fault;
 pub(crate) mod lines;
 pub(crate) mod look_alike;
+pub(crate) mod script;
 pub(crate) mod text_file;
 
 use std::time::Duration;
 
 use crate::config::fault::Fault;
 use crate::connect::Database;
-use crate::feed::KafkaConfig;
+use crate::feed::{KafkaConfig, ReplicaIdentity};
 use crate::group::Reads;
 use crate::targets::breaker::BreakerConfig;
 
@@ -70,6 +71,8 @@ pub struct OriginConfig {
     pub feed_name: String,
     /// The most write-ahead log that a feed may leave unconfirmed, in bytes.
     pub feed_max_retained: u64,
+    /// Whether the feed `wal` may alter the replica identity of tables.
+    pub replica_identity: ReplicaIdentity,
     /// The longest lifetime of a group's entries while no feed reports its changes. It is also the
     /// time for which a feed may fail before this applies.
     pub feed_down_ttl: Duration,
@@ -103,6 +106,7 @@ impl OriginConfig {
             max_lifetime: Duration::from_secs(1800),
             feed_name: "forebay".to_owned(),
             feed_max_retained: 4 << 30,
+            replica_identity: ReplicaIdentity::Auto,
             feed_down_ttl: Duration::from_secs(10),
             is_feed_required: false,
             tables_are_read_only: false,

@@ -4,10 +4,11 @@
 //! |---|---|
 //! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
 //! | `barrier` | tells when the commits up to a moment have taken effect |
-//! | `mapping` | from a changed row to keys; pure |
+//! | `mapping`, `spelling` | from a changed row to keys; pure |
 //! | `lookup` | reverse queries, from a changed row to keys by joins |
 //! | `tables` | looks up the tables that groups name |
-//! | `definitions`, `catalog_watch` | notice altered tables, views, functions and types |
+//! | `definitions`, `storage`, `catalog_watch` | notice altered tables, views, functions and types |
+//! | `identity` | sets and restores the replica identity of tables |
 //! | `history` | notices that the database may have gone back in time |
 //! | `wal` | the feed that reads the write-ahead log |
 //! | `notify` | the feed of triggers and NOTIFY |
@@ -31,6 +32,7 @@ mod examine;
 mod footprint;
 mod handle;
 mod history;
+mod identity;
 mod inventory;
 mod kafka;
 mod lasting;
@@ -42,8 +44,10 @@ mod outlet;
 mod pace;
 mod server_state;
 mod settling;
+mod spelling;
 mod sqlite;
 mod status;
+mod storage;
 mod tables;
 mod usage;
 mod visibility;
@@ -57,6 +61,7 @@ pub use change::{
 pub use config::FeedConfig;
 pub use footprint::{FootprintError, Leftover};
 pub use handle::{ChangeFeed, FeedView};
+pub use identity::ReplicaIdentity;
 pub use kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken};
 pub use lookup::{Lookup, Lookups, MAX_KEYS_OF_LOOKUP};
 pub use status::{FeedCounts, FeedState, FeedStatus};
@@ -68,8 +73,8 @@ pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_object
 
 pub(crate) use examine::examine;
 pub(crate) use footprint::{remove_all, remove_unwanted};
-pub(crate) use mapping::Spelling;
 pub(crate) use outlet::GroupsWatch;
+pub(crate) use spelling::Spelling;
 
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;

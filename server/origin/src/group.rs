@@ -290,7 +290,7 @@ impl GroupConfig {
     }
 
     /// True if the fault is about one of this group's settings.
-    pub(crate) fn has_fault(&self, fault: &Fault) -> bool {
+    pub fn has_fault(&self, fault: &Fault) -> bool {
         fault.place.starts_with(&format!("group \"{}\".", self.name))
     }
 
@@ -304,6 +304,7 @@ impl GroupConfig {
             place: format!("group \"{}\".{setting}", self.name),
             problem: problem.into(),
             hint: hint.into(),
+            fix: Default::default(),
         }
     }
 }

@@ -50,14 +50,15 @@ pub use config::document::{Document, parse_document};
 pub use config::duration::parse as parse_duration;
 pub use config::fault::{Fault, nearest};
 pub use config::lines::{Lines, Span};
+pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_text_file};
-pub use derived::{Derived, DerivedGroups, Keying};
+pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, roster, roster_of};
 pub use feed::{
     Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
     FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,
     KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover,
     ListedSlot, Lookup, Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION,
-    Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
+    ReplicaIdentity, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
 };
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};

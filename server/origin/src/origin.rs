@@ -24,7 +24,7 @@ use crate::check::{self, CheckReport};
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::derived;
-use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover};
+use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover, ReplicaIdentity};
 use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::usage::GroupUsage;
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
@@ -62,6 +62,8 @@ pub struct Origin {
     has_read_only: AtomicBool,
     /// True if changes can name parts of a group.
     has_parts: AtomicBool,
+    /// See [`Origin::set_older_cluster`].
+    is_of_older_cluster: AtomicBool,
     /// The findings of the latest review of the groups.
     warnings: watch::Sender<Vec<Fault>>,
     waiting: Arc<WaitingLoads>,
@@ -104,6 +106,7 @@ impl Origin {
                 has_current_reads: AtomicBool::new(false),
                 has_read_only: AtomicBool::new(false),
                 has_parts: AtomicBool::new(false),
+                is_of_older_cluster: AtomicBool::new(false),
                 warnings: watch::Sender::default(),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
@@ -114,12 +117,12 @@ impl Origin {
                 targets,
             };
             origin.replace(groups, 0).await?;
-            let review = (origin.config.url.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
+            let review = (origin.config.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
             origin
                 .maintenance
                 .lock()
                 .await
-                .keep("origin-checks", &review, |(url, groups, found)| derived::warn(url, groups, found));
+                .keep("origin-checks", &review, |(config, groups, found)| derived::warn(config, groups, found));
             Ok(origin)
         }
         .boxed()
@@ -141,7 +144,25 @@ impl Origin {
     pub fn feed_config(&self, term: u64, memory: Option<FeedMemory>) -> FeedConfig {
         let OriginConfig { feed_name, feed_max_retained, kafka, .. } = &self.config;
         let (name, kafka) = (feed_name.clone(), kafka.clone());
-        FeedConfig { name, max_retained: *feed_max_retained, kafka, ..FeedConfig::new(term, memory) }
+        FeedConfig {
+            name,
+            max_retained: *feed_max_retained,
+            kafka,
+            replica_identity: self.replica_identity(),
+            ..FeedConfig::new(term, memory)
+        }
+    }
+
+    /// Notes whether the cluster was formed before [`ReplicaIdentity::Auto`] altered tables.
+    pub fn set_older_cluster(&self, is_older: bool) {
+        self.is_of_older_cluster.store(is_older, Relaxed);
+    }
+
+    fn replica_identity(&self) -> ReplicaIdentity {
+        match self.config.replica_identity {
+            ReplicaIdentity::Auto if self.is_of_older_cluster.load(Relaxed) => ReplicaIdentity::Keep,
+            setting => setting,
+        }
     }
 
     /// Starts a change feed for the groups that use `feed`. It follows the tables in their
@@ -224,7 +245,12 @@ impl Origin {
 
     /// Checks groups with the databases, without serving them.
     pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, CheckReport> {
-        async move { check::prepare(self.config.clone(), groups).await }.boxed()
+        check::prepare(OriginConfig { replica_identity: self.replica_identity(), ..self.config.clone() }, groups)
+    }
+
+    /// The warnings about loads that lack an index.
+    pub fn missing_indexes(&self) -> Vec<Fault> {
+        self.warnings.borrow().iter().filter(|fault| !fault.fix.is_empty()).cloned().collect()
     }
 
     /// Adds to a counter of the group of `key`, if there is one.

@@ -15,6 +15,7 @@
 //! | `parameter`, `argument` | the texts that are valid for a type, and their encoding |
 //! | `plan`, `many` | the statements that wrap `load` and `load_many` |
 //! | `planning`, `columns` | making these statements, and checking them |
+//! | `estimate` | their costs, as the planner sees them |
 //! | `load`, `rows` | sending these statements, and reading their rows |
 //! | `writes`, `write_statements`, `write_errors` | sending `save` and `remove` |
 //! | `catalog` | a connection of sqlx, for other modules' questions about the catalog |
@@ -23,6 +24,7 @@ mod argument;
 mod catalog;
 mod columns;
 mod describe;
+mod estimate;
 mod exchange;
 mod load;
 mod many;
@@ -38,7 +40,8 @@ mod writes;
 
 pub(crate) use catalog::{Catalog, session_error};
 pub(crate) use describe::place_among;
-pub(crate) use parameter::{is_printed_integer, is_printed_uuid};
+pub(crate) use estimate::LargeScan;
+pub(crate) use parameter::{is_printed_integer, is_printed_uuid, printed_uuid};
 pub(crate) use plan::PostgresPlan;
 pub(crate) use session::{PostgresConnector, PostgresSession};
 pub(crate) use writes::PostgresWrites;

@@ -9,7 +9,7 @@ use crate::connect::{Database, Purpose};
 use crate::group::Shape;
 use crate::group::pattern::Captures;
 use crate::load::results::{Oversize, Results};
-use crate::postgres::{PostgresConnector, PostgresPlan, PostgresSession};
+use crate::postgres::{LargeScan, PostgresConnector, PostgresPlan, PostgresSession};
 use crate::sql::placeholder::Query;
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
 use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
@@ -264,6 +264,24 @@ impl Session {
         match self {
             Session::Postgres(session) => session.columns_of_tables(names).await,
             Session::Sqlite(_) => Ok(Vec::new()),
+        }
+    }
+
+    /// Decides how the plan loads batches, unless that is known.
+    pub(crate) async fn weigh_batch(&mut self, plan: &Plan, keys: &[&MatchedKey]) -> Result<(), SessionError> {
+        match (self, plan) {
+            (Session::Postgres(session), Plan::Postgres(plan)) if keys.len() > 1 && !plan.is_weighed() => {
+                Box::pin(session.weigh_batch(plan, keys)).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The large tables that each load reads completely, as far as the database tells.
+    pub(crate) async fn large_scans(&mut self, plan: &Plan) -> Vec<LargeScan> {
+        match (self, plan) {
+            (Session::Postgres(session), Plan::Postgres(plan)) => session.large_scans(plan).await.unwrap_or_default(),
+            _ => Vec::new(),
         }
     }
 

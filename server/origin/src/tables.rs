@@ -55,7 +55,7 @@ pub struct ServedTables {
     /// Columns that look like secrets, and policies that cannot be followed.
     pub warnings: Vec<Fault>,
     /// The groups for a groups file: those of the tables, and more for their other keys.
-    suggested: Vec<GroupConfig>,
+    pub suggested: Vec<GroupConfig>,
     /// The tables and columns that `--tables` has left out so far.
     left_out: BTreeSet<selection::Place>,
     /// The change feeds of the tables.

@@ -3,7 +3,9 @@
 use std::fmt;
 
 use forebay_cluster::discovery::Seeds;
-use forebay_origin::{CheckReport, DerivedGroups, Fault, GroupConfig, ServedTables, serve_tables};
+use forebay_origin::{
+    CheckReport, DerivedGroups, Fault, GroupConfig, ServedTables, script_of, serve_tables, without_repeated_fixes,
+};
 
 use crate::config::{ClusterRole, Config};
 use crate::front::tls::ClientTls;
@@ -60,7 +62,7 @@ pub async fn check(config: &Config) -> Findings {
             .chain(tables::forgotten_groups(config))
             .chain(served.passed_over)
             .chain(served.warnings)
-            .chain(advice)
+            .chain(without_repeated_fixes(advice))
             .collect(),
         feed_sql,
         faults,
@@ -103,6 +105,10 @@ fn discovery_faults(config: &Config) -> (Option<Fault>, Option<Fault>) {
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.feed_sql)?;
+        let script = script_of(self.faults.iter().chain(&self.advice));
+        if !script.is_empty() {
+            write!(f, "-- Forebay does not run this script; the warnings and errors explain it\n{script}")?;
+        }
         if !self.faults.is_empty() {
             return Ok(());
         }

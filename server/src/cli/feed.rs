@@ -56,8 +56,8 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inventory { objects, other_slots, is_in_use } = &self.inventory;
-        if objects.is_empty() {
+        let Inventory { objects, other_slots, kept, is_in_use } = &self.inventory;
+        if objects.is_empty() && kept.is_empty() {
             writeln!(out, "the database has no objects of the feed name {}", self.name)?;
         }
         for FeedObject { description, refusal, .. } in objects {
@@ -67,6 +67,9 @@ impl fmt::Display for Report {
                 (None, FeedAction::Remove) => writeln!(out, "removed: {description}")?,
                 (None, FeedAction::List) => writeln!(out, "not in use: {description}")?,
             }
+        }
+        for description in kept {
+            writeln!(out, "kept: {description}")?;
         }
         for ListedSlot { name, database, is_active, retained, .. } in other_slots {
             let reader = if *is_active { "a reader" } else { "no reader" };

@@ -8,7 +8,9 @@ use std::time::Duration;
 use forebay_cluster::NodeId;
 use forebay_cluster::discovery::Discovery;
 use forebay_cluster::state::{MAX_WEIGHT, Placement};
-use forebay_origin::{KafkaMechanism, KafkaTls, KafkaToken, Reads, TableSelection, is_feed_name, parse_duration};
+use forebay_origin::{
+    KafkaMechanism, KafkaTls, KafkaToken, Reads, ReplicaIdentity, TableSelection, is_feed_name, parse_duration,
+};
 use forebay_store::EvictionPolicy;
 
 use super::LogFormat;
@@ -299,6 +301,10 @@ pub(super) fn switch(text: &str) -> Result<bool, Complaint> {
 /// True if `--feed` asks for triggers.
 pub(super) fn uses_triggers(text: &str) -> Result<bool, Complaint> {
     choice(text, &[("auto", false), ("notify", true)])
+}
+
+pub(super) fn replica_identity(text: &str) -> Result<ReplicaIdentity, Complaint> {
+    choice(text, &[("auto", ReplicaIdentity::Auto), ("full", ReplicaIdentity::Full), ("keep", ReplicaIdentity::Keep)])
 }
 
 pub(super) fn debug_commands(text: &str) -> Result<DebugCommands, Complaint> {

@@ -470,6 +470,15 @@ static SETTINGS: &[Setting] = &[
     .of_nodes(NO_LOADS),
     Setting::new(
         Topic::Origin,
+        "feed-replica-identity",
+        "MODE",
+        "auto",
+        "Whether the feed sets REPLICA IDENTITY FULL on tables whose rules need it: full, keep, or auto, which is full \
+         unless the cluster was formed before version 0.10",
+    )
+    .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
         "feed-down-ttl",
         "TIME",
         "10s",

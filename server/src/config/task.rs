@@ -9,7 +9,7 @@ use super::Migration;
 use super::setting::{Audience, Setting};
 
 /// The settings of `forebay feed`, which connects to a database and to no node. `forebay groups
-/// suggest` also has `--tables` and `--feed`.
+/// suggest` also has `--tables`, `--feed` and `--feed-replica-identity`.
 const SETTINGS_OF_DATABASE: [&str; 8] = [
     "origin",
     "origin-file",
@@ -116,7 +116,8 @@ impl Task {
     pub(super) fn has(&self, setting: &Setting) -> bool {
         match self {
             Task::Groups(GroupsAction::Suggest) => {
-                matches!(setting.name, "tables" | "feed") || SETTINGS_OF_DATABASE.contains(&setting.name)
+                matches!(setting.name, "tables" | "feed" | "feed-replica-identity")
+                    || SETTINGS_OF_DATABASE.contains(&setting.name)
             }
             Task::Migrate(_) | Task::Completions(_) | Task::Manual(_) => false,
             Task::Feed(_) => SETTINGS_OF_DATABASE.contains(&setting.name),

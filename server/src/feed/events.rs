@@ -2,6 +2,7 @@
 
 mod changes;
 mod record;
+mod rosters;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -17,7 +18,7 @@ use forebay_origin::{
 };
 use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 
 use crate::client::clients::Client;
@@ -33,6 +34,9 @@ use crate::pubsub::changes as announce;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
+/// The most changes that report the results of reverse queries at a time.
+const MAX_REPORTS: usize = 64;
+
 /// Reports changes to the owners of keys, and invalidations of groups to the cluster.
 pub(crate) struct EventHandler {
     pub(super) engine: Arc<Engine>,
@@ -42,6 +46,8 @@ pub(crate) struct EventHandler {
     visibility: Option<Visibility>,
     /// Runs the reverse queries. `None` unless the origin is Postgres.
     lookups: Option<Lookups>,
+    reports: Semaphore,
+    rosters: rosters::Rosters,
     /// The transactions of the events under way, until they are visible.
     transactions: Mutex<Vec<(Feed, Xid)>>,
     /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on
@@ -86,6 +92,8 @@ impl EventHandler {
             engine: Arc::clone(engine),
             visibility: engine.node().origin.as_ref().and_then(|origin| origin.visibility()),
             lookups: engine.node().origin.as_ref().and_then(|origin| origin.lookups()),
+            reports: Semaphore::new(MAX_REPORTS),
+            rosters: Default::default(),
             transactions: Default::default(),
             rules: Default::default(),
             invalidating: Default::default(),
@@ -125,8 +133,14 @@ impl EventHandler {
         self.failure.notify_one();
     }
 
-    /// Applies an event on all nodes that it concerns.
-    pub(super) fn handle(self: &Arc<Self>, feed: Feed, event: FeedEvent) -> impl Future<Output = Handled> + use<> {
+    /// Applies an event on all nodes that it concerns. It gives up its `place` among the events under way
+    /// when only work is left that it can share with later ones.
+    pub(super) fn handle(
+        self: &Arc<Self>,
+        feed: Feed,
+        event: FeedEvent,
+        place: OwnedSemaphorePermit,
+    ) -> impl Future<Output = Handled> + use<> {
         let handler = Arc::clone(self);
         if let (FeedEvent::Gap(Gap { after: None, .. }), Some(visibility)) = (&event, &self.visibility) {
             visibility.begin_anew();
@@ -138,7 +152,7 @@ impl EventHandler {
                     forebay_tasks::fail_point("feed-event");
                     let arrived = Instant::now();
                     handler.engine.node().freshness.meter.offer(&change, arrived);
-                    let applied = handler.report_until_visible(&change, earlier).await;
+                    let applied = handler.report_until_visible(&change, earlier, place).await;
                     handler.record(&change, applied, arrived);
                     Handled::UpTo(change.position)
                 }
@@ -151,6 +165,7 @@ impl EventHandler {
                         let epoch = member.membership.state().borrow().epoch();
                         handler.await_members(epoch).await;
                     }
+                    handler.engine.node().freshness.count(|counts| &counts.barriers);
                     Handled::Barrier(barrier)
                 }
                 FeedEvent::Gap(Gap { groups, reason, memory, position, is_expected, .. }) => {
@@ -232,6 +247,8 @@ impl EventHandler {
         if is_applied.load(Relaxed) {
             return;
         }
+        // The other groups of the same change join the batch meanwhile.
+        tokio::task::yield_now().await;
         let next = if Arc::ptr_eq(&self.to_invalidate.lock().is_applied, &is_applied) {
             std::mem::take(&mut *self.to_invalidate.lock())
         } else {
@@ -241,7 +258,7 @@ impl EventHandler {
             repeated
         };
         let is_applied = Arc::clone(&next.is_applied);
-        self.apply(next).await;
+        Box::pin(self.apply(next)).await;
         is_applied.store(true, Relaxed);
     }
 
@@ -320,9 +337,9 @@ impl EventHandler {
 
     async fn run_until_done(&self, args: &[&[u8]]) -> Bytes {
         if self.has(Guard::Redelivery) {
-            until_done(|| self.run(args)).await
+            until_done(|| Box::pin(self.run(args))).await
         } else {
-            self.run(args).await.unwrap_or_default()
+            Box::pin(self.run(args)).await.unwrap_or_default()
         }
     }
 

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use forebay_origin::{ChangeFeed, Feed, FeedMemory};
+use forebay_origin::{ChangeFeed, Feed, FeedEvent, FeedMemory};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
@@ -27,10 +28,16 @@ use crate::node::groups::one_line;
 /// reader has failed.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
-/// The most events that are being applied, or wait to be confirmed. They are confirmed in order, so
-/// one slow event delays all later ones. An example is a transaction that is committed, but not
-/// visible yet. At this limit the feed waits, and the database keeps the later changes.
+/// The most events that wait for their commit to become visible, or for the owners of their keys. At this
+/// limit the feed waits, and the database keeps the later changes.
 const MAX_EVENTS_AT_ONCE: usize = 64;
+
+/// The most memory of unconfirmed events, in bytes. They are confirmed in order, so those of several
+/// seconds gather behind a slow reverse query.
+const MAX_UNCONFIRMED: usize = 32 << 20;
+
+/// The approximate memory of an event under way, besides its keys.
+const BYTES_OF_EVENT: usize = 4096;
 
 /// A failure counts as repeated within this time after the last one. A feed can take minutes to
 /// reach the same place in a large transaction again.
@@ -61,6 +68,9 @@ impl Follower {
         let (node, feed) = (self.handler.engine.node(), self.feed);
         let Some(origin) = &node.origin else { return };
         let mut reported = None;
+        if let Some(member) = node.member() {
+            origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
+        }
         loop {
             match origin.follow(feed, origin.feed_config(self.term, self.checkpoint())) {
                 Ok(followed) => {
@@ -107,25 +117,31 @@ impl Follower {
 /// Applies the events of a feed, several at a time, and confirms them in order.
 async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
     let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
+    let (places, mut unconfirmed) = (Arc::new(Semaphore::new(MAX_EVENTS_AT_ONCE)), 0);
+    let agree = |rules| handler.agree_on_rules(feed, rules).map(|handled| (handled, 0)).boxed();
     loop {
+        let next = async { Arc::clone(&places).acquire_owned().await.ok().zip(events.next().await) };
         tokio::select! {
-            Some(handled) = handling.next(), if !handling.is_empty() => match handled {
-                Handled::UpTo(Some(position)) => events.confirm(position),
-                Handled::UpTo(None) => {}
-                Handled::Barrier(barrier) => events.pass(barrier),
-            },
-            Ok(()) = rules.changed() => handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future()),
-            event = events.next(), if handling.len() < MAX_EVENTS_AT_ONCE => match event {
-                Some(event) => {
-                    // New rules come before the events that follow them, so that a barrier waits for them.
-                    if rules.has_changed().unwrap_or_default() {
-                        rules.mark_unchanged();
-                        handling.push_back(handler.agree_on_rules(feed, rules.clone()).left_future());
-                    }
-                    handling.push_back(handler.handle(feed, event).right_future());
+            Some((handled, bytes)) = handling.next(), if !handling.is_empty() => {
+                unconfirmed -= bytes;
+                match handled {
+                    Handled::UpTo(Some(position)) => events.confirm(position),
+                    Handled::UpTo(None) => {}
+                    Handled::Barrier(barrier) => events.pass(barrier),
                 }
-                None => return,
-            },
+            }
+            Ok(()) = rules.changed() => handling.push_back(agree(rules.clone())),
+            next = next, if unconfirmed < MAX_UNCONFIRMED => {
+                let Some((place, event)) = next else { return };
+                // New rules come before the events that follow them, so that a barrier waits for them.
+                if rules.has_changed().unwrap_or_default() {
+                    rules.mark_unchanged();
+                    handling.push_back(agree(rules.clone()));
+                }
+                let bytes = BYTES_OF_EVENT + if let FeedEvent::Change(change) = &event { change.weight() } else { 0 };
+                unconfirmed += bytes;
+                handling.push_back(handler.handle(feed, event, place).map(move |handled| (handled, bytes)).boxed());
+            }
         }
     }
 }

@@ -14,6 +14,9 @@
 //!    refuses to answer. The slot's floor stands for the changes that the node has missed.
 //! 5. Each answer names the slots that it covers. If one is missing, the feed leader asks again.
 //! 6. A key leaves the index only when it has been missing for [`MISSING_FOR`].
+//!
+//! The *roster* of a group is the part with all its keys. It has a limit. If a key does not fit, the node
+//! answers that there are too many, until the group gets a new generation.
 
 use std::convert::Infallible;
 use std::hash::BuildHasher;
@@ -22,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid};
+use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, roster_of};
 use forebay_resp::Reply;
 use forebay_store::Key;
 
@@ -88,6 +91,8 @@ pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -
         }
     }
     let Parts { hasher, index, .. } = &node.freshness.parts;
+    let is_complete =
+        parts.iter().all(|part| roster_of(part).is_none_or(|group| tidy_roster(node, group, hasher.hash_one(*part))));
     let index = index.lock();
     let mut covered = vec![0; usize::from(SLOT_COUNT / 8)];
     for slot in (0..SLOT_COUNT).filter(|slot| node.roles.get(*slot).serves()) {
@@ -97,10 +102,9 @@ pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -
         }
         covered[usize::from(slot / 8)] |= 1 << (slot % 8);
     }
-    let of_part = |hash| index.members.range((hash, Box::default())..).take_while(move |((own, _), _)| *own == hash);
-    let members = parts.iter().flat_map(|part| of_part(hasher.hash_one(*part)));
-    let keys: Vec<&[u8]> = members.map(|((_, key), _)| &**key).take(MAX_KEYS_OF_TRANSACTION + 1).collect();
-    if keys.len() > MAX_KEYS_OF_TRANSACTION {
+    let members = parts.iter().flat_map(|part| index.of_part(hasher.hash_one(*part)));
+    let keys: Vec<&[u8]> = members.map(|(_, key)| &**key).take(MAX_KEYS_OF_TRANSACTION + 1).collect();
+    if !is_complete || keys.len() > MAX_KEYS_OF_TRANSACTION {
         reply.array(1);
         reply.bulk(&[TOO_MANY]);
         return Ok(());
@@ -111,6 +115,15 @@ pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -
         reply.bulk(&[&[KEY], key].concat());
     }
     Ok(())
+}
+
+/// Purges a roster, so that each pass does not list the keys of all earlier ones. Returns true if it has
+/// each key of the group.
+fn tidy_roster(node: &Node, group: &[u8], hash: u64) -> bool {
+    let (index, Some(origin)) = (&node.freshness.parts.index, &node.origin) else { return true };
+    let members: Vec<Member> = index.lock().of_part(hash).cloned().collect();
+    purge_members(node, &members);
+    origin.groups().with_roster(group).is_some_and(|rules| index.lock().is_complete(hash, rules.definition))
 }
 
 /// Reads the joined answers of all nodes. `None` if they do not cover every slot.
@@ -154,21 +167,26 @@ pub async fn purge(node: &Node) -> Infallible {
 
 /// Checks the members after `last`, and returns the last one that it has checked.
 fn purge_some(node: &Node, last: Option<Member>) -> Option<Member> {
-    let (index, now) = (&node.freshness.parts.index, Instant::now());
+    let index = &node.freshness.parts.index;
     let rest = (last.map_or(Unbounded, Excluded), Unbounded);
     let mut members: Vec<Member> =
         index.lock().members.range(rest).take(PURGE_STEP).map(|(it, _)| it.clone()).collect();
-    for member in &members {
+    purge_members(node, &members);
+    members.pop()
+}
+
+fn purge_members(node: &Node, members: &[Member]) {
+    let (index, now) = (&node.freshness.parts.index, Instant::now());
+    for member in members {
         let key = node.store.key(0, slot_of(&member.1), &member.1);
         let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
         let is_there = keyspace.filled_by(&key).is_some() || keyspace.peek(&key).is_some();
         let mut index = index.lock();
         match index.members.get_mut(member) {
             Some(missing_since) if is_there => *missing_since = None,
-            Some(Some(since)) if now - *since >= MISSING_FOR => drop(index.members.remove(member)),
+            Some(Some(since)) if now - *since >= MISSING_FOR => index.remove(member),
             Some(missing_since) => *missing_since = missing_since.or(Some(now)),
             None => {}
         }
     }
-    members.pop()
 }

@@ -60,6 +60,7 @@ impl Follower {
     /// Invalidates the groups whose generation ([`crate::node::groups::invalidated`]) has changed.
     async fn invalidate_changed(&mut self, state: &ClusterState) {
         let Some(origin) = &self.node.origin else { return };
+        origin.set_older_cluster(state.formed_by().is_none());
         // These come first, so that each entry of a new generation is stored by the new rules.
         origin.set_unfollowed(unfollowed::agreed(state)).await;
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {

@@ -12,7 +12,7 @@ use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, ClusterState, Description, Member, StateChange};
 use forebay_origin::{
     CheckReport, Derived, Fault, GroupConfig, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy, length, parse_groups,
-    to_toml,
+    script_of, to_toml,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -119,13 +119,14 @@ impl GroupsService {
 
     /// # Errors
     /// When a database finds a fault in the groups, or the primary cannot be reached. Returns a
-    /// note for each read replica that cannot be reached.
+    /// note for each read replica that cannot be reached, and one with the SQL that the groups lack.
     async fn ask_databases(&self, groups: &[GroupConfig]) -> Result<Vec<String>, GroupsError> {
         let Some(origin) = &self.node.origin else {
             let hint = "apply them through a node that has one, or pass --unchecked";
             return Err(refused("this node has no origin where the groups' SQL could be prepared", hint));
         };
-        let CheckReport { faults, primary_unreachable, replicas_unreachable, .. } = origin.check(groups.to_vec()).await;
+        let CheckReport { faults, primary_unreachable, replicas_unreachable, advice, .. } =
+            origin.check(groups.to_vec()).await;
         if !faults.is_empty() {
             return Err(GroupsError::Faults(faults.iter().map(ToString::to_string).collect()));
         }
@@ -133,7 +134,17 @@ impl GroupsService {
             let problem = format!("the groups' SQL cannot be checked just now: {problem}");
             return Err(refused(&problem, "try again when the database is up, or pass --unchecked"));
         }
-        Ok(replicas_unreachable.into_iter().map(|fault| format!("not checked: {}", fault.problem)).collect())
+        let script = Some(script_of(&advice)).filter(|script| !script.is_empty()).map(|script| {
+            format!(
+                "the groups cost the database less after this script, which `forebay check` explains:\n{}",
+                script.trim_end()
+            )
+        });
+        Ok(replicas_unreachable
+            .into_iter()
+            .map(|fault| format!("not checked: {}", fault.problem))
+            .chain(script)
+            .collect())
     }
 
     /// Waits until this node uses the groups, so that the caller of `apply` can rely on them at

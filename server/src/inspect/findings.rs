@@ -1,5 +1,7 @@
 //! The present problems of a cluster, each with the action that solves it.
 
+mod costs;
+
 use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
@@ -28,6 +30,9 @@ pub(super) struct Finding {
     pub(super) level: Level,
     pub(super) problem: String,
     pub(super) advice: String,
+    /// SQL that belongs to the advice.
+    #[serde(default)]
+    pub(super) script: String,
     /// The members that report it. Empty if it concerns the cluster.
     nodes: Vec<NodeNumber>,
 }
@@ -75,7 +80,7 @@ pub(super) fn lack_of_groups(counts: &[(NodeNumber, usize)]) -> Option<Finding> 
     let (other, _) = counts.iter().find(|(_, count)| *count > 0)?;
     let problem = format!("Node {lacking} has no groups, so it replies nil for rows that exist.");
     let advice = format!("Restart it with the `--origin`, `--tables` and `--groups` of node {other}.");
-    Some(Finding { level: Level::Error, problem, advice, nodes: Vec::new() })
+    Some(Finding { level: Level::Error, problem, advice, script: String::new(), nodes: Vec::new() })
 }
 
 /// Adds a member's findings. A problem of several members is listed once.
@@ -90,7 +95,13 @@ pub(super) fn merge(all: &mut Vec<Finding>, member: NodeNumber, own: Vec<Finding
 
 impl Findings {
     fn add(&mut self, level: Level, problem: &str, advice: &str) {
-        self.0.push(Finding { level, problem: sentence(problem), advice: sentence(advice), nodes: Vec::new() });
+        self.0.push(Finding {
+            level,
+            problem: sentence(problem),
+            advice: sentence(advice),
+            script: String::new(),
+            nodes: Vec::new(),
+        });
     }
 
     fn fault(&mut self, level: Level, fault: &Fault) {
@@ -150,7 +161,8 @@ impl Findings {
     }
 
     fn feeds(&mut self, node: &Node, origin: &Origin) {
-        for (feed, status) in node.freshness.feeds() {
+        let feeds = node.freshness.feeds();
+        for (feed, status) in &feeds {
             let name = feed.as_str();
             if status.state == FeedState::Retrying {
                 let problem = format!("The `{name}` feed has stopped, so changed rows can stay cached");
@@ -159,9 +171,15 @@ impl Findings {
                 let problem = format!("The `{name}` feed is more than {} s behind", LAG.as_secs());
                 self.add(Level::Warning, &problem, "Look for a large transaction, or for a node that is short of CPU");
             }
-            for fault in &status.faults {
-                self.fault(Level::Warning, fault);
-            }
+        }
+        let faults: Vec<&Fault> = feeds.iter().flat_map(|(_, status)| &status.faults).collect();
+        self.emptied_groups(node, origin, &faults);
+        let (others, mut solvable): (Vec<&Fault>, _) = faults.into_iter().partition(|fault| fault.fix.is_empty());
+        let scans = if feeds.is_empty() { Vec::new() } else { origin.missing_indexes() };
+        solvable.extend(&scans);
+        self.script(&solvable);
+        for fault in others {
+            self.fault(Level::Warning, fault);
         }
         if let Some(notice) = unfollowed::notice(origin) {
             self.add(Level::Error, &notice, CHECK);

@@ -54,6 +54,8 @@ struct NodeState {
     max_memory_bytes: u64,
     groups: usize,
     usage: UsageCounts,
+    /// Reverse queries and barriers.
+    feed_queries: u64,
     /// The results of the cluster's freshness meter, one second after a commit.
     fresh_checks: u64,
     stale_checks: u64,
@@ -85,6 +87,7 @@ impl OverviewView {
     pub fn hide_keys(&mut self) {
         for finding in &mut self.findings {
             super::HIDDEN.clone_into(&mut finding.advice);
+            finding.script.clear();
         }
     }
 }
@@ -114,6 +117,7 @@ impl Vitals {
             max_memory_bytes: node.settings.maxmemory.load(Relaxed),
             groups: groups.as_ref().map_or(0, |groups| groups.len()),
             usage: groups.map(|groups| groups.usage()).unwrap_or_default(),
+            feed_queries: node.freshness.counts.feed_queries(),
             fresh_checks: checks.fresh,
             stale_checks: checks.stale,
         };

@@ -26,6 +26,9 @@ pub const MOVING_IN: Release = Release::new(0, 8);
 /// The level of reads at replicas ([`crate::replication::read_leases`]).
 pub const READ_LEASES: Release = Release::new(0, 9);
 
+/// The level of rosters, and of parts with folded captures ([`crate::freshness::parts`]).
+pub const ROSTERS: Release = Release::new(0, 10);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 

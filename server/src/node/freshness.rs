@@ -1,6 +1,7 @@
 //! The state that keeps cached values fresh. [`crate::freshness`] explains it.
 
 pub(crate) mod delays;
+mod emptied;
 pub(crate) mod memory;
 pub mod meter;
 pub mod parts;
@@ -21,6 +22,7 @@ pub struct Freshness {
     pub memory: Memory,
     pub parts: parts::Parts,
     pub refreshes: refreshes::Refreshes,
+    pub emptied: emptied::EmptiedGroups,
     pub counts: FreshnessCounts,
     /// The delays from the commit of a change to its arrival at this node, by the clocks of the
     /// database and of this node.
@@ -52,6 +54,17 @@ pub struct FreshnessCounts {
     pub failed_lookups: AtomicU64,
     /// The most joins of these queries.
     pub(crate) most_joins: AtomicUsize,
+    /// The statements of these queries.
+    pub reverse_queries: AtomicU64,
+    /// The barriers that this node has passed, as the feed leader.
+    pub barriers: AtomicU64,
+}
+
+impl FreshnessCounts {
+    /// The queries that an application without a cache would not need.
+    pub fn feed_queries(&self) -> u64 {
+        self.reverse_queries.load(Relaxed) + self.barriers.load(Relaxed)
+    }
 }
 
 impl Freshness {

@@ -86,6 +86,10 @@ impl Roles {
         self.unserved.load(Relaxed) == 0
     }
 
+    pub fn serves_none(&self) -> bool {
+        self.unserved.load(Relaxed) == usize::from(SLOT_COUNT)
+    }
+
     /// Sets the role. `_locked` holds the lock of the slot's shard.
     ///
     /// # Panics

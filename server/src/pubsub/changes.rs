@@ -17,6 +17,13 @@ pub const RELOAD: &str = "__forebay__:reload:";
 /// A slow listener delays the feed by at most this time. It still gets the messages later.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
+/// True if a subscriber may wait for the group's changes.
+pub fn is_awaited(node: &Node, group: &str) -> bool {
+    [CHANGED, RELOAD]
+        .iter()
+        .any(|prefix| node.channels.has_audience(ChannelKind::Plain, [prefix, group].concat().as_bytes()))
+}
+
 /// Announces changed keys.
 pub async fn changed(node: &Node, group: &str, keys: &[Bytes]) {
     announce(node, &[CHANGED, group].concat(), keys).await;

@@ -206,6 +206,11 @@ fn freshness(node: &Node, families: &mut Families) {
         ),
         ("forebay_reverse_lookups_total", "Changes whose keys a reverse query had to find.", &counts.lookups),
         (
+            "forebay_reverse_queries_total",
+            "Reverse queries. Changes that wait together share one.",
+            &counts.reverse_queries,
+        ),
+        (
             "forebay_reverse_lookups_failed_total",
             "Changes that invalidated a whole group, because their reverse query failed or found too many keys.",
             &counts.failed_lookups,
@@ -213,6 +218,14 @@ fn freshness(node: &Node, families: &mut Families) {
     ] {
         families.counter(name, help, count.load(Relaxed));
     }
+    let emptied = freshness.emptied.all();
+    let emptied =
+        emptied.iter().map(|([group, table], it)| (labels_of(&[("group", group), ("table", table)]), it.commits));
+    families.counters(
+        "forebay_group_emptied_total",
+        "Commits of a table that invalidated every key of a group.",
+        emptied,
+    );
     let kinds = (0..AGES.len()).flat_map(|age| Place::ALL.map(|place| (age, place)));
     let samples = kinds.flat_map(|(age, place)| Verdict::ALL.map(|verdict| (age, place, verdict)));
     let samples = samples.map(|(age, place, verdict)| {
@@ -378,6 +391,11 @@ fn groups(groups: &[GroupStatus], families: &mut Families) {
     let counts = |count: fn(&GroupStatus) -> u64| {
         groups.iter().map(move |group| (labels_of(&[("group", &group.name)]), count(group)))
     };
+    families.counters(
+        "forebay_group_reads_total",
+        "Reads by group. An estimate under load.",
+        counts(|group| group.usage.reads),
+    );
     families.counters("forebay_group_loads_total", "Loads by group.", counts(|group| group.loads));
     families.counters("forebay_group_errors_total", "Loads that ended in an error.", counts(|group| group.errors));
     let help = "Loads that needed no query, because no row can have the key.";

@@ -30,6 +30,8 @@ pub struct LoadPoint {
     pub group_misses: f32,
     pub loads: f32,
     pub queries: f32,
+    /// Reverse queries and barriers.
+    pub feed_queries: f32,
     pub commits: f32,
     /// Evicted keys that had no ttl and cannot be loaded again.
     pub lost_keys: f32,
@@ -76,6 +78,7 @@ impl AddAssign for LoadPoint {
         self.group_misses += other.group_misses;
         self.loads += other.loads;
         self.queries += other.queries;
+        self.feed_queries += other.feed_queries;
         self.commits += other.commits;
         self.lost_keys += other.lost_keys;
         self.stale_values += other.stale_values;

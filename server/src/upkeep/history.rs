@@ -21,6 +21,7 @@ pub(super) struct Reading {
     store: StoreCounters,
     hot_copies: u64,
     groups: UsageCounts,
+    feed_queries: u64,
     commits: u64,
     refused: u64,
     stale: u64,
@@ -36,6 +37,7 @@ impl Reading {
             store: node.store.counters(),
             hot_copies: node.member().map_or(0, |member| member.hot.copies.served()),
             groups: node.origin.as_ref().map(|origin| origin.groups().usage()).unwrap_or_default(),
+            feed_queries: node.freshness.counts.feed_queries(),
             commits: node.telemetry.commits.count(),
             refused: node.clients.refused(),
             stale: Place::ALL
@@ -68,6 +70,7 @@ impl Reading {
             group_misses: rate(|it| it.groups.misses),
             loads: rate(|it| it.groups.loads),
             queries: rate(|it| it.groups.queries),
+            feed_queries: rate(|it| it.feed_queries),
             commits: rate(|it| it.commits),
             lost_keys: rate(|it| it.store.evicted_persistent),
             stale_values: rate(|it| it.stale),

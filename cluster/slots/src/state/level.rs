@@ -28,12 +28,21 @@ use crate::release::Release;
 /// The prefix of the stored names.
 const PREFIX: &str = "level/";
 
+/// The name of the checkpoint for [`ClusterState::formed_by`].
+const FORMED_BY: &str = "formed by";
+
 impl ClusterState {
     /// The newest release whose formats the cluster uses.
     pub fn level(&self) -> Release {
         let stored = self.invalidations.checkpoints().filter_map(|(name, _)| name.strip_prefix(PREFIX));
         let wanted = stored.map(Release::of).max().unwrap_or(Release::OLDEST);
         self.oldest_member().map_or(wanted, |oldest| wanted.min(oldest.release()))
+    }
+
+    /// The release that has formed the cluster. `None` if that was before version 0.10, or if the cluster
+    /// has lost its log since. A default that changes applies only to newer clusters.
+    pub fn formed_by(&self) -> Option<Release> {
+        self.invalidations.checkpoint(FORMED_BY).map(Release::of)
     }
 
     /// The member with the oldest release. Members that are down count, because they may return.
@@ -60,6 +69,14 @@ pub(super) fn checkpoint(release: Release) -> (String, String) {
 }
 
 impl StateChange {
+    /// Lets a change of [`StateChange::begin`] also store [`ClusterState::formed_by`].
+    pub fn formed_by(mut self, release: Release) -> StateChange {
+        if let StateChange::CallIn { memories, .. } = &mut self {
+            memories.push((FORMED_BY.to_owned(), release.to_string()));
+        }
+        self
+    }
+
     /// Lets the cluster use the formats of `release`, as soon as all members can read them.
     pub fn raise_level(release: Release) -> StateChange {
         StateChange::CallIn { groups: Vec::new(), memories: vec![checkpoint(release)] }

@@ -165,8 +165,20 @@ fn every_key_of_random_queries_equals_its_result_in_psql() {
 
 #[test]
 fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
-    let (mut bench, mut numbers, seed) = (Bench::start(), 0..60, sizes::seed());
-    for guard in ["drop", "parts", "reverse-queries", "spellings", "whole-groups"] {
+    let (mut bench, mut numbers, seed) = (Bench::start(), 0..130, sizes::seed());
+    for guard in [
+        "drop",
+        "parts",
+        "reverse-queries",
+        "spellings",
+        "whole-groups",
+        "optional-filters",
+        "outer-joins",
+        "lists",
+        "loose-texts",
+        "filters",
+        "functions",
+    ] {
         bench.set_guard(guard, 0);
         let difference = numbers.find_map(|number| bench.run(World::new(seed, number, 20), "wal").err());
         let difference = difference.unwrap_or_else(|| panic!("no old value without the guard {guard}"));

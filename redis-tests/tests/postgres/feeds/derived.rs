@@ -8,43 +8,69 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::films::{FILMS, PAGE, films, group, page};
-use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::http;
+use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::Forebay;
+use forebay_redis_tests::server::{Forebay, ForebayOptions};
 
 use crate::postgres::check::check;
 use crate::postgres::feeds::sync::SYNC;
 
-struct Store {
-    server: Forebay,
-    client: Connection,
-    database: Database,
+/// A node whose feed runs, with its database.
+pub(super) struct Store {
+    pub(super) server: Forebay,
+    pub(super) client: Connection,
+    pub(super) database: Database,
 }
 
 impl Store {
-    fn start(groups: &str) -> Store {
-        let database = Database::start(FILMS);
-        let server = Forebay::with_database(&database, groups, &["--origin-load-timeout", "30s"]);
-        let mut client = server.connect();
+    pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+    pub(super) fn start(groups: &str) -> Store {
+        Store::on(FILMS, groups, &[])
+    }
+
+    pub(super) fn on(schema: &str, groups: &str, args: &[&str]) -> Store {
+        let database = Database::start(schema);
+        let url = database.url();
+        Store::at(database, &url, groups, args)
+    }
+
+    pub(super) fn at(database: Database, url: &str, groups: &str, args: &[&str]) -> Store {
+        let mut options = ForebayOptions::in_front_of(url, groups);
+        options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
+        let server = Forebay::start(options).expect("the node starts");
+        let mut client = Connection::open_within(server.address(), Store::TIMEOUT).expect("the node accepts clients");
         assert_eq!(client.command(SYNC), Reply::ok());
         Store { server, client, database }
     }
 
-    fn commit(&mut self, sql: &str) {
+    pub(super) fn commit(&mut self, sql: &str) {
         self.database.sql(sql);
         assert_eq!(self.client.command(SYNC), Reply::ok());
     }
 
-    fn get(&mut self, key: &str) -> Reply {
+    pub(super) fn get(&mut self, key: &str) -> Reply {
         self.client.command(&format!("GET {key}"))
     }
 
-    fn figure(&mut self, name: &str) -> u64 {
+    pub(super) fn figure(&mut self, name: &str) -> u64 {
         self.client.figure("forebay", name)
     }
 
+    /// The data of the console's overview, once it has these words.
+    pub(super) fn await_overview(&self, words: &str) -> String {
+        let (address, mut overview) = (loopback(self.server.ports().http), String::new());
+        let has_words = || {
+            overview = http::request(address, "GET", "/api/console/overview", "").expect("the node answers").body;
+            overview.contains(words)
+        };
+        assert!(eventually(Store::TIMEOUT, has_words), "{overview}");
+        overview
+    }
+
     /// The number of values that `sql` changes, and the number of keys that are loaded again.
-    fn effect(&mut self, keys: &[String], sql: &str) -> (usize, u64) {
+    pub(super) fn effect(&mut self, keys: &[String], sql: &str) -> (usize, u64) {
         let reads: Vec<Vec<String>> = keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect();
         let before = self.client.pipeline(&reads).expect("the node replies");
         self.commit(sql);
@@ -161,11 +187,11 @@ fn a_reverse_query_that_waits_for_a_lock_invalidates_the_whole_group() {
 fn check_explain_and_show_print_the_rules() {
     let mut store = Store::start(&films("wal"));
     store.commit("ALTER TABLE film_actor DROP CONSTRAINT film_actor_pkey, ADD PRIMARY KEY (film_id, actor_id)");
-    store.commit("ALTER TABLE payment REPLICA IDENTITY DEFAULT");
+    store.commit("CREATE PUBLICATION other FOR TABLE payment; ALTER TABLE payment REPLICA IDENTITY DEFAULT");
     let checked = check(&store.database.url(), &films("wal"));
     assert!(checked.is_right, "{}", checked.complaints);
     let through = "a change of public.actor removes the keys film:{film_id} found through public.film_actor";
-    let index = "CREATE INDEX ON public.film_actor (actor_id)";
+    let index = "CREATE INDEX CONCURRENTLY ON public.film_actor (actor_id)";
     for words in [
         through,
         "a change of public.film removes the key film:{film_id}",
@@ -204,7 +230,7 @@ fn the_feed_goes_on_after_more_groups_than_the_cluster_counts() {
 fn a_query_with_a_blind_spot_needs_a_ttl() {
     let database = Database::start(&format!(
         "{FILMS} CREATE MATERIALIZED VIEW top AS SELECT film_id FROM film LIMIT 9;
-         CREATE FUNCTION cast_of(int) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT count(*) FROM film_actor WHERE film_id = $1'"
+         CREATE FUNCTION cast_of(int) RETURNS bigint STABLE SECURITY DEFINER LANGUAGE sql AS 'SELECT count(*) FROM film_actor WHERE film_id = $1'"
     ));
     let load =
         "SELECT concat(cast_of(film_id), now(), current_date) FROM film JOIN top USING (film_id) WHERE film_id = $1";

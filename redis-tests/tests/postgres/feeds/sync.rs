@@ -139,7 +139,7 @@ fn while_the_feed_hangs_sync_fails_and_current_reads_go_to_the_primary() {
 fn sync_says_why_it_cannot_wait() {
     let other = "[[group]]\nname = 'other'\nkey = 'other:{id}'\nload = 'SELECT name FROM others WHERE id = $1'\nas = 'string'\n";
     let followed = format!("{}{other}invalidated_by = ['others(id)']\nreads = 'current'", groups("wal"));
-    let mut shop = Shop::start(&followed, &[]);
+    let mut shop = Shop::start(&followed, &["--feed-replica-identity", "keep"]);
     let assert_fails = |shop: &mut Shop, line: &str, code: &str, words: &str| {
         let reply = shop.client.command(line);
         assert!(reply.is_error(code) && reply.words().contains(words), "{line}: {reply}");

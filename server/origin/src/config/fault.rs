@@ -1,6 +1,7 @@
 //! A fault of a configuration: its place, the problem, and how to correct it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::logging::text::on_one_line;
 
@@ -21,6 +22,8 @@ pub struct Fault {
     pub problem: String,
     /// How to correct it. Empty if the problem already says that.
     pub hint: String,
+    /// The statements that solve it, for [`crate::script_of`]. The pointer keeps results small.
+    pub fix: Arc<Vec<String>>,
 }
 
 impl Fault {
@@ -33,7 +36,12 @@ impl Fault {
             place: place.into(),
             problem: problem.into(),
             hint: hint.into(),
+            fix: Default::default(),
         }
+    }
+
+    pub(crate) fn fixed_by(self, fix: Vec<String>) -> Self {
+        Fault { fix: fix.into(), ..self }
     }
 }
 
@@ -126,6 +134,7 @@ mod tests {
             place: "group \"product\".ttl".into(),
             problem: "`10 parsecs` is not a length of time".into(),
             hint: "write a number and a unit, such as \"10m\"".into(),
+            fix: Default::default(),
         };
         assert_eq!(
             fault.to_string(),

@@ -49,6 +49,7 @@ impl<'t> Lines<'t> {
             place: place.into(),
             problem: problem.into(),
             hint: hint.into(),
+            fix: Default::default(),
         }
     }
 }

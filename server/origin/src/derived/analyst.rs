@@ -7,9 +7,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::schema::Schema;
-use super::tree::Tree;
-use super::walk::{CAPTURES, Walked, walk};
+use super::schema::{COLLATIONS, Schema};
+use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
 use crate::feed::Spelling;
 use crate::group::GroupConfig;
 use crate::postgres::{Catalog, place_among};
@@ -55,17 +54,26 @@ impl Analyst {
             captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.0)));
         let sql = format!(
             "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
-             SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user)) \
+             SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
              FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
             nulls.collect::<Vec<_>>().join(", "),
             query.replace(|number| format!("{CAPTURES}.__forebay_c{number}")),
         );
-        let (tree, role): (Tree, u32) = self.session.json_and_roll_back(&sql).await?;
+        let (tree, role, collations) = self.session.json_and_roll_back(&sql).await?;
         self.schema.complete(&mut self.session, &tree).await?;
-        let spelling = |of: &ParameterType| Spelling::of(&of.1, of.2);
-        let spellings: Vec<Spelling> = captures().map(|(_, of)| of.map_or(Spelling::Ambiguous, spelling)).collect();
-        let query = tree.items().first().unwrap_or(&tree);
-        walk(query, &spellings, role, &self.schema).map_err(|reason| SessionError::unfit(reason, ""))
+        self.schema.collations = collations;
+        let captures = captures().map(|(_, of)| CaptureType {
+            spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.1, of.2)),
+            is_enum: of.is_some_and(|of| of.2),
+        });
+        let parsed = Parsed { tree, captures: captures.collect(), role };
+        // Such a group works with a function as a blind spot, so the function must not stop its feed.
+        let accepts_blind_spots = group.ttl.is_some() || group.is_of_table;
+        let is_risky = |usage: &Use| usage.is_in_function && !usage.tables.iter().all(|table| table.is_easy_to_follow);
+        match walk(&parsed, &self.schema, true) {
+            Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => Ok(walked),
+            _ => walk(&parsed, &self.schema, false).map_err(|reason| SessionError::unfit(reason, "")),
+        }
     }
 
     /// The type of each capture that the query uses, by its number from 1.

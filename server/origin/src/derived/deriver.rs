@@ -61,15 +61,22 @@ impl Deriver {
     /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks` are
     /// the feed's problems with the group.
     pub(crate) fn derived<'f>(&self, group: &GroupConfig, remarks: impl Iterator<Item = &'f Fault>) -> Derived {
-        let parts = group.invalidated_by.iter().map(|rule| rule.open).filter(|open| !open.is_empty()).collect();
+        let mut keying = Keying::default();
+        for rule in &group.invalidated_by {
+            if !rule.refinement.folds.is_empty() {
+                keying.folded.insert((rule.open, rule.refinement.folds.clone()));
+            } else if !rule.open.is_empty() {
+                keying.parts.insert(rule.open);
+            }
+        }
         let Some(Analysis { forms, sentences, .. }) = self.analysis(group) else {
-            return Derived { keying: Keying { parts, ..Keying::default() }, ..Derived::default() };
+            return Derived { keying, ..Derived::default() };
         };
         let remark = |Fault { problem, hint, .. }: &Fault| {
             if hint.is_empty() { problem.clone() } else { format!("{problem}; {hint}") }
         };
         let sentences = if self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
-        Derived { keying: Keying { parts, forms: forms.clone() }, sentences, remarks: remarks.map(remark).collect() }
+        Derived { keying: Keying { forms: forms.clone(), ..keying }, sentences, remarks: remarks.map(remark).collect() }
     }
 
     fn analysis(&self, group: &GroupConfig) -> Option<&Analysis> {
@@ -131,15 +138,19 @@ impl Deriver {
         Some(group.fault("invalidated_by", problem, hint))
     }
 
-    /// The reasons why the group's rules are costly or incomplete.
-    pub(crate) fn advice(&self, group: &GroupConfig, is_indexed: impl Fn(&TableName, &str) -> bool) -> Vec<Fault> {
+    /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the statement
+    /// for an index, unless one of the columns has one.
+    pub(crate) fn advice(
+        &self,
+        group: &GroupConfig,
+        missing_index: impl Fn(&TableName, &[String]) -> Option<String>,
+    ) -> Vec<Fault> {
         let Some(analysis) = self.analysis(group) else { return Vec::new() };
-        let unindexed =
-            analysis.searched.iter().filter(|(table, columns)| !columns.iter().any(|it| is_indexed(table, it)));
-        let indexes = unindexed.map(|(table, columns)| {
+        let indexes = analysis.searched.iter().filter_map(|(table, columns)| {
+            let statement = missing_index(table, columns)?;
             let columns = columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ");
             let problem = format!("`{table}` has no index on {columns}, so each reverse query reads the whole table");
-            group.fault("invalidated_by", problem, format!("run: CREATE INDEX ON {table} ({columns});"))
+            Some(group.fault("invalidated_by", problem, format!("run: {statement};")).fixed_by(vec![statement]))
         });
         let is_blind = !analysis.blind_spots.is_empty() && group.is_of_table;
         let hint = "if its result changes, write a group with a `ttl` for this table";

@@ -5,9 +5,18 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::fold::{Fold, MAX_PARTS_OF_KEY};
 use crate::group::GroupConfig;
 use crate::group::invalidation::Open;
 use crate::postgres::{is_printed_integer, is_printed_uuid};
+
+/// The first bytes of the names of parts. Nodes before version 0.10 index only plain ones.
+const PLAIN: u8 = 0;
+const FOLDED: u8 = 1;
+const UNCERTAIN: u8 = 2;
+const ROSTER: u8 = 3;
+
+const UUID_DIGITS: usize = 32;
 
 /// The rules of the groups that have any, by the groups' names.
 pub type DerivedGroups = BTreeMap<String, Arc<Derived>>;
@@ -37,6 +46,12 @@ pub struct Keying {
     /// The forms in which changes name the captures with these indexes.
     #[serde(default)]
     pub(crate) forms: BTreeSet<(usize, Form)>,
+    /// The kinds of parts in which some captures are folded, by their indexes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) folded: BTreeSet<(Open, BTreeMap<usize, Fold>)>,
+    /// True if nodes keep the group's [`roster`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_roster: bool,
 }
 
 /// The texts that a function or a cast leaves as they are.
@@ -53,20 +68,24 @@ pub(crate) enum Form {
 
 impl Keying {
     pub fn has_parts(&self) -> bool {
-        !self.parts.is_empty()
+        !self.parts.is_empty() || !self.folded.is_empty() || self.has_roster
     }
 
     /// True if changes name each key of the group by its whole name.
     pub fn is_plain(&self) -> bool {
-        self.parts.is_empty() && self.forms.is_empty()
+        !self.has_parts() && self.forms.is_empty()
     }
 
     /// The names of the parts that a key of `group` belongs to.
     pub fn parts_of<'k>(&'k self, group: &'k GroupConfig, key: &'k [u8]) -> impl Iterator<Item = Vec<u8>> + 'k {
-        self.parts.iter().filter_map(move |open| {
+        let plain = self.parts.iter().filter_map(move |open| {
             let captures = group.key.matches(key)?.of(key).enumerate();
             Some(part(&group.name, *open, captures.filter(|(index, _)| !open.has(*index)).map(|(_, value)| value)))
-        })
+        });
+        let folded = self.folded.iter().flat_map(move |(open, folds)| {
+            folded_parts(group, key, *open, folds).unwrap_or_else(|| vec![uncertain_part(&group.name)])
+        });
+        plain.chain(folded).chain(self.has_roster.then(|| roster(&group.name)))
     }
 
     /// True if a change would name this key in another spelling, so that it must not be cached.
@@ -77,13 +96,53 @@ impl Keying {
 }
 
 /// The name of a part of a group. `values` are the captures that are not open.
-pub(crate) fn part<'v>(group: &str, open: Open, values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u8> {
-    let mut name = [&[0, open.bits()], group.as_bytes()].concat();
+pub(super) fn part<'v>(group: &str, open: Open, values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u8> {
+    let mut name = [&[PLAIN, open.bits()], group.as_bytes()].concat();
     for value in values {
         name.push(0);
         name.extend_from_slice(value);
     }
     name
+}
+
+pub(super) fn folded_part(group: &str, open: Open, values: &[Vec<u8>]) -> Vec<u8> {
+    let mut name = part(group, open, values.iter().map(Vec::as_slice));
+    name[0] = FOLDED;
+    name
+}
+
+/// The part with the keys whose captures cannot be folded. Each rule with a fold names it.
+pub(super) fn uncertain_part(group: &str) -> Vec<u8> {
+    [&[UNCERTAIN], group.as_bytes()].concat()
+}
+
+/// The name of a group's *roster*: the part with all its keys.
+pub fn roster(group: &str) -> Vec<u8> {
+    [&[ROSTER], group.as_bytes()].concat()
+}
+
+/// The name of the group, if `part` is a [`roster`].
+pub fn roster_of(part: &[u8]) -> Option<&[u8]> {
+    part.strip_prefix(&[ROSTER])
+}
+
+/// True if nodes before version 0.10 know the part.
+pub fn is_plain_part(part: &[u8]) -> bool {
+    part.first() == Some(&PLAIN)
+}
+
+/// `None` if the key belongs to the [`uncertain_part`].
+fn folded_parts(group: &GroupConfig, key: &[u8], open: Open, folds: &BTreeMap<usize, Fold>) -> Option<Vec<Vec<u8>>> {
+    let mut parts: Vec<Vec<Vec<u8>>> = vec![Vec::new()];
+    for (index, capture) in group.key.matches(key)?.of(key).enumerate().filter(|(index, _)| !open.has(*index)) {
+        let values = folds.get(&index).map_or_else(|| Some(vec![capture.to_vec()]), |fold| fold.of_capture(capture))?;
+        if parts.len() * values.len() > MAX_PARTS_OF_KEY {
+            return None;
+        }
+        let longer = parts.iter().flat_map(|part| values.chunks(1).map(move |value| [part, value].concat()));
+        parts = longer.collect();
+    }
+    Some(parts.iter().map(|values| folded_part(&group.name, open, values)).collect())
 }
 
 impl Form {
@@ -93,8 +152,9 @@ impl Form {
             Form::LowerCase => text.chars().all(|sign| sign.to_lowercase().eq([sign])),
             Form::UpperCase => text.chars().all(|sign| sign.to_uppercase().eq([sign])),
             Form::Trimmed => text.trim_matches(' ') == text,
-            Form::Integer => is_printed_integer(text),
-            Form::Uuid => is_printed_uuid(text),
+            // A text that the cast refuses, such as `all`, is no spelling of any value.
+            Form::Integer => is_printed_integer(text) || !text.contains(|sign: char| sign.is_ascii_digit()),
+            Form::Uuid => is_printed_uuid(text) || text.len() < UUID_DIGITS,
             Form::IntegerOrText => crate::sqlite::integer(text).is_some() || text.trim().parse::<f64>().is_err(),
         }
     }

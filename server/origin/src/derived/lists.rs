@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::paths::{Edges, combinations};
+use super::facts::Edge;
+use super::paths::{Combination, combinations};
 use super::rules::relevant;
 use super::schema::Relation;
-use super::term::{Edge, Term};
+use super::term::Term;
 use super::walk::{Use, Walked};
 use crate::config::fault::Fault;
-use crate::feed::Spelling;
 use crate::group::GroupConfig;
 use crate::group::invalidation::{Invalidation, Open, TableName};
 use crate::group::text::quoted;
@@ -49,7 +49,7 @@ pub(super) fn compare(group: &GroupConfig, walked: &Walked, findings: &mut Findi
     }
 }
 
-fn scans<'w>(group: &'w GroupConfig, walked: &'w Walked, edges: &Edges<'w>) -> Vec<Scan<'w>> {
+fn scans<'w>(group: &'w GroupConfig, walked: &'w Walked, edges: &Combination<'w>) -> Vec<Scan<'w>> {
     let (mut scans, with_similar) = (Vec::new(), edges.with(&walked.similar));
     for (index, usage) in walked.uses.iter().enumerate() {
         // The feeds themselves report a table that inherits from a named one.
@@ -66,8 +66,7 @@ impl Scan<'_> {
 
     /// The columns whose values are the capture with this index.
     fn spelling(&self, capture: usize) -> impl Iterator<Item = &String> {
-        let spells =
-            move |edge: &&Edge| matches!(&edge.to, Term::Capture(to) if to.index == capture && to.forms.is_empty());
+        let spells = move |edge: &&Edge| matches!(&edge.to, Term::Capture(to) if to.index == capture && to.forms.is_empty() && to.fold.is_none());
         self.edges.iter().filter(spells).filter(|edge| edge.from.is_plain()).map(|edge| &edge.from.column)
     }
 
@@ -79,7 +78,7 @@ impl Scan<'_> {
     /// True if the entry names all keys that a row of this use affects. The feeds invalidate the whole
     /// group for a column without a certain spelling, and they report a missing column.
     fn is_selected_by(&self, entry: &Invalidation) -> bool {
-        let is_whole = |name: &String| self.table.column(name).is_none_or(|it| it.spelling() == Spelling::Ambiguous);
+        let is_whole = |name: &String| self.table.column(name).is_none_or(|it| !it.spelling().is_exact());
         entry.columns.iter().any(is_whole) || self.misfit(entry).is_none()
     }
 

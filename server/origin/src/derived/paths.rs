@@ -15,12 +15,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::keying::Form;
-use super::term::{Capture, Edge, Term, Value};
+use super::facts::{Edge, Fact};
+use super::filter::Filter;
+use super::term::{Capture, Term, Value};
 use super::walk::Walked;
-
-/// The most combinations of the alternatives of ORs. Further ORs narrow nothing.
-const MAX_COMBINATIONS: usize = 16;
 
 /// The most joins of a reverse query. `FOREBAY.SYNC` may need a barrier for each.
 const MAX_JOINS: usize = 6;
@@ -30,7 +28,12 @@ const MAX_JOINS: usize = 6;
 pub(super) struct Path {
     pub(super) usage: usize,
     /// The captures that the row itself gives, by their indexes.
-    pub(super) own: BTreeMap<usize, (Value, BTreeSet<Form>)>,
+    pub(super) own: BTreeMap<usize, (Value, Capture)>,
+    /// The captures that must match a constant, by their indexes.
+    pins: BTreeMap<usize, (String, Capture)>,
+    pub(super) filters: BTreeSet<Filter>,
+    /// The uses to which it has an edge.
+    pub(super) neighbours: BTreeSet<usize>,
     /// The use that gives further captures.
     pub(super) join: Option<Join>,
 }
@@ -42,28 +45,24 @@ pub(super) struct Join {
     pub(super) to: Rc<Path>,
 }
 
-/// The edges that hold in one combination of alternatives.
-pub(super) struct Edges<'w>(Vec<&'w Edge>);
-
-/// The edges of each combination of alternatives. A row that affects the result meets those of one.
-pub(super) fn combinations(walked: &Walked) -> Vec<Edges<'_>> {
-    let mut all = vec![Vec::from_iter(&walked.edges)];
-    for alternatives in &walked.choices {
-        if all.len() * alternatives.len() <= MAX_COMBINATIONS {
-            let with = |edges| {
-                alternatives.iter().map(move |more| Vec::<&Edge>::clone(edges).into_iter().chain(more).collect())
-            };
-            all = all.iter().flat_map(with).collect();
-        }
-    }
-    all.into_iter().map(Edges).collect()
+/// The facts of one combination of alternatives.
+pub(super) struct Combination<'w> {
+    edges: Vec<&'w Edge>,
+    facts: Vec<&'w Fact>,
 }
 
-impl<'w> Edges<'w> {
+pub(super) fn combinations<'w>(walked: &'w Walked) -> Vec<Combination<'w>> {
+    let edge = |fact: &&'w Fact| if let Fact::Edge(edge) = *fact { Some(edge) } else { None };
+    let all = walked.facts.combinations().into_iter();
+    all.map(|facts| Combination { edges: facts.iter().filter_map(edge).collect(), facts }).collect()
+}
+
+impl<'w> Combination<'w> {
     /// A path for each use, in the order of the uses.
     pub(super) fn paths(&self, walked: &Walked) -> Vec<Rc<Path>> {
         let reached: Vec<Vec<Edge>> = (0..walked.uses.len()).map(|usage| self.reached_from(usage)).collect();
-        let mut open: Vec<Path> = reached.iter().enumerate().map(|(usage, edges)| Path::direct(usage, edges)).collect();
+        let mut open: Vec<Path> =
+            reached.iter().enumerate().map(|(usage, edges)| Path::direct(usage, edges, &self.facts)).collect();
         let mut done = Vec::with_capacity(open.len());
         while let Some(best) = (0..open.len()).min_by_key(|place| open[*place].rank()) {
             let best = Rc::new(open.remove(best));
@@ -80,19 +79,20 @@ impl<'w> Edges<'w> {
     }
 
     /// The same edges, and `more`.
-    pub(super) fn with(&self, more: &'w [Edge]) -> Edges<'w> {
-        Edges(self.0.iter().copied().chain(more).collect())
+    pub(super) fn with(&self, more: &'w [Edge]) -> Combination<'w> {
+        Combination { edges: self.edges.iter().copied().chain(more).collect(), facts: self.facts.clone() }
     }
 
     /// The edges of a use, including those that follow from `a = b` and `b = c`.
     pub(super) fn reached_from(&self, usage: usize) -> Vec<Edge> {
-        let mut reached: Vec<Edge> = self.0.iter().filter(|edge| edge.from.usage == usage).copied().cloned().collect();
+        let mut reached: Vec<Edge> =
+            self.edges.iter().filter(|edge| edge.from.usage == usage).copied().cloned().collect();
         let mut next = 0;
         while let Some(Edge { from, to }) = reached.get(next).cloned() {
             next += 1;
             let Term::Column(via) = to else { continue };
             let continues = |edge: &&&Edge| edge.from.usage == via.usage && edge.from.column == via.column;
-            for edge in self.0.iter().filter(continues).filter(|edge| edge.from.is_plain()) {
+            for edge in self.edges.iter().filter(continues).filter(|edge| edge.from.is_plain()) {
                 let edge = Edge { from: from.clone(), to: edge.to.clone() };
                 if !reached.contains(&edge) {
                     reached.push(edge);
@@ -104,19 +104,25 @@ impl<'w> Edges<'w> {
 }
 
 impl Path {
-    fn direct(usage: usize, edges: &[Edge]) -> Path {
-        let mut own: BTreeMap<usize, (Value, BTreeSet<Form>)> = BTreeMap::new();
+    fn direct(usage: usize, edges: &[Edge], facts: &[&Fact]) -> Path {
+        let mut path = Path { usage, ..Path::default() };
+        // More keys can be cached without forms. A fold needs an index, and a function needs a query.
+        let cost = |value: &Value, capture: &Capture| (capture.forms.len(), capture.fold.is_some(), !value.is_plain());
         for Edge { from, to } in edges {
-            let Term::Capture(Capture { index, forms, .. }) = to else { continue };
-            // More keys can be cached without forms, and a plain column needs no query.
-            let is_better = |(value, known): &(Value, BTreeSet<Form>)| {
-                (forms.len(), !from.is_plain()) < (known.len(), !value.is_plain())
-            };
-            if own.get(index).is_none_or(is_better) {
-                own.insert(*index, (from.clone(), forms.clone()));
+            path.neighbours.extend(to.values().iter().map(|value| value.usage).filter(|other| *other != usage));
+            let Term::Capture(to) = to else { continue };
+            if path.own.get(&to.index).is_none_or(|(value, known)| cost(from, to) < cost(value, known)) {
+                path.own.insert(to.index, (from.clone(), to.clone()));
             }
         }
-        Path { usage, own, join: None }
+        for fact in facts.iter().filter(|fact| fact.usage() == usage) {
+            match fact {
+                Fact::Filter(_, filter) => drop(path.filters.insert(filter.clone())),
+                Fact::Pin(_, capture, value) => drop(path.pins.insert(capture.index, (value.clone(), capture.clone()))),
+                Fact::Edge(_) => {}
+            }
+        }
+        path
     }
 
     /// Continues with `other` if that gives a better path.
@@ -136,8 +142,8 @@ impl Path {
     }
 
     /// Lower is better.
-    fn rank(&self) -> (Reverse<usize>, usize) {
-        (Reverse(self.captures().len()), self.joins())
+    fn rank(&self) -> (Reverse<[usize; 2]>, usize) {
+        (Reverse([self.captures().len(), self.pins().len()]), self.joins())
     }
 
     /// The path itself, and its rest after each join.
@@ -149,8 +155,15 @@ impl Path {
         self.stages().count() - 1
     }
 
-    /// For each capture that the path gives, the number of the first stage that has it, and its value.
-    pub(super) fn captures(&self) -> BTreeMap<usize, (usize, &(Value, BTreeSet<Form>))> {
+    /// The constants of the captures that no column gives.
+    pub(super) fn pins(&self) -> BTreeMap<usize, &(String, Capture)> {
+        let captures = self.captures();
+        let pins = self.stages().flat_map(|path| &path.pins).filter(|(index, _)| !captures.contains_key(index));
+        pins.map(|(index, pin)| (*index, pin)).collect()
+    }
+
+    /// For each capture that a column gives, the number of the first stage that has it, and its value.
+    pub(super) fn captures(&self) -> BTreeMap<usize, (usize, &(Value, Capture))> {
         let mut captures = BTreeMap::new();
         for (stage, path) in self.stages().enumerate() {
             for (index, value) in &path.own {

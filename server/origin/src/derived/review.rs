@@ -9,6 +9,8 @@ use super::analyst::Analyst;
 use super::deriver::is_passing;
 use super::lists::{self, Findings};
 use super::rules::hides_all_rows;
+use crate::check;
+use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::feed::GroupsWatch;
 use crate::group::{GroupConfig, WriteStrategy};
@@ -63,15 +65,15 @@ pub(crate) async fn review(
 }
 
 /// Logs the new findings for the first groups, and for each later version of them. `found` gets all.
-pub(crate) async fn warn(url: String, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
+pub(crate) async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
     loop {
         let groups = Arc::clone(&watch.borrow_and_update());
         let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
-        let Ok(Findings { other_spellings, warnings }) = review(&url, &groups, is_wanted).await else {
+        let Ok(Findings { other_spellings, warnings }) = review(&config.url, &groups, is_wanted).await else {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };
-        let faults = [other_spellings, warnings].concat();
+        let faults = [other_spellings, warnings, check::scans(&config, &groups).await].concat();
         for fault in faults.iter().filter(|fault| !found.borrow().contains(fault)) {
             tracing::warn!("{}", fault.as_log_line());
         }

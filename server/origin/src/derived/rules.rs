@@ -3,14 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::filter::{Accepted, Filter};
+use super::fold::Fold;
 use super::keying::Form;
+use super::kinds::RuleKind;
+use super::naming::{Naming, Refinement};
 use super::paths::{Path, combinations};
-use super::term::Value;
+use super::term::{Capture, Value};
 use super::walk::{Use, Walked};
 use crate::config::fault::Fault;
 use crate::feed::{Lookup, Spelling};
 use crate::group::GroupConfig;
-use crate::group::invalidation::{Invalidation, Open, TableName};
+use crate::group::invalidation::{Invalidation, TableName};
 use crate::sql::quoting::{Name, quoted_name};
 
 /// A database in SQL_ASCII has any bytes, and keys have the same.
@@ -51,23 +55,26 @@ impl Analysis {
     }
 
     fn add(&mut self, group: &GroupConfig, path: &Path, uses: &[Use]) {
-        let (usage, captures) = (&uses[path.usage], path.captures());
-        let is_spelled = captures.values().all(|(stage, (value, _))| *stage == 0 && value.is_plain());
-        let is_open = |index: &usize| !captures.is_empty() && !captures.contains_key(index);
-        let open: Open = (0..group.key.names().len()).filter(is_open).collect();
-        let (columns, lookup) = if is_spelled {
-            (captures.values().map(|(_, (value, _))| value.column.clone()).collect(), None)
-        } else {
-            let ((columns, sql), pattern) = (reverse_query(path, uses), group.key.clone());
-            (columns, Some(Arc::new(Lookup { sql, joins: path.joins(), group: group.name.clone(), pattern, open })))
+        let (usage, captures, pins) = (&uses[path.usage], path.captures(), path.pins());
+        let given = captures.values().map(|(_, (_, capture))| capture).chain(pins.values().map(|(_, capture)| capture));
+        let given: Vec<&Capture> = given.collect();
+        let is_open = |index: &usize| !given.is_empty() && given.iter().all(|capture| capture.index != *index);
+        let columns = captures.values().map(|(_, (value, _))| value.column.clone()).collect();
+        let mut rule = Invalidation {
+            relevant: relevant(usage),
+            open: (0..group.key.names().len()).filter(is_open).collect(),
+            refinement: refinement(path, usage, &given),
+            ..Invalidation::of(usage.table().full_name(), columns)
         };
-        let forms = captures.iter().flat_map(|(index, (_, (_, forms)))| forms.iter().map(|form| (*index, *form)));
-        self.forms.extend(forms);
-        self.note_searches(path, uses);
+        if captures.values().any(|(stage, (value, _))| *stage > 0 || !value.is_plain()) {
+            let ((columns, sql), naming) = (reverse_query(path, uses), Naming::of(group, &rule));
+            (rule.columns, rule.lookup) = (columns, Some(Arc::new(Lookup { sql, joins: path.joins(), naming })));
+            self.note_searches(path, uses);
+        }
+        self.forms.extend(given.iter().flat_map(|capture| capture.forms.iter().map(|form| (capture.index, *form))));
         for table in &usage.tables {
-            let (columns, lookup) = (Vec::clone(&columns), lookup.clone());
-            let rule = Invalidation { table: table.full_name(), columns, relevant: relevant(usage), open, lookup };
-            let sentence = format!("a change of {} removes {}", rule.table, keys_in_words(group, path, uses));
+            let rule = Invalidation { table: table.full_name(), ..rule.clone() };
+            let sentence = sentence(group, &rule, path, uses);
             if !self.sentences.contains(&sentence) {
                 self.sentences.push(sentence);
             }
@@ -83,6 +90,32 @@ impl Analysis {
             self.searched.insert((uses[join.to.usage].table().full_name(), columns));
         }
     }
+}
+
+fn refinement(path: &Path, usage: &Use, given: &[&Capture]) -> Refinement {
+    let is_required = |name| usage.table().column(name).is_some_and(|column| column.is_required);
+    let filters = path.filters.iter().filter(|it| it.accepted != Accepted::NOT_NULL || !is_required(&it.column));
+    let mut refinement = Refinement {
+        fixed: path.pins().into_iter().map(|(index, (value, _))| (index, value.clone())).collect(),
+        folds: given.iter().filter_map(|capture| Some((capture.index, capture.fold?))).collect(),
+        filters: filters.cloned().collect(),
+    };
+    if kinds(&refinement, usage).any(RuleKind::is_off) {
+        refinement.filters.insert(Filter { column: String::new(), accepted: Accepted::NOTHING });
+    }
+    refinement
+}
+
+fn kinds(Refinement { fixed, folds, filters }: &Refinement, usage: &Use) -> impl Iterator<Item = RuleKind> + use<> {
+    let kinds = [
+        (RuleKind::OptionalFilter, !fixed.is_empty()),
+        (RuleKind::OuterJoin, usage.relies_on_outer_join),
+        (RuleKind::List, folds.values().any(|fold| matches!(fold, Fold::List(..)))),
+        (RuleKind::LooseText, folds.values().any(|fold| matches!(fold, Fold::Case | Fold::Spaces | Fold::Collation))),
+        (RuleKind::ConstantFilter, !filters.is_empty()),
+        (RuleKind::Function, usage.is_in_function),
+    ];
+    kinds.into_iter().filter_map(|(kind, applies)| applies.then_some(kind))
 }
 
 pub(super) fn hides_all_rows(group: &GroupConfig, table: &str) -> Fault {
@@ -104,7 +137,7 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
         (0, Some(own)) => format!("(changed.c{}::{})", columns.partition_point(|other| other < name), own.cast),
         _ => format!("t{stage}.{}", Name(name)),
     };
-    let bytes = |(stage, (value, _)): (usize, &(Value, BTreeSet<Form>))| match value.sql(column(stage, &value.column)) {
+    let bytes = |(stage, (value, _)): (usize, &(Value, Capture))| match value.sql(column(stage, &value.column)) {
         sql if value.spelling == Spelling::Bytes => format!("{sql}::bytea"),
         sql => format!("pg_catalog.convert_to({sql}::text, {ENCODING_OF_KEYS})"),
     };
@@ -130,23 +163,47 @@ fn quoted(table: &TableName) -> String {
     names.collect::<Vec<_>>().join(".")
 }
 
-/// Such as "the keys film:{film_id}, found through public.film_actor".
-fn keys_in_words(group: &GroupConfig, path: &Path, uses: &[Use]) -> String {
-    let captures = path.captures();
-    if captures.is_empty() {
-        return "every key of the group".to_owned();
+/// Such as "a change of public.actor removes the keys film:{film_id} found through public.film_actor".
+fn sentence(group: &GroupConfig, rule: &Invalidation, path: &Path, uses: &[Use]) -> String {
+    let table = &rule.table;
+    if rule.is_void() {
+        return format!("a change of {table} removes nothing where the query compares it with NULL");
     }
-    let key = group.key.describe(|index| match captures.get(&index) {
-        Some((_, (value, _))) => {
-            format!("{{{}}}", value.sql(Name(&value.column).to_string()).replace("pg_catalog.", ""))
-        }
-        None => "*".to_owned(),
-    });
-    let through: Vec<String> =
-        path.stages().skip(1).map(|path| uses[path.usage].table().full_name().to_string()).collect();
-    match (through.is_empty(), captures.len() == group.key.names().len()) {
-        (true, true) => format!("the key {key}"),
-        (true, false) => format!("the keys {key}"),
-        (false, _) => format!("the keys {key} found through {}", through.join(" and ")),
+    let filters: Vec<String> = rule.refinement.filters.iter().map(Filter::to_string).collect();
+    let rows = if filters.is_empty() { String::new() } else { format!(" where {}", filters.join(" and ")) };
+    if rule.is_of_whole_group() {
+        return format!("a change of {table}{rows} removes every key of the group, because {}", cause(path, uses));
+    }
+    let key = group.key.describe(|index| capture_in_words(&rule.refinement, path, index));
+    let through: Vec<String> = path.stages().skip(1).map(|it| uses[it.usage].table().full_name().to_string()).collect();
+    let keys = if rule.lookup.is_some() && !through.is_empty() {
+        format!("the keys {key} found through {}", through.join(" and "))
+    } else if Naming::of(group, rule).is_of_parts() {
+        format!("the keys {key}")
+    } else {
+        format!("the key {key}")
+    };
+    format!("a change of {table}{rows} removes {keys}")
+}
+
+fn capture_in_words(Refinement { fixed, folds, .. }: &Refinement, path: &Path, index: usize) -> String {
+    let column = path.captures().get(&index).map(|(_, (value, _))| value.sql(Name(&value.column).to_string()));
+    let column = column.map(|sql| sql.replace("pg_catalog.", ""));
+    match (column.as_ref().or(fixed.get(&index)), folds.get(&index)) {
+        (None, _) => "*".to_owned(),
+        (Some(value), Some(fold)) => fold.words(value),
+        (Some(value), None) if column.is_some() => format!("{{{value}}}"),
+        (Some(value), None) => value.clone(),
+    }
+}
+
+/// The reason why a use has no path to a capture.
+fn cause(path: &Path, uses: &[Use]) -> String {
+    let secured = path.neighbours.iter().map(|it| &uses[*it]).find(|usage| usage.is_secured);
+    match (&uses[path.usage].obstacle, secured, path.neighbours.first()) {
+        (_, Some(other), _) => format!("it is joined to {}, which has row-level security", other.table().full_name()),
+        (Some(obstacle), ..) => obstacle.clone(),
+        (.., Some(other)) => format!("its join to {} leads to no capture", uses[*other].table().full_name()),
+        _ => "no condition that its rows must meet compares a column with a capture".to_owned(),
     }
 }

@@ -4,15 +4,29 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
+use super::deriver::is_passing;
+use super::fold::Fold;
 use super::tree::Tree;
 use crate::feed::Spelling;
 use crate::group::invalidation::TableName;
 use crate::postgres::Catalog;
 use crate::session::SessionError;
+use crate::sql::placeholder::Query;
 
 /// The fields of nodes that name a function.
 pub(super) const FUNCTION_FIELDS: [&str; 4] = ["funcid", "opfuncid", "aggfnoid", "winfnoid"];
+
+/// The oid of the database's default collation.
+pub(super) const DEFAULT_COLLATION: u32 = 100;
+
+/// The query for [`Schema::collations`]. The column of the locale differs between releases.
+pub(super) const COLLATIONS: &str = "
+    SELECT coalesce(json_object_agg(oid, j ->> 'collicurules' IS NULL
+        AND coalesce(j ->> 'colllocale', j ->> 'colliculocale', j ->> 'collcollate', '')
+            ~* '^(und|en|en[-_]US)?(-u-ks-level[12]|@colStrength=(primary|secondary))$'), '{}')
+    FROM pg_catalog.pg_collation c, to_jsonb(c) j WHERE NOT collisdeterministic";
 
 /// Postgres' own objects have lower oids.
 const FIRST_OID_OF_USERS: u32 = 16384;
@@ -35,6 +49,8 @@ const BLIND: [&str; 9] = [
 const RELATIONS: &str = "
     SELECT coalesce(json_object_agg(c.oid, json_build_object(
         'schema', s.nspname, 'name', c.relname, 'kind', c.relkind, 'is_system', c.oid < 16384,
+        'is_easy_to_follow', pg_catalog.pg_has_role(c.relowner, 'USAGE') AND c.relpersistence = 'p'
+            AND EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate),
         'reads_as', CASE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_options_to_table(c.reloptions)
             WHERE CASE WHEN option_name = 'security_invoker' THEN option_value::bool END) THEN c.relowner::int8 END,
         'query', (SELECT ev_action::text FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid AND ev_type = '1' AND c.relkind = 'v'),
@@ -51,6 +67,8 @@ const RELATIONS: &str = "
             FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid AND p.polcmd IN ('r', '*') AND p.polqual IS NOT NULL ORDER BY p.oid),
         'columns', ARRAY(SELECT json_build_object('number', a.attnum, 'name', a.attname, 'type_oid', t.oid::int8, 'type_name', t.typname,
                 'is_enum', t.typtype = 'e', 'is_exact', l.collisdeterministic IS NOT FALSE,
+                'collation', a.attcollation::int8, 'is_required', a.attnotnull,
+                'labels', (SELECT coalesce(json_object_agg(oid, enumlabel), '{}') FROM pg_catalog.pg_enum WHERE enumtypid = t.oid),
                 'cast', concat(t.typnamespace::regnamespace, '.', quote_ident(t.typname), CASE WHEN l.collname <> 'default'
                     THEN concat(' COLLATE ', l.collnamespace::regnamespace, '.', quote_ident(l.collname)) END))
             FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_collation l ON l.oid = a.attcollation
@@ -69,15 +87,23 @@ const FUNCTIONS: &str = "
     SELECT coalesce(json_object_agg(p.oid, json_build_object(
         'oid', p.oid::int8, 'name', p.proname, 'sql_name', concat(p.pronamespace::regnamespace, '.', quote_ident(p.proname)),
         'volatility', p.provolatile, 'is_strict', p.proisstrict AND NOT p.proretset, 'arguments', p.pronargs,
-        'is_compiled', l.lanname IN ('internal', 'c')
+        'is_compiled', l.lanname IN ('internal', 'c'),
+        'defaults', CASE WHEN is_plain THEN p.proargdefaults::text END,
+        'body', CASE WHEN is_plain THEN to_jsonb(p) ->> 'prosqlbody' END,
+        'source', CASE WHEN is_plain THEN json_build_array(format('%I(%s) RETURNS %s', p.proname,
+            pg_catalog.pg_get_function_arguments(p.oid), pg_catalog.pg_get_function_result(p.oid)), p.prosrc) END
     )), '{}')
-    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang WHERE p.oid = ANY ($1)";
+    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang,
+        LATERAL (SELECT l.lanname = 'sql' AND p.provolatile = 's' AND NOT p.prosecdef AND p.proconfig IS NULL AND p.oid >= 16384) f(is_plain)
+    WHERE p.oid = ANY ($1)";
 
 /// The objects that were looked up so far, by their oids.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     pub(super) relations: HashMap<u32, Arc<Relation>>,
     pub(super) functions: HashMap<u32, Function>,
+    /// The nondeterministic collations, each with true if [`Fold::Collation`] holds for it.
+    pub(super) collations: HashMap<u32, bool>,
 }
 
 /// A table, a view, a materialized view or a foreign table.
@@ -88,6 +114,8 @@ pub(super) struct Relation {
     /// `pg_class.relkind`.
     pub(super) kind: char,
     pub(super) is_system: bool,
+    /// True if the role owns the table, and every feed can follow it as it is.
+    pub(super) is_easy_to_follow: bool,
     /// The role whose policies apply to the tables of a view. `None` for the role of the session.
     pub(super) reads_as: Option<u32>,
     /// The query of a view.
@@ -120,13 +148,18 @@ pub(super) struct Column {
     is_enum: bool,
     /// False with a nondeterministic collation.
     is_exact: bool,
+    pub(super) collation: u32,
+    /// True with NOT NULL.
+    pub(super) is_required: bool,
+    /// The labels of an enum, by their oids.
+    labels: HashMap<u32, String>,
     /// The type and its collation, in SQL.
     pub(super) cast: String,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Function {
-    oid: u32,
+    pub(super) oid: u32,
     pub(super) name: String,
     pub(super) sql_name: String,
     /// `pg_proc.provolatile`.
@@ -135,55 +168,95 @@ pub(super) struct Function {
     is_strict: bool,
     arguments: usize,
     /// True if it is written in C.
-    is_compiled: bool,
+    pub(super) is_compiled: bool,
+    /// The statements of a stable function in SQL, if it has the caller's role and settings.
+    pub(super) body: Option<Tree>,
+    pub(super) defaults: Option<Tree>,
+    /// The signature and the text of such a function.
+    source: Option<(String, String)>,
 }
 
 impl Schema {
-    /// Looks up the objects that `tree` names, directly or through views and policies.
+    /// Looks up the objects that `tree` names, directly or through views, policies and functions.
     pub(super) async fn complete(&mut self, session: &mut Catalog, tree: &Tree) -> Result<(), SessionError> {
+        let completed = self.look_up(session, tree).await;
+        if completed.is_err() {
+            // An object must not stay without the objects that it names.
+            *self = Schema::default();
+        }
+        completed
+    }
+
+    async fn look_up(&mut self, session: &mut Catalog, tree: &Tree) -> Result<(), SessionError> {
         let (mut relations, mut functions) = (tree.oids(&["relid"]), tree.oids(&FUNCTION_FIELDS));
-        let mut found: HashMap<u32, Arc<Relation>> = HashMap::new();
-        while let Some(oids) = array(&relations, |oid| self.relations.contains_key(oid) || found.contains_key(oid)) {
-            relations.clear();
-            for (oid, relation) in session.json::<HashMap<u32, Relation>>(&RELATIONS.replace("$1", &oids)).await? {
-                for tree in relation.query.iter().chain(relation.policies.iter().map(|policy| &policy.condition)) {
-                    relations.extend(tree.oids(&["relid"]));
-                    functions.extend(tree.oids(&FUNCTION_FIELDS));
-                }
-                relations.extend(&relation.children);
-                found.insert(oid, Arc::new(relation));
+        while !relations.is_empty() || !functions.is_empty() {
+            let new: HashMap<u32, Relation> = unknown(session, RELATIONS, &relations, &self.relations).await?;
+            let mut called: HashMap<u32, Function> = unknown(session, FUNCTIONS, &functions, &self.functions).await?;
+            for function in called.values_mut().filter(|function| function.body.is_none()) {
+                function.body = function.parse(session).await?;
             }
+            let policies = new.values().flat_map(|it| &it.policies).map(|policy| &policy.condition);
+            let bodies = called.values().flat_map(|it| it.body.iter().chain(&it.defaults));
+            let trees: Vec<&Tree> = new.values().flat_map(|it| &it.query).chain(policies).chain(bodies).collect();
+            functions = trees.iter().flat_map(|tree| tree.oids(&FUNCTION_FIELDS)).collect();
+            relations = trees.iter().flat_map(|tree| tree.oids(&["relid"])).collect();
+            relations.extend(new.values().flat_map(|it| &it.children));
+            self.relations.extend(new.into_iter().map(|(oid, relation)| (oid, Arc::new(relation))));
+            self.functions.extend(called);
         }
-        if let Some(oids) = array(&functions, |oid| self.functions.contains_key(oid)) {
-            self.functions.extend(session.json::<HashMap<u32, Function>>(&FUNCTIONS.replace("$1", &oids)).await?);
-        }
-        // This comes last, so that an error leaves no relation without its parts.
-        self.relations.extend(found);
         Ok(())
     }
 
-    /// The spelling of one of Postgres' own types, or of the enum of a column.
+    /// The label with this oid, in the enum of a column.
+    pub(super) fn label(&self, oid: u32) -> Option<&String> {
+        self.columns().find_map(|column| column.labels.get(&oid))
+    }
+
+    fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.relations.values().flat_map(|relation| &relation.columns)
+    }
+
+    /// The spelling of one of Postgres' own types, or of the type of a column.
     pub(super) fn spelling(&self, type_oid: Option<u32>) -> Spelling {
-        let columns = || self.relations.values().flat_map(|relation| &relation.columns);
         match type_oid {
             Some(16) => Spelling::Bool,
             Some(17) => Spelling::Bytes,
             Some(19 | 25 | 1043) => Spelling::Printed,
             Some(20 | 21 | 23) => Spelling::Integer,
+            Some(1042) => Spelling::Loose(Fold::Spaces),
             Some(1082) => Spelling::Date,
             Some(2950) => Spelling::Uuid,
-            Some(oid @ FIRST_OID_OF_USERS..) if columns().any(|it| it.is_enum && it.type_oid == oid) => {
-                Spelling::Printed
+            Some(oid @ FIRST_OID_OF_USERS..) => {
+                let column = self.columns().find(|column| column.type_oid == oid);
+                column.map_or(Spelling::Ambiguous, |column| Spelling::of(&column.type_name, column.is_enum))
             }
             _ => Spelling::Ambiguous,
         }
     }
 }
 
-/// The oids that are not known yet, as an array in SQL. `None` if there are none.
-fn array(oids: &[u32], is_known: impl Fn(&u32) -> bool) -> Option<String> {
-    let new: BTreeSet<String> = oids.iter().filter(|oid| !is_known(oid)).map(u32::to_string).collect();
-    (!new.is_empty()).then(|| format!("'{{{}}}'::oid[]", Vec::from_iter(new).join(",")))
+/// The spelling of the elements, if a cast has an array as its result, and cuts no text.
+pub(super) fn element_spelling(cast: &Tree) -> Option<Spelling> {
+    match cast.number("resulttype")? {
+        1005 | 1007 | 1016 => Some(Spelling::Integer),
+        1009 | 1015 if cast.word("resulttypmod") == "-1" => Some(Spelling::Printed),
+        2951 => Some(Spelling::Uuid),
+        _ => None,
+    }
+}
+
+/// Runs `query` for those of the `oids` that are not `known`.
+async fn unknown<T: DeserializeOwned, K>(
+    session: &mut Catalog,
+    query: &str,
+    oids: &[u32],
+    known: &HashMap<u32, K>,
+) -> Result<HashMap<u32, T>, SessionError> {
+    let new: BTreeSet<String> = oids.iter().filter(|oid| !known.contains_key(oid)).map(u32::to_string).collect();
+    if new.is_empty() {
+        return Ok(HashMap::new());
+    }
+    session.json(&query.replace("$1", &format!("'{{{}}}'::oid[]", Vec::from_iter(new).join(",")))).await
 }
 
 impl Relation {
@@ -204,11 +277,31 @@ impl Relation {
 
 impl Column {
     pub(super) fn spelling(&self) -> Spelling {
-        if self.is_exact { Spelling::of(&self.type_name, self.is_enum) } else { Spelling::Ambiguous }
+        Spelling::of(&self.type_name, self.is_enum).collated(self.is_exact)
     }
 }
 
 impl Function {
+    /// Lets Postgres parse a body that it stores as text, by a temporary copy of the function. `None`
+    /// unless the body is one query, because the text must not end the copy.
+    async fn parse(&self, session: &mut Catalog) -> Result<Option<Tree>, SessionError> {
+        let Some((signature, text)) = &self.source else { return Ok(None) };
+        let is_query = |query: &Query| ["select", "with", "("].iter().any(|word| query.begins_with(word));
+        let Some(query) = Query::parse(text).ok().filter(is_query) else { return Ok(None) };
+        let query = query.replace(|number| format!("${number}"));
+        if query.contains(';') {
+            return Ok(None);
+        }
+        let sql = format!(
+            "CREATE FUNCTION pg_temp.{signature} LANGUAGE sql BEGIN ATOMIC {query}\n; END; \
+             SELECT to_json(prosqlbody::text) FROM pg_catalog.pg_proc WHERE xmin = pg_catalog.pg_current_xact_id()::xid"
+        );
+        match session.json_and_roll_back(&sql).await {
+            Err(error) if is_passing(&error) => Err(error),
+            parsed => Ok(parsed.ok()),
+        }
+    }
+
     /// The name, if the function is one of Postgres' own.
     pub(super) fn builtin(&self) -> Option<&str> {
         (self.oid < FIRST_OID_OF_USERS).then_some(&self.name)

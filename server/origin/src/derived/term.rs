@@ -1,39 +1,27 @@
-//! The expressions whose equality can narrow a rule: a column or a capture, with some casts and
-//! functions around it.
+//! The expressions whose equality can narrow a rule: a column, a capture or a constant, with some
+//! casts and functions around it.
 
 use std::collections::BTreeSet;
 
+use super::facts::{Edge, Fact};
+use super::filter::{Accepted, Filter};
+use super::fold::{Element, Fold};
 use super::keying::Form;
+use super::operator::Operator;
 use super::schema::Function;
 use crate::feed::Spelling;
-
-/// The functions of `=` for which equal values are printed equally.
-const EQUALITIES: [&str; 18] = [
-    "int2eq",
-    "int4eq",
-    "int8eq",
-    "int24eq",
-    "int42eq",
-    "int28eq",
-    "int82eq",
-    "int48eq",
-    "int84eq",
-    "texteq",
-    "nameeq",
-    "nameeqtext",
-    "texteqname",
-    "uuid_eq",
-    "date_eq",
-    "booleq",
-    "byteaeq",
-    "enum_eq",
-];
 
 /// The value of an expression, if it is not NULL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Term {
     Unknown,
+    /// It is always NULL.
+    Null,
+    /// A value as keys spell it.
+    Constant(String, Spelling),
     Capture(Capture),
+    /// An array, by the term of its elements.
+    List(Capture),
     Column(Value),
     /// A column of a UNION, INTERSECT or EXCEPT: a term for each branch.
     Branches(Vec<Term>),
@@ -46,6 +34,8 @@ pub(super) struct Capture {
     pub(super) index: usize,
     pub(super) spelling: Spelling,
     pub(super) forms: BTreeSet<Form>,
+    /// With a fold, the value only matches the capture.
+    pub(super) fold: Option<Fold>,
 }
 
 /// A value that is computed from one column.
@@ -56,6 +46,8 @@ pub(super) struct Value {
     pub(super) column: String,
     pub(super) steps: Vec<Step>,
     pub(super) spelling: Spelling,
+    /// The collation with which a reverse query would call functions.
+    pub(super) collation: u32,
     /// False if the value has passed a LIMIT, for example. A row that a later condition refuses can
     /// still displace another row there.
     pub(super) can_be_narrowed: bool,
@@ -69,32 +61,75 @@ pub(super) enum Step {
     Call(String),
 }
 
-/// *A row of `from.usage` affects the result only if `from` equals `to`.* If `to` is a column, its
-/// row affects the result, too.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Edge {
-    pub(super) from: Value,
-    pub(super) to: Term,
-}
-
-pub(super) fn is_equality(function: &Function) -> bool {
-    function.builtin().is_some_and(|name| EQUALITIES.contains(&name))
-}
-
 impl Term {
-    fn spelling(&self) -> Spelling {
+    pub(super) fn spelling(&self) -> Spelling {
         match self {
-            Term::Capture(Capture { spelling, .. }) | Term::Column(Value { spelling, .. }) => *spelling,
-            Term::Unknown | Term::Branches(_) => Spelling::Ambiguous,
+            Term::Capture(Capture { spelling, .. })
+            | Term::Column(Value { spelling, .. })
+            | Term::Constant(_, spelling) => *spelling,
+            Term::Unknown | Term::Null | Term::List(_) | Term::Branches(_) => Spelling::Ambiguous,
         }
     }
 
-    /// The term after a cast that keeps its bytes, such as that from `varchar` to `text`.
-    pub(super) fn relabelled(self, to: Spelling) -> Term {
+    /// The text of a constant with this spelling.
+    pub(super) fn constant(&self, spelling: Spelling) -> Option<&String> {
         match self {
-            Term::Branches(terms) => Term::Branches(terms.into_iter().map(|term| term.relabelled(to)).collect()),
-            term if term.spelling() == to => term,
+            Term::Constant(text, own) if *own == spelling => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The column, or those of the branches.
+    pub(super) fn values(&self) -> Vec<&Value> {
+        match self {
+            Term::Column(value) => vec![value],
+            Term::Branches(terms) => terms.iter().flat_map(Term::values).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The term after a cast that keeps its bytes, such as that from `varchar` to `text`. A loose
+    /// text never becomes exact again, because GROUP BY may have replaced it by an equal one.
+    pub(super) fn relabelled(self, to: Spelling) -> Term {
+        match (self.spelling(), to, self) {
+            (_, _, Term::Branches(terms)) => {
+                Term::Branches(terms.into_iter().map(|term| term.relabelled(to)).collect())
+            }
+            (_, _, Term::List(_)) => Term::Unknown,
+            (Spelling::Printed, Spelling::Loose(_), Term::Column(it)) => Term::Column(Value { spelling: to, ..it }),
+            (Spelling::Printed, Spelling::Loose(_), Term::Capture(it)) => Term::Capture(Capture { spelling: to, ..it }),
+            (Spelling::Loose(Fold::Collation), Spelling::Printed, term) => term,
+            (from, _, term) if from == to => term,
             _ => Term::Unknown,
+        }
+    }
+
+    /// The result of `string_to_array`.
+    pub(super) fn split(&self, separator: &Term) -> Option<Term> {
+        match (self, separator.constant(Spelling::Printed)?.as_bytes()) {
+            (Term::Capture(capture), [separator])
+                if capture.fold.is_none() && capture.spelling == Spelling::Printed =>
+            {
+                Some(Term::List(Capture { fold: Some(Fold::List(*separator, Element::Text)), ..capture.clone() }))
+            }
+            _ => None,
+        }
+    }
+
+    /// Any element of an array.
+    pub(super) fn element(self) -> Term {
+        if let Term::List(capture) = self { Term::Capture(capture) } else { Term::Unknown }
+    }
+
+    /// The term after a cast to an array, whose elements have the spelling `to`.
+    pub(super) fn cast_to_list(self, to: Spelling) -> Option<Term> {
+        let comma = Term::Constant(",".to_owned(), Spelling::Printed);
+        // In the text of an array, only numbers and uuids need no quotes.
+        let list = if matches!(self, Term::Capture(_)) && to != Spelling::Printed { self.split(&comma)? } else { self };
+        let element = list.element();
+        match if element.spelling() == to { element } else { element.cast(to) } {
+            Term::Capture(capture) => Some(Term::List(capture)),
+            _ => None,
         }
     }
 
@@ -107,6 +142,7 @@ impl Term {
             (Spelling::Printed | Spelling::Integer | Spelling::Uuid, Spelling::Printed, term) => match term {
                 Term::Capture(capture) => Term::Capture(Capture { spelling: to, ..capture }),
                 Term::Column(value) => value.with(Step::Print, to),
+                Term::Constant(text, _) => Term::Constant(text, to),
                 other => other,
             },
             _ => Term::Unknown,
@@ -114,10 +150,10 @@ impl Term {
     }
 
     /// The result of a function with this term as its only argument.
-    pub(super) fn call(self, function: &Function, result: Spelling) -> Term {
+    pub(super) fn call(self, function: &Function, result: Spelling, collation: u32) -> Term {
         match (function.builtin(), self.spelling(), self) {
             (_, _, Term::Branches(all)) => {
-                Term::Branches(all.into_iter().map(|it| it.call(function, result)).collect())
+                Term::Branches(all.into_iter().map(|it| it.call(function, result, collation)).collect())
             }
             (Some("int2" | "int4" | "int8"), Spelling::Integer, term) => term,
             (Some("lower"), Spelling::Printed, Term::Capture(capture)) => capture.with(Form::LowerCase, result),
@@ -125,7 +161,13 @@ impl Term {
             (Some("btrim" | "ltrim" | "rtrim"), Spelling::Printed, Term::Capture(it)) => it.with(Form::Trimmed, result),
             // Casts between integers were dropped, but they choose among functions of one name.
             (_, Spelling::Integer, _) => Term::Unknown,
-            (_, _, Term::Column(value)) if function.is_computable() && result != Spelling::Ambiguous => {
+            // The cast from `char(n)` removes the spaces that its equality ignores.
+            (name, from, Term::Column(value))
+                if (from.is_exact() || (name, from) == (Some("text"), Spelling::Loose(Fold::Spaces)))
+                    && function.is_computable()
+                    && result.is_exact()
+                    && value.collation == collation =>
+            {
                 value.with(Step::Call(function.sql_name.clone()), result)
             }
             _ => Term::Unknown,
@@ -150,26 +192,16 @@ impl Term {
             other => other.clone(),
         }
     }
-
-    /// The edges that `self = other` gives to the uses in `self` for which `may_narrow` is true.
-    pub(super) fn edges_to(&self, other: &Term, may_narrow: &impl Fn(usize) -> bool) -> Vec<Edge> {
-        let from = match self {
-            Term::Branches(terms) => return terms.iter().flat_map(|term| term.edges_to(other, may_narrow)).collect(),
-            Term::Column(value) if value.can_be_narrowed && may_narrow(value.usage) => value,
-            _ => return Vec::new(),
-        };
-        let is_usable = match other {
-            Term::Column(to) => from.steps.is_empty() && to.steps.is_empty() && from.usage != to.usage,
-            _ => true,
-        };
-        let is_alike = from.spelling == other.spelling() && from.spelling != Spelling::Ambiguous;
-        Vec::from_iter((is_usable && is_alike).then(|| Edge { from: from.clone(), to: other.clone() }))
-    }
 }
 
 impl Capture {
     fn with(mut self, form: Form, spelling: Spelling) -> Term {
-        self.forms.insert(form);
+        match (&mut self.fold, form) {
+            (None, _) => drop(self.forms.insert(form)),
+            (Some(Fold::List(_, element @ Element::Text)), Form::Integer) => *element = Element::Integer,
+            (Some(Fold::List(_, element @ Element::Text)), Form::Uuid) => *element = Element::Uuid,
+            _ => return Term::Unknown,
+        }
         Term::Capture(Capture { spelling, ..self })
     }
 }
@@ -178,6 +210,36 @@ impl Value {
     fn with(mut self, step: Step, spelling: Spelling) -> Term {
         self.steps.push(step);
         Term::Column(Value { spelling, ..self })
+    }
+
+    /// The fact that follows if `operator` is true for this value and `other`.
+    pub(super) fn fact(&self, operator: Operator, other: &Term) -> Option<Fact> {
+        let edge = |to| Some(Fact::Edge(Edge { from: self.clone(), to }));
+        let filter = |accepted| Some(Fact::Filter(self.usage, Filter { column: self.column.clone(), accepted }));
+        let is_text = |spelling, fold| spelling == Spelling::Printed || spelling == Spelling::Loose(fold);
+        match (operator, other) {
+            (Operator::Other, _) => None,
+            (_, Term::Null) => filter(Accepted::NOTHING),
+            (Operator::Alike(fold), Term::Capture(to))
+                if to.fold.is_none() && is_text(self.spelling, fold) && is_text(to.spelling, fold) =>
+            {
+                edge(Term::Capture(Capture { fold: Some(fold), ..to.clone() }))
+            }
+            _ if self.spelling != other.spelling() || !self.spelling.is_exact() => None,
+            (Operator::Equal, Term::Capture(_)) => edge(other.clone()),
+            (Operator::Equal, Term::Column(to))
+                if self.steps.is_empty() && to.steps.is_empty() && self.usage != to.usage =>
+            {
+                edge(other.clone())
+            }
+            (Operator::Equal, Term::Constant(text, _)) if self.is_plain() => {
+                filter(Accepted::OneOf([text.clone()].into()))
+            }
+            (Operator::Unequal, Term::Constant(text, _)) if self.is_plain() => {
+                filter(Accepted::NoneOf([text.clone()].into()))
+            }
+            _ => None,
+        }
     }
 
     /// True if the value is printed as its column.

@@ -93,9 +93,12 @@ fn value(tokens: &mut Peekable<Tokens<'_>>, depth: usize) -> Result<Tree, TreeEr
         "{" => {
             let (kind, mut fields) = (tokens.next().ok_or(TreeError::Format)?, Vec::new());
             while let Some(token) = tokens.next_if(|token| *token != "}") {
-                // The bytes of a constant follow its length, and have no name.
                 if let Some(name) = token.strip_prefix(':') {
                     fields.push((name.into(), value(tokens, depth + 1)?));
+                } else if token == "[" {
+                    // The bytes of a constant follow its length, and have no name.
+                    let bytes: Vec<&str> = tokens.by_ref().take_while(|token| *token != "]").collect();
+                    fields.push(("bytes".into(), Tree::Word(bytes.join(" ").into())));
                 }
             }
             tokens.next().ok_or(TreeError::Format).map(|_| Tree::Node(kind.into(), fields))
@@ -136,6 +139,7 @@ mod tests {
         let node = &tree.items()[0];
         assert_eq!((node.kind(), node.word("name"), node.number("value")), ("A", r":a\ \}\\", Some(4)));
         assert_eq!(["args", "flag", "none", "value"].map(|field| node.has(field)), [true, true, false, false]);
+        assert_eq!(node.word("bytes"), "1 0 0 0");
         assert_eq!(tree.oids(&["funcid"]), [7]);
     }
 

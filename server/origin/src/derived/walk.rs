@@ -1,19 +1,26 @@
 //! Walks through the tree of a query. It finds each *use* of a table, the columns that the query
-//! reads there, and the equalities that select the rows ([`Edge`]).
+//! reads there, and the conditions that select the rows ([`Facts`]).
 //!
 //! Every node is visited, also those of unknown kinds. So no table, column or function is missed.
-//! Only known nodes give edges, and a missing edge makes a rule wider.
+//! Only known nodes give facts, and a missing fact makes a rule wider.
 
+mod calls;
+mod comparisons;
 mod conditions;
+mod pins;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::schema::{FUNCTION_FIELDS, Relation, Schema};
-use super::term::{Capture, Edge, Term, Value};
+use super::constant;
+use super::facts::{Edge, Facts};
+use super::schema::{DEFAULT_COLLATION, FUNCTION_FIELDS, Relation, Schema, element_spelling};
+use super::term::{Capture, Term, Value};
 use super::tree::Tree;
 use crate::feed::Spelling;
+use calls::Call;
+use conditions::OuterJoin;
 
 /// The alias of the subquery that stands for the captures.
 pub(super) const CAPTURES: &str = "__forebay_k";
@@ -28,7 +35,11 @@ const MAX_DEPTH: usize = 300;
 /// The values of `rtekind`.
 const RELATION: &str = "0";
 const SUBQUERY: &str = "1";
+const FUNCTION: &str = "3";
 const CTE: &str = "6";
+
+/// The oid of the type `name`. A cast to it cuts a long text.
+const NAME: u32 = 19;
 
 /// The `subLinkType` of a subquery that stands for one value.
 const SCALAR: &str = "4";
@@ -40,10 +51,7 @@ const FIRST_VALUE_WITHOUT_TIME: u32 = 9;
 #[derive(Debug, Default)]
 pub(super) struct Walked {
     pub(super) uses: Vec<Use>,
-    /// Edges that always hold.
-    pub(super) edges: Vec<Edge>,
-    /// For each OR, the edges of each of its alternatives.
-    pub(super) choices: Vec<Vec<Vec<Edge>>>,
+    pub(super) facts: Facts,
     /// Columns that the query compares with a capture after casts, or without regard to case.
     pub(super) similar: Vec<Edge>,
     /// The parts of the query whose changes no feed reports.
@@ -55,7 +63,7 @@ pub(super) struct Walked {
 }
 
 /// One place at which a query reads a table.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Use {
     /// The table, followed by the tables that inherit from it.
     pub(super) tables: Vec<Arc<Relation>>,
@@ -63,11 +71,39 @@ pub(super) struct Use {
     pub(super) read: Option<BTreeSet<String>>,
     /// True if row-level security applies.
     pub(super) is_secured: bool,
+    pub(super) is_in_function: bool,
+    /// True if it has a fact because a condition has made an outer join an inner one.
+    pub(super) relies_on_outer_join: bool,
+    /// True if a FULL join has added facts. They hold for its rows, but do not refuse the join's NULLs.
+    may_stay_null: bool,
+    /// The first part of the query that could have narrowed the use, but does not.
+    pub(super) obstacle: Option<String>,
+    /// True once an outer join may have filled its columns with NULL.
+    is_nullable: bool,
+}
+
+/// A group's query, as Postgres has analysed it.
+pub(super) struct Parsed {
+    pub(super) tree: Tree,
+    pub(super) captures: Vec<CaptureType>,
+    /// The role that runs it.
+    pub(super) role: u32,
+}
+
+pub(super) struct CaptureType {
+    pub(super) spelling: Spelling,
+    pub(super) is_enum: bool,
 }
 
 struct Walk<'t> {
     schema: &'t Schema,
-    captures: &'t [Spelling],
+    captures: &'t [CaptureType],
+    /// False if the server has another byte order.
+    reads_constants: bool,
+    enters_functions: bool,
+    /// The calls around the present node, the outermost first.
+    calls: Vec<Call>,
+    outer_joins: Vec<OuterJoin>,
     /// The role of the session, and the role whose policies apply here.
     roles: (u32, u32),
     /// The queries around the present node, the outermost first.
@@ -81,12 +117,11 @@ struct Scope<'t> {
     query: &'t Tree,
     /// The entries of FROM that were walked, by their numbers in the query's `rtable`.
     sources: Vec<(usize, Source)>,
-    /// For each side of a FULL JOIN, the edges that hold if WHERE refuses rows without that side.
-    full_joins: Vec<(Range<usize>, Vec<Edge>)>,
 }
 
 enum Source {
     Use(usize),
+    Captures,
     Columns(Vec<Term>),
 }
 
@@ -94,13 +129,27 @@ enum Source {
 #[derive(Debug, Clone, Default)]
 struct Narrowed(Vec<Range<usize>>);
 
-/// Walks through a query that `role` runs.
+/// Walks through a query. Without `enters_functions`, the functions in SQL are blind spots.
 ///
 /// # Errors
 /// The reason why the query cannot be analysed.
-pub(super) fn walk(query: &Tree, captures: &[Spelling], role: u32, schema: &Schema) -> Result<Walked, &'static str> {
-    let found = Walked::default();
-    let mut walk = Walk { schema, captures, roles: (role, role), scopes: Vec::new(), steps: 0, depth: 0, found };
+pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> Result<Walked, &'static str> {
+    let query = parsed.tree.items().first().unwrap_or(&parsed.tree);
+    // The analyst's view selects the constant 1.
+    let one = query.get("targetList").items().first().map(|column| constant::read(column.get("expr"), schema));
+    let mut walk = Walk {
+        schema,
+        captures: &parsed.captures,
+        reads_constants: one == Some(Term::Constant("1".to_owned(), Spelling::Integer)),
+        enters_functions,
+        calls: Vec::new(),
+        outer_joins: Vec::new(),
+        roles: (parsed.role, parsed.role),
+        scopes: Vec::new(),
+        steps: 0,
+        depth: 0,
+        found: Walked::default(),
+    };
     walk.query(query, Narrowed::default());
     walk.found.failure.map_or(Ok(walk.found), Err)
 }
@@ -112,7 +161,7 @@ impl<'t> Walk<'t> {
         if query.kind() != "QUERY" || self.steps > MAX_STEPS {
             return self.fail("it has too many subqueries, or an unknown kind of them");
         }
-        self.scopes.push(Scope { query, sources: Vec::new(), full_joins: Vec::new() });
+        self.scopes.push(Scope { query, sources: Vec::new() });
         let columns = self.nested(|walk| walk.select(query, outer));
         self.scopes.pop();
         let mixes_rows = ["limitCount", "limitOffset", "hasWindowFuncs", "hasDistinctOn", "groupingSets"];
@@ -130,7 +179,8 @@ impl<'t> Walk<'t> {
         for item in from.get("fromlist").items() {
             self.join(item);
         }
-        self.require_where(from.get("quals"), &narrowed);
+        let facts = self.clause(from.get("quals"), &narrowed);
+        self.found.facts.add(facts);
         let of_branches = query.has("setOperations").then(|| self.branches(query.get("setOperations")));
         let columns: Vec<Term> = query.get("targetList").items().iter().map(|it| self.term(it.get("expr"))).collect();
         for (field, value) in query.fields() {
@@ -152,10 +202,15 @@ impl<'t> Walk<'t> {
             };
         }
         let [left, right] = ["larg", "rarg"].map(|side| self.nested(|walk| walk.branches(operation.get(side))));
-        let is_exact = |place: usize| {
-            // The list begins with a letter for its kind. Other types could convert the branches.
-            let of = operation.get("colTypes").items().get(place + 1);
-            matches!(of, Some(Tree::Word(oid)) if self.schema.spelling(oid.parse().ok()) != Spelling::Ambiguous)
+        // Each list begins with a letter for its kind.
+        let oid = |list, place: usize| match operation.get(list).items().get(place + 1) {
+            Some(Tree::Word(oid)) => oid.parse().ok(),
+            _ => None,
+        };
+        // Other types and collations could convert the branches, or merge different values.
+        let is_exact = |place| {
+            let is_loose = oid("colCollations", place).is_none_or(|oid| self.schema.collations.contains_key(&oid));
+            self.schema.spelling(oid("colTypes", place).filter(|oid| *oid != NAME)).is_exact() && !is_loose
         };
         let joined =
             |(place, (left, right))| if is_exact(place) { Term::Branches(vec![left, right]) } else { Term::Unknown };
@@ -166,20 +221,19 @@ impl<'t> Walk<'t> {
         if item.kind() != "JOINEXPR" {
             return self.source(item);
         }
-        let [left, right] = ["larg", "rarg"].map(|side| {
+        let sides = ["larg", "rarg"].map(|side| {
             let first = self.found.uses.len();
             self.nested(|walk| walk.join(item.get(side)));
             first..self.found.uses.len()
         });
-        // An outer join keeps the rows of one side, even if they fail its condition.
-        let narrowed = match item.word("jointype") {
-            "0" => vec![left, right],
-            "1" => vec![right],
-            "3" => vec![left],
-            "2" => return self.note_full_join(item.get("quals"), [left, right]),
-            _ => Vec::new(),
+        let is_kept = match item.word("jointype") {
+            "0" => [false, false],
+            "1" => [true, false],
+            "2" => [true, true],
+            "3" => [false, true],
+            _ => return self.fail("it has an unknown kind of join"),
         };
-        self.require(item.get("quals"), &Narrowed(narrowed));
+        self.join_on(item.get("quals"), sides, is_kept);
     }
 
     /// Walks through one entry of FROM.
@@ -190,14 +244,13 @@ impl<'t> Walk<'t> {
         };
         let source = match entry.word("rtekind") {
             RELATION => self.relation(entry),
-            SUBQUERY if self.steps == 1 && entry.get("eref").word("aliasname") == CAPTURES => {
-                let capture = |(index, spelling): (usize, &Spelling)| {
-                    Term::Capture(Capture { index, spelling: *spelling, forms: BTreeSet::new() })
-                };
-                Source::Columns(self.captures.iter().enumerate().map(capture).collect())
-            }
+            SUBQUERY if self.steps == 1 && entry.get("eref").word("aliasname") == CAPTURES => Source::Captures,
             SUBQUERY => Source::Columns(self.query(entry.get("subquery"), Narrowed::default())),
             CTE => Source::Columns(self.cte(entry)),
+            FUNCTION if entry.get("functions").items().len() == 1 => {
+                let result = self.term(entry.get("functions").items()[0].get("funcexpr"));
+                Source::Columns(Vec::from_iter(matches!(result, Term::Capture(_)).then_some(result)))
+            }
             _ => {
                 self.visit(entry);
                 Source::Columns(Vec::new())
@@ -218,8 +271,15 @@ impl<'t> Walk<'t> {
         let Some(cte) = defined.iter().find(|cte| cte.word("ctename") == entry.word("ctename")) else {
             return self.fail("it has an unknown CTE");
         };
+        let first = self.found.uses.len();
         let columns = self.within(level + 1, |walk| walk.query(cte.get("ctequery"), Narrowed::default()));
-        if cte.has("cterecursive") { Vec::new() } else { columns }
+        if !cte.has("cterecursive") {
+            return columns;
+        }
+        for usage in &mut self.found.uses[first..] {
+            usage.obstacle = Some(format!("the recursive query {} reads it", cte.word("ctename")));
+        }
+        Vec::new()
     }
 
     fn relation(&mut self, entry: &'t Tree) -> Source {
@@ -247,7 +307,8 @@ impl<'t> Walk<'t> {
         }
         let (usage, is_secured) = (self.found.uses.len(), relation.secured_for.contains(&self.roles.1));
         self.steps += 1;
-        self.found.uses.push(Use { tables, read: Some(BTreeSet::new()), is_secured });
+        let (read, is_in_function) = (Some(BTreeSet::new()), !self.calls.is_empty());
+        self.found.uses.push(Use { tables, read, is_secured, is_in_function, ..Use::default() });
         if is_secured {
             self.policies(relation, usage);
         }
@@ -286,7 +347,7 @@ impl<'t> Walk<'t> {
         }
         self.within(0, |walk| {
             let sources = vec![(1, Source::Use(usage))];
-            walk.scopes.push(Scope { query: &Tree::Nothing, sources, full_joins: Vec::new() });
+            walk.scopes.push(Scope { query: &Tree::Nothing, sources });
             for policy in policies() {
                 walk.term(&policy.condition);
             }
@@ -298,15 +359,22 @@ impl<'t> Walk<'t> {
     fn term(&mut self, tree: &'t Tree) -> Term {
         let schema = self.schema;
         let result = |field| schema.spelling(tree.number(field));
+        let element = element_spelling(tree);
         let term = self.nested(|walk| match (tree.kind(), tree.get("args").items()) {
             ("VAR", _) => Some(walk.variable(tree)),
             ("RELABELTYPE", _) => Some(walk.term(tree.get("arg")).relabelled(result("resulttype"))),
+            ("COERCEVIAIO" | "ARRAYCOERCEEXPR", _) if element.is_some() => {
+                walk.term(tree.get("elemexpr"));
+                walk.term(tree.get("arg")).cast_to_list(element?)
+            }
             ("COERCEVIAIO", _) => Some(walk.term(tree.get("arg")).cast(result("resulttype"))),
-            ("FUNCEXPR", [argument]) => {
+            ("CONST", _) if walk.reads_constants => Some(constant::read(tree, schema)),
+            ("PARAM", _) => walk.argument(tree),
+            ("FUNCEXPR", _) => walk.call(tree),
+            ("NULLIFEXPR", [value, other]) => {
                 walk.note_functions(tree);
-                let function = tree.number("funcid").and_then(|oid| schema.functions.get(&oid));
-                let argument = walk.term(argument);
-                function.map(|function| argument.call(function, result("funcresulttype")))
+                walk.term(other);
+                Some(walk.term(value))
             }
             ("SUBLINK", _) if tree.word("subLinkType") == SCALAR => {
                 walk.query(tree.get("subselect"), Narrowed::default()).into_iter().next().map(Term::behind_limit)
@@ -355,7 +423,11 @@ impl<'t> Walk<'t> {
         let place = usize::try_from(column - 1).ok();
         let scope = &self.scopes[level];
         let term = match scope.sources.iter().find(|(known, _)| *known == number) {
-            Some((_, Source::Use(usage))) => self.found.uses[*usage].read(*usage, column),
+            Some((_, Source::Use(usage))) => self.found.uses[*usage].read(*usage, column, self.schema),
+            Some((_, Source::Captures)) => place.and_then(|index| {
+                let spelling = self.captures.get(index)?.spelling;
+                Some(Term::Capture(Capture { index, spelling, forms: BTreeSet::new(), fold: None }))
+            }),
             Some((_, Source::Columns(columns))) => place.and_then(|place| columns.get(place)).cloned(),
             // A column of a join or of GROUP BY stands for an expression.
             None => {
@@ -369,6 +441,12 @@ impl<'t> Walk<'t> {
             }
         };
         term.unwrap_or(Term::Unknown)
+    }
+
+    /// The entry of FROM that a `VAR` node refers to.
+    fn source_of(&self, variable: &Tree) -> Option<&Source> {
+        let (scope, number) = (&self.scopes[self.level(variable, "varlevelsup")?], variable.number::<usize>("varno")?);
+        scope.sources.iter().find(|(known, _)| *known == number).map(|(_, source)| source)
     }
 
     /// The index of the scope that a node's `field` refers to.
@@ -406,9 +484,13 @@ impl<'t> Scope<'t> {
     }
 }
 
-impl Source {
-    fn is_of_captures(&self) -> bool {
-        matches!(self, Source::Columns(columns) if matches!(columns.first(), Some(Term::Capture(_))))
+impl Narrowed {
+    fn has(&self, usage: usize) -> bool {
+        self.0.iter().any(|uses| uses.contains(&usage))
+    }
+
+    fn covers(&self, value: &Value) -> bool {
+        value.can_be_narrowed && self.has(value.usage)
     }
 }
 
@@ -417,8 +499,12 @@ impl Use {
         &self.tables[0]
     }
 
+    fn note(&mut self, obstacle: &str) {
+        self.obstacle.get_or_insert_with(|| obstacle.to_owned());
+    }
+
     /// Notes that the query reads a column, and returns its term.
-    fn read(&mut self, usage: usize, number: i32) -> Option<Term> {
+    fn read(&mut self, usage: usize, number: i32, schema: &Schema) -> Option<Term> {
         let Some(column) = self.tables[0].columns.iter().find(|column| column.number == number) else {
             self.read = None;
             return None;
@@ -426,8 +512,9 @@ impl Use {
         if let Some(read) = &mut self.read {
             read.insert(column.name.clone());
         }
-        let (column, spelling) = (column.name.clone(), column.spelling());
-        let value = Value { usage, column, steps: Vec::new(), spelling, can_be_narrowed: true };
-        (spelling != Spelling::Ambiguous).then_some(Term::Column(value))
+        let collation = if column.collation == 0 { DEFAULT_COLLATION } else { column.collation };
+        let is_known = schema.collations.get(&collation) != Some(&false);
+        let (column, spelling) = (column.name.clone(), if is_known { column.spelling() } else { Spelling::Ambiguous });
+        Some(Term::Column(Value { usage, column, steps: Vec::new(), spelling, collation, can_be_narrowed: true }))
     }
 }

@@ -1,11 +1,22 @@
 //! Decides when a feed looks up its tables again. Postgres reports no change of a definition, and a
-//! [`Survey`] takes several queries. So one short query first shows whether anything was altered.
+//! [`Survey`] takes several queries. So cheaper queries first show whether anything was altered.
+//!
+//! 1. A prepared statement depends on the tables that it names as `regclass` constants, without
+//!    locking them. Postgres analyses it again after any acknowledged change of their definitions, or of
+//!    the search path. The *glance* is such a statement. It returns the time of its analysis, and
+//!    reads no block.
+//! 2. After a commit, [`OTHERS`] compares the few catalog rows that the glance does not cover.
+//! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the glance.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sqlx::Row;
 use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Row};
 
+use super::change::FeedMemory;
+use super::definitions::Definitions;
+use super::server_state::snapshot_of;
 use super::tables::Survey;
 use crate::postgres::session_error;
 use crate::session::SessionError;
@@ -22,11 +33,14 @@ const WAIT_PER_SURVEY: u32 = 100;
 /// The same for a survey whose work was unfinished, because it has waited for a lock in vain.
 const WAIT_PER_UNFINISHED: u32 = 5;
 
+/// A busy database gets its next survey after this many waits, unless a group has a problem.
+const WAITS_IF_BUSY: u32 = 6;
+
 /// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
 /// The query uses indexes, so its time does not depend on the number of other objects.
 const VERSIONS: &str = "
     WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
-    SELECT concat_ws(' ', count(*), sum(xmin::text::int8)) FROM (
+    SELECT concat_ws(' ', current_schemas(false), count(*), sum(xmin::text::int8)) FROM (
         SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE c.oid = ANY (oids)
         UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE relname = ANY (names) AND relpersistence <> 't'
         UNION ALL SELECT a.xmin FROM asked, pg_catalog.pg_attribute a WHERE attrelid = ANY (oids) AND attnum > 0
@@ -43,67 +57,181 @@ const VERSIONS: &str = "
         UNION ALL SELECT xmin FROM pg_catalog.pg_publication
     ) versions";
 
+/// Writes a query like [`VERSIONS`] for publications, functions and enums, and for the names that a
+/// new function or table could take over. It has only the parts that find rows.
+const OTHERS: &str = "
+    WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
+    SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication'
+        || coalesce(string_agg(format(' UNION ALL SELECT xmin FROM pg_catalog.%s = ANY (%L)', part, list), ''), '') || ')::text'
+    FROM asked, LATERAL (VALUES
+        ('pg_proc WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_proc WHERE oid = ANY (oids))),
+        ('pg_enum WHERE enumtypid', ARRAY(SELECT DISTINCT enumtypid::text FROM pg_catalog.pg_enum WHERE enumtypid = ANY (oids))),
+        ('pg_proc WHERE pronamespace > 11 AND proname', ARRAY(SELECT DISTINCT proname::text FROM pg_catalog.pg_proc WHERE proname = ANY (names))),
+        ('pg_class WHERE relpersistence <> ''t'' AND relname', ARRAY(SELECT relname::text FROM pg_catalog.pg_class c
+            JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
+            WHERE relname = ANY (names) AND nspname = ANY ((current_schemas(false))[2:])))
+    ) parts(part, list) WHERE list <> '{}'";
+
 /// Watches the catalog rows of the objects that the last [`Survey`] has found.
 #[derive(Debug)]
 pub(super) struct CatalogWatch {
-    oids: Vec<i64>,
-    names: Vec<String>,
-    /// The snapshot of the last check, and the result of [`VERSIONS`] right after it.
-    checked: Option<(Snapshot, String)>,
+    definitions: Arc<Definitions>,
+    glance_query: Arc<str>,
+    /// The result of [`OTHERS`] for these definitions.
+    others_query: Option<Arc<str>>,
+    checked: Option<Checked>,
     /// The start of the survey that is under way.
     began: Option<Instant>,
     /// The time of the next survey, if there is a reason for one besides an alteration.
     next: Instant,
+    /// The same while the database keeps committing.
+    next_if_busy: Instant,
     usual_wait: Duration,
-    /// True if a transaction has ended since the last survey.
-    has_commits: bool,
+    /// The last check that has found a transaction ended since the last survey.
+    last_commit: Option<Instant>,
     /// True if the feed could not finish its work after the last survey.
     is_unfinished: bool,
+    /// True if any new table may solve a problem.
+    has_faults: bool,
+}
+
+/// The database's state at one moment.
+#[derive(Debug, Clone)]
+pub(super) struct Glance {
+    pub(super) snapshot: Snapshot,
+    analysed_at: Vec<u8>,
+}
+
+/// The results of the last check.
+#[derive(Debug)]
+struct Checked {
+    glance: Glance,
+    others: String,
+    versions: String,
+    /// Snapshots see a commit a moment before it renews the glance. So one more check follows.
+    has_commits: bool,
 }
 
 impl CatalogWatch {
     /// `watch_every` is the interval of the feed's checks.
     pub(super) fn new(survey: &Survey, watch_every: Duration) -> CatalogWatch {
         let mut watch = CatalogWatch {
-            oids: Vec::new(),
-            names: Vec::new(),
+            definitions: Arc::default(),
+            glance_query: Arc::default(),
+            others_query: None,
             checked: None,
             began: None,
             next: Instant::now(),
+            next_if_busy: Instant::now(),
             usual_wait: watch_every * CHECKS_PER_SURVEY,
-            has_commits: false,
+            last_commit: None,
             is_unfinished: false,
+            has_faults: false,
         };
         watch.surveyed(survey);
         watch
     }
 
+    pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {
+        let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.glance_query)));
+        let row = query.fetch_one(control).await.map_err(session_error)?;
+        Ok(Glance { snapshot: snapshot_of(&row)?, analysed_at: row.try_get(1).map_err(session_error)? })
+    }
+
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
     pub(super) async fn is_due(&mut self, control: &mut PgConnection, now: &Snapshot) -> Result<bool, SessionError> {
-        let mut is_altered = false;
-        if self.checked.as_ref().is_none_or(|(before, _)| before != now) {
-            let row = sqlx::query(VERSIONS).bind(&self.oids).bind(&self.names).fetch_one(control).await;
-            let versions: String = row.and_then(|row| row.try_get(0)).map_err(session_error)?;
-            is_altered = self.checked.as_ref().is_none_or(|(_, before)| *before != versions);
-            (self.checked, self.has_commits) = (Some((now.clone(), versions)), true);
+        if self.checked.as_ref().is_some_and(|it| it.glance.snapshot == *now && !it.has_commits) {
+            return Ok(self.begins_survey(false));
         }
-        let is_due = is_altered || (self.is_waiting() && Instant::now() >= self.next);
-        self.began = is_due.then(Instant::now);
-        Ok(is_due)
+        let glance = self.glance(control).await?;
+        self.is_due_at(control, glance).await
+    }
+
+    /// As [`Self::is_due`]. It is true if an alteration was acknowledged before the glance.
+    pub(super) async fn is_due_at(&mut self, control: &mut PgConnection, glance: Glance) -> Result<bool, SessionError> {
+        let before = self.checked.take();
+        let has_commits = before.as_ref().is_none_or(|before| before.glance.snapshot != glance.snapshot);
+        let others = match &before {
+            Some(before) if !has_commits => before.others.clone(),
+            _ => self.others(control).await?,
+        };
+        let is_same =
+            |before: &&Checked| (&before.glance.analysed_at, &before.others) == (&glance.analysed_at, &others);
+        let versions = match before.as_ref().filter(is_same) {
+            Some(before) if !(has_commits && self.has_faults) => before.versions.clone(),
+            _ => self.ask(control, VERSIONS).await?,
+        };
+        let is_altered = before.is_none_or(|before| before.versions != versions);
+        self.checked = Some(Checked { glance, others, versions, has_commits });
+        self.last_commit = has_commits.then(Instant::now).or(self.last_commit);
+        Ok(self.begins_survey(is_altered))
     }
 
     /// True if a survey will be due even if the database commits nothing more.
     pub(super) fn is_waiting(&self) -> bool {
-        self.has_commits || self.is_unfinished
+        self.last_commit.is_some() || self.is_unfinished
+    }
+
+    /// Updates the checkpoint for the groups whose new definitions change no value, so that they get no
+    /// gap. Returns true if there are any. Call it before [`Self::surveyed`].
+    pub(super) async fn carry_over(
+        &self,
+        control: &mut PgConnection,
+        survey: &Survey,
+        memory: &mut FeedMemory,
+    ) -> bool {
+        let harmless = survey.definitions.harmless_since(&self.definitions, control).await;
+        let mut has_changed = false;
+        for (group, uses) in survey.uses.iter().filter(|_| !harmless.is_empty()) {
+            let [old, new] = [survey.definitions.sum_before(uses, &harmless), survey.definitions.sum(uses)];
+            let mut lines = memory.covered.get_mut(group).into_iter().flatten();
+            if let Some(line) = lines.find(|line| old != new && **line == format!("{old:x}")) {
+                (*line, has_changed) = (format!("{new:x}"), true);
+            }
+        }
+        has_changed
     }
 
     /// Notes that the feed has looked up its tables.
     pub(super) fn surveyed(&mut self, survey: &Survey) {
-        (self.oids, self.names) = (survey.definitions.oids(), survey.definitions.words());
-        (self.has_commits, self.is_unfinished) = (false, survey.is_unfinished);
+        (self.definitions, self.others_query) = (Arc::clone(&survey.definitions), None);
+        let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
+        self.glance_query = Arc::from(format!(
+            "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now') \
+             WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL"
+        ));
+        (self.last_commit, self.has_faults) = (None, survey.covered.len() < survey.uses.len());
+        self.is_unfinished = survey.is_unfinished || survey.retry_after.is_some();
         let took = self.began.take().map(|began| began.elapsed()).unwrap_or_default();
-        let wait =
-            if self.is_unfinished { took * WAIT_PER_UNFINISHED } else { self.usual_wait.max(took * WAIT_PER_SURVEY) };
+        let wait = match survey.retry_after {
+            _ if survey.is_unfinished => took * WAIT_PER_UNFINISHED,
+            Some(pause) => pause.max(took * WAIT_PER_UNFINISHED),
+            None => self.usual_wait.max(took * WAIT_PER_SURVEY),
+        };
+        let may_wait = !self.is_unfinished && !self.has_faults;
         self.next = Instant::now() + wait;
+        self.next_if_busy = Instant::now() + if may_wait { wait * WAITS_IF_BUSY } else { wait };
+    }
+
+    fn begins_survey(&mut self, is_altered: bool) -> bool {
+        let is_busy = self.last_commit.is_some_and(|at| at.elapsed() < self.usual_wait / 2);
+        let is_due =
+            is_altered || self.is_waiting() && Instant::now() >= if is_busy { self.next_if_busy } else { self.next };
+        self.began = is_due.then(Instant::now);
+        is_due
+    }
+
+    async fn others(&mut self, control: &mut PgConnection) -> Result<String, SessionError> {
+        let query = match self.others_query.take() {
+            Some(query) => query,
+            None => self.ask(control, OTHERS).await?.into(),
+        };
+        self.others_query = Some(Arc::clone(&query));
+        sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(control).await.map_err(session_error)
+    }
+
+    async fn ask(&self, control: &mut PgConnection, sql: &'static str) -> Result<String, SessionError> {
+        let query = sqlx::query_scalar(sql).bind(self.definitions.oids()).bind(self.definitions.words());
+        query.fetch_one(control).await.map_err(session_error)
     }
 }

@@ -24,6 +24,9 @@ pub const MAX_KEYS_OF_CHANGE: usize = 4096;
 /// changes. Each owner would also have to remember all these keys for a while.
 pub const MAX_KEYS_OF_TRANSACTION: usize = 65_536;
 
+/// The same limit for inserted rows. It is higher, because they leave the cached rows as they are.
+pub(super) const MAX_INSERTED_KEYS: usize = 1 << 20;
+
 /// A [`FeedChange`] is also sent as soon as its keys have this size in bytes. The keys of the last row
 /// may exceed it. A single longer key invalidates the whole group.
 pub const MAX_BYTES_OF_CHANGE: usize = 1 << 20;
@@ -78,6 +81,8 @@ pub struct Affected {
     pub group: Arc<str>,
     /// The keys.
     pub keys: AffectedKeys,
+    /// The table of the last row that has added keys, or that has invalidated all of them.
+    pub table: Option<Arc<str>>,
 }
 
 /// A selection of a group's keys.
@@ -242,6 +247,9 @@ impl std::str::FromStr for FeedPosition {
 pub(crate) struct Gathered {
     by_group: BTreeMap<Arc<str>, GatheredKeys>,
     tables: Vec<Arc<str>>,
+    /// The table whose row is being added, and the [`Affected::table`] of each group.
+    table: Option<Arc<str>>,
+    causes: BTreeMap<Arc<str>, Option<Arc<str>>>,
     keys: usize,
     bytes: usize,
     /// For each group, the number of keys in earlier parts of the transaction, or [`EVERY_KEY`].
@@ -257,7 +265,8 @@ enum GatheredKeys {
 const EVERY_KEY: usize = usize::MAX;
 
 impl Gathered {
-    pub(crate) fn add(&mut self, group: &Arc<str>, route: &Route, key: Vec<u8>) {
+    /// Adds a key, or all keys if the transaction already has `limit` keys of the group.
+    pub(crate) fn add(&mut self, group: &Arc<str>, route: &Route, key: Vec<u8>, limit: usize) {
         let reported = self.reported(group);
         if reported == EVERY_KEY {
             return;
@@ -273,18 +282,20 @@ impl Gathered {
         if !known.insert(key.clone()) {
             return;
         }
-        if reported + keys.len() >= MAX_KEYS_OF_TRANSACTION {
+        if reported + keys.len() >= limit {
             return self.add_all(group);
         }
         self.bytes += weight(&key.1);
         keys.push(key);
         self.keys += 1;
+        self.causes.insert(Arc::clone(group), self.table.clone());
     }
 
     pub(crate) fn add_all(&mut self, group: &Arc<str>) {
-        if self.reported(group) == EVERY_KEY {
+        if self.reported(group) == EVERY_KEY || matches!(self.by_group.get(group), Some(GatheredKeys::All)) {
             return;
         }
+        self.causes.insert(Arc::clone(group), self.table.clone());
         if let Some(GatheredKeys::These { keys, .. }) = self.by_group.insert(Arc::clone(group), GatheredKeys::All) {
             self.keys -= keys.len();
             self.bytes -= keys.iter().map(|(_, key)| weight(key)).sum::<usize>();
@@ -292,6 +303,7 @@ impl Gathered {
     }
 
     pub(crate) fn add_table(&mut self, table: &Arc<str>) {
+        self.table = Some(Arc::clone(table));
         if self.tables.len() < MAX_NAMED_TABLES && !self.tables.contains(table) {
             self.tables.push(Arc::clone(table));
         }
@@ -318,6 +330,7 @@ impl Gathered {
     /// Prepares to collect the keys of another transaction.
     pub(crate) fn begin(&mut self) {
         self.reported.clear();
+        self.table = None;
         if self.is_empty() {
             self.tables.clear();
         }
@@ -339,7 +352,8 @@ impl Gathered {
                     by_route(keys)
                 }
             };
-            keys.into_iter().map(move |keys| Affected { group: Arc::clone(&group), keys })
+            let table = self.causes.remove(&group).flatten();
+            keys.into_iter().map(move |keys| Affected { group: Arc::clone(&group), keys, table: table.clone() })
         });
         affected.collect()
     }
@@ -364,7 +378,7 @@ fn weight(key: &Bytes) -> usize {
 
 impl FeedChange {
     /// The approximate memory for the event, in bytes.
-    pub(crate) fn weight(&self) -> usize {
+    pub fn weight(&self) -> usize {
         let of = |affected: &Affected| match &affected.keys {
             AffectedKeys::All => 0,
             AffectedKeys::These(keys) | AffectedKeys::Parts(keys) | AffectedKeys::Rows(_, keys) => {
@@ -417,17 +431,20 @@ mod tests {
         let groups: [Arc<str>; 2] = ["a".into(), "b".into()];
         let mut gathered = Gathered::default();
         for key in ["a:2", "a:1", "a:2"] {
-            gathered.add(&groups[0], &Route::Key, key.into());
+            gathered.add(&groups[0], &Route::Key, key.into(), MAX_KEYS_OF_TRANSACTION);
         }
-        gathered.add(&groups[1], &Route::Key, "b:1".into());
+        gathered.add(&groups[1], &Route::Key, "b:1".into(), MAX_KEYS_OF_TRANSACTION);
         gathered.add_all(&groups[1]);
-        gathered.add(&groups[1], &Route::Key, "b:2".into());
+        gathered.add(&groups[1], &Route::Key, "b:2".into(), MAX_KEYS_OF_TRANSACTION);
         assert_eq!(gathered.keys, 2);
         let these = AffectedKeys::These(vec!["a:2".into(), "a:1".into()]);
         let [a, b] = groups;
         assert_eq!(
             gathered.take(),
-            [Affected { group: a, keys: these }, Affected { group: b, keys: AffectedKeys::All }]
+            [
+                Affected { group: a, keys: these, table: None },
+                Affected { group: b, keys: AffectedKeys::All, table: None }
+            ]
         );
         assert!(gathered.is_empty() && gathered.keys == 0);
     }
@@ -438,7 +455,7 @@ mod tests {
         let mut gathered = Gathered::default();
         let mut parts = Vec::new();
         for key in 0..2 * MAX_KEYS_OF_TRANSACTION {
-            gathered.add(&group, &Route::Key, key.to_string().into());
+            gathered.add(&group, &Route::Key, key.to_string().into(), MAX_KEYS_OF_TRANSACTION);
             if gathered.is_full() {
                 parts.extend(gathered.take());
             }
@@ -455,11 +472,11 @@ mod tests {
         gathered.add_all(&group);
         assert!(gathered.is_empty(), "all keys were reported already");
         gathered.begin();
-        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE - BYTES_BESIDE_KEY]);
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE - BYTES_BESIDE_KEY], MAX_KEYS_OF_TRANSACTION);
         assert!(gathered.is_full());
-        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE + 1]);
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE + 1], MAX_KEYS_OF_TRANSACTION);
         assert_eq!((gathered.keys, gathered.bytes), (0, 0));
-        assert_eq!(gathered.take(), [Affected { group, keys: AffectedKeys::All }]);
+        assert_eq!(gathered.take(), [Affected { group, keys: AffectedKeys::All, table: None }]);
     }
 
     #[test]

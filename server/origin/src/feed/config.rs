@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::change::FeedMemory;
+use super::identity::ReplicaIdentity;
 use super::kafka::KafkaConfig;
 
 /// The configuration of a feed, and its limits.
@@ -22,6 +23,8 @@ pub struct FeedConfig {
     /// Above it, the feed replaces its slot. Changes that it had not read yet are lost, so it
     /// reports a [`Gap`](super::Gap).
     pub max_retained: u64,
+    /// Whether the feed `wal` may alter the replica identity of tables.
+    pub replica_identity: ReplicaIdentity,
     /// The brokers and topics of the feed `kafka`.
     pub kafka: KafkaConfig,
     /// The interval at which the feed checks the server's state.
@@ -45,6 +48,7 @@ impl FeedConfig {
             memory,
             max_events: 1024,
             max_retained: 4 << 30,
+            replica_identity: ReplicaIdentity::Keep,
             kafka: KafkaConfig::default(),
             watch_every: Duration::from_secs(1),
             timeout: Duration::from_secs(30),

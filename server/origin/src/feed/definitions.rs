@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crc::{CRC_64_XZ, Crc};
 use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
+use sqlx::types::Json;
+
+use super::storage::{Storage, empty_among};
 
 /// Computes the sums of definitions.
 pub(super) const SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
@@ -32,7 +35,8 @@ const NAMED: &str = "
         WHERE typname = ANY ($1::text[]::name[]) AND typtype IN ('e', 'd')
     ) o JOIN pg_catalog.pg_namespace s ON s.oid = o.schema WHERE o.oid >= 16384";
 
-/// For each [`Object`] in `$1`: its stamp, the objects that it uses, and the body of a function.
+/// For each [`Object`] in `$1`: its stamp, the objects that it uses, the body of a function, and the
+/// [`Storage`] of a table.
 ///
 /// A stamp is made of the `xmin` of catalog rows, which changes with each change of the row. So the
 /// stamp also shows a change that was undone before the next check. A table's own row in `pg_class`
@@ -52,19 +56,27 @@ const DESCRIBED: &str = "
             FROM (SELECT tableoid AS catalog, oid FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid
                 UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_policy WHERE polrelid = c.oid) part
             JOIN pg_catalog.pg_depend d ON d.classid = part.catalog AND d.objid = part.oid WHERE d.refobjid >= 16384),
-        NULL::bytea
+        NULL::bytea,
+        jsonb_build_object('file', c.relfilenode::text,
+            'is_untouched_partition', c.relispartition AND c.relpersistence = 'p' AND (c.relkind = 'p' OR c.relfilenode = c.oid),
+            'columns', ARRAY(SELECT jsonb_build_object('xmin', a.xmin::text,
+                    'meaning', convert_to(ROW(attname, atttypid, atttypmod, attcollation, attacl,
+                        CASE WHEN attgenerated <> '' THEN d.oid END)::text, 'SQL_ASCII'),
+                    'tuning', ROW(attstattarget, d.oid, attnotnull, attstorage, attoptions, attidentity)::text)
+                FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_attrdef d ON adrelid = attrelid AND adnum = attnum
+                WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum))
     FROM asked JOIN pg_catalog.pg_class c ON c.oid = asked.oid WHERE asked.catalog = 1259
     UNION ALL
     SELECT asked.id, p.xmin::text,
         ARRAY(SELECT (refclassid::int8 << 32) + refobjid::int8 FROM pg_catalog.pg_depend
             WHERE classid = 1255 AND objid = p.oid AND refobjid >= 16384),
-        convert_to(p.prosrc, 'SQL_ASCII')
+        convert_to(p.prosrc, 'SQL_ASCII'), NULL
     FROM asked JOIN pg_catalog.pg_proc p ON p.oid = asked.oid WHERE asked.catalog = 1255
     UNION ALL
     SELECT asked.id, ARRAY(SELECT xmin FROM pg_catalog.pg_enum WHERE enumtypid = t.oid ORDER BY oid)::text,
         ARRAY(SELECT (catalog::int8 << 32) + oid::int8
             FROM (VALUES (1247, t.typelem), (1247, t.typbasetype), (1259, t.typrelid)) AS part(catalog, oid) WHERE oid >= 16384),
-        NULL
+        NULL, NULL
     FROM asked JOIN pg_catalog.pg_type t ON t.oid = asked.oid WHERE asked.catalog = 1247";
 
 /// A row of a catalog: the catalog's oid in the upper half, and the row's oid in the lower half.
@@ -87,7 +99,11 @@ pub(crate) struct Definitions {
     /// Each object that was looked up, with its stamp. The stamp is empty if the object is gone, or
     /// is of a kind that changes no value.
     described: BTreeMap<Object, (String, Uses)>,
+    storages: BTreeMap<Object, Storage>,
 }
+
+/// The objects whose changes have changed no value, each with its former stamp if it had one.
+pub(super) type Harmless = BTreeMap<Object, Option<String>>;
 
 /// An object that has a word as its name.
 #[derive(Debug)]
@@ -119,6 +135,11 @@ impl Definitions {
 
     /// A number that changes when the definition of an object changes that `root` uses.
     pub(crate) fn sum(&self, root: &Uses) -> u64 {
+        self.sum_before(root, &Harmless::new())
+    }
+
+    /// The sum without the harmless changes.
+    pub(super) fn sum_before(&self, root: &Uses, harmless: &Harmless) -> u64 {
         let (mut reached, mut next) = (BTreeMap::new(), self.resolve(root).collect::<Vec<_>>());
         while let Some(object) = next.pop() {
             let Some((stamp, uses)) = self.described.get(&object) else { continue };
@@ -128,15 +149,39 @@ impl Definitions {
         }
         let mut sum = SUM.digest();
         for (object, stamp) in reached {
+            let Some(stamp) = harmless.get(&object).map_or(Some(stamp), Option::as_ref) else { continue };
             sum.update(&object.0.to_be_bytes());
             sum.update(stamp.as_bytes());
         }
         sum.finalize()
     }
 
+    /// The feed reports all rows that a partition gets after it was found empty.
+    pub(super) async fn harmless_since(&self, former: &Definitions, connection: &mut PgConnection) -> Harmless {
+        let (mut harmless, mut partitions) = (Harmless::new(), Vec::new());
+        for (object, (stamp, _)) in &self.described {
+            match (self.storages.get(object), former.storages.get(object)) {
+                (Some(new), None) if new.is_untouched_partition => partitions.push(object.oid()),
+                (Some(new), Some(old)) => {
+                    harmless
+                        .extend(new.former_stamp(stamp, old).filter(|it| it != stamp).map(|it| (*object, Some(it))));
+                }
+                _ => {}
+            }
+        }
+        harmless
+            .extend(empty_among(connection, &partitions).await.into_iter().map(|oid| (Object::relation(oid), None)));
+        harmless
+    }
+
+    /// The oids of the tables, views and composite types.
+    pub(super) fn relations(&self) -> impl Iterator<Item = i64> {
+        self.storages.keys().map(|object| object.oid())
+    }
+
     /// The oids of all objects, without their catalogs.
     pub(crate) fn oids(&self) -> Vec<i64> {
-        self.described.keys().map(|object| object.0 & i64::from(u32::MAX)).collect()
+        self.described.keys().map(|object| object.oid()).collect()
     }
 
     /// All words that were looked up.
@@ -177,6 +222,9 @@ impl Definitions {
         self.described.extend(objects.iter().map(|object| (*object, Default::default())));
         for row in rows {
             self.described.insert(Object(row.try_get(0)?), (row.try_get(1)?, Uses::read(&row)?));
+            if let Some(Json(storage)) = row.try_get(4)? {
+                self.storages.insert(Object(row.try_get(0)?), storage);
+            }
         }
         Ok(())
     }
@@ -186,6 +234,10 @@ impl Object {
     /// The table or view with this oid.
     pub(crate) fn relation(oid: i64) -> Object {
         Object((RELATIONS << 32) + oid)
+    }
+
+    fn oid(self) -> i64 {
+        self.0 & i64::from(u32::MAX)
     }
 }
 

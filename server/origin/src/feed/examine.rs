@@ -9,8 +9,9 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::address::{Address, USE_FEED_ORIGIN, is_pooled};
+use super::identity::Identities;
 use super::kafka::{check_tables, check_topics};
-use super::notify::triggers::{Present, Triggers, script};
+use super::notify::triggers::{COARSER, Present, Triggers, script};
 use super::outlet::is_wanted;
 use super::tables::{Survey, Table};
 use super::wal::publication::{Publication, by_admin};
@@ -74,7 +75,7 @@ pub fn try_feeds<'a>(config: &'a OriginConfig, groups: &'a [GroupConfig]) -> Box
         let address = Address::parse(config.feed_url(), "forebay check");
         let address = address.map_err(|problem| SessionError::unfit(problem, ""))?;
         let mut control = address.connect(&[]).await?;
-        let survey = Survey::make(&mut control, groups, Feed::Wal, &mut Deriver::new(&config.url)).await?;
+        let survey = survey(&mut control, config, groups, Feed::Wal).await?;
         start_briefly(&mut control, &address, &config.feed_name, &survey).await
     };
     async move {
@@ -102,7 +103,7 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
             address.refuse_pooled_replication().await?;
         }
         for (feed, _) in feeds.into_iter().filter(|(_, wanted)| *wanted) {
-            let survey = Survey::make(&mut connection, groups, feed, &mut Deriver::new(&config.url)).await?;
+            let survey = survey(&mut connection, config, groups, feed).await?;
             examined.check_feed(&mut connection, survey, feed).await?;
         }
         Ok(())
@@ -119,6 +120,16 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
         examined.advice.extend(advice);
     }
     Ok(examined)
+}
+
+async fn survey(
+    connection: &mut PgConnection,
+    config: &OriginConfig,
+    groups: &[GroupConfig],
+    feed: Feed,
+) -> Result<Survey, SessionError> {
+    let identities = Identities::new(&config.feed_name, config.replica_identity).for_check();
+    Survey::make(connection, groups, feed, &mut Deriver::new(&config.url), &identities).await
 }
 
 async fn within_limit<T>(
@@ -159,6 +170,15 @@ impl Examined {
         let name = self.name.clone();
         let slots = ListedSlot::all(connection).await?;
         self.advice.extend(slots.iter().filter(|slot| !slot.is_active && !slot.is_of(&name)).map(unread_slot));
+        if !survey.to_alter.is_empty() {
+            self.comment("the feed \"wal\" needs the old rows of these tables, and alters them itself");
+            self.comment(
+                "a cluster that was formed before version 0.10 does so only with --feed-replica-identity full",
+            );
+        }
+        for member in survey.to_alter.iter().flatten() {
+            self.statement(&member.statement());
+        }
         if !survey.tables.is_empty() {
             let publication = Publication::look_up(connection, &name, survey).await?;
             self.comment("the feed \"wal\" reads this publication, and creates it if its user owns the tables");
@@ -236,11 +256,12 @@ impl Examined {
             let hint = format!("let the owner of the table, or a superuser, run:\n{sql}");
             let fault =
                 |what: &str| Fault::unplaced("feed", format!("{what}, and \"{}\" {obstacle}", rights.user), hint);
-            match triggers.are_former(&present) {
-                true => {
-                    self.advice.push(fault(&format!("{table} has triggers of release 0.1, which can make writes fail")))
-                }
-                false => self.faults.push(fault(&format!("{table} has no triggers that report its changes"))),
+            if triggers.are_former(&present) {
+                self.advice.push(fault(&format!("{table} has triggers of release 0.1, which can make writes fail")));
+            } else if triggers.are_coarser(&present) {
+                self.advice.push(fault(&format!("the triggers of {table} {COARSER}")));
+            } else {
+                self.faults.push(fault(&format!("{table} has no triggers that report its changes")));
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use sqlx::{AssertSqlSafe, Row};
 
 use super::footprint::{Footprint, FootprintError};
+use super::identity::record::{self, Altered};
 use super::lasting::is_passing;
 use super::notify::triggers::Present;
 use super::sqlite;
@@ -34,11 +35,13 @@ pub struct Inventory {
     pub objects: Vec<FeedObject>,
     /// The slots of other feed names, and of other databases on the server. They are never removed.
     pub other_slots: Vec<ListedSlot>,
+    /// The replica identities that the removal has left as they are, each with the reason.
+    pub kept: Vec<String>,
     /// True if a node uses the objects. They are not removed then.
     pub is_in_use: bool,
 }
 
-/// A replication slot, a publication, or a function or SQLite table with its triggers.
+/// A replication slot, a publication, a replica identity, or a function or SQLite table with its triggers.
 #[derive(Debug)]
 pub struct FeedObject {
     /// Its kind and name.
@@ -59,7 +62,9 @@ pub fn list_feed_objects(config: &OriginConfig) -> BoxFuture<'_, Result<Inventor
             return Ok(sqlite::list_objects(config).await?);
         }
         let mut footprint = Footprint::look_up(config).await?;
-        Ok(footprint.inventory().await?)
+        let mut inventory = footprint.inventory().await?;
+        footprint.add_identities(&mut inventory, false).await?;
+        Ok(inventory)
     }
     .boxed()
 }
@@ -80,6 +85,7 @@ pub fn remove_feed_objects(config: &OriginConfig) -> BoxFuture<'_, Result<Invent
         for object in inventory.objects.iter_mut().filter(|_| !is_in_use) {
             object.refusal = footprint.run(&object.removal).await?;
         }
+        footprint.add_identities(&mut inventory, !is_in_use).await?;
         Ok(inventory)
     }
     .boxed()
@@ -109,6 +115,32 @@ impl Footprint {
             inventory.is_in_use |= !Usage::of(name, feed).is_unused_by_others(connection).await?;
         }
         Ok(inventory)
+    }
+
+    /// Lists the altered tables and their record. With `restores`, each unpublished table gets its former
+    /// identity. The record is dropped when no table needs it.
+    async fn add_identities(&mut self, inventory: &mut Inventory, restores: bool) -> Result<(), SessionError> {
+        let Some(altered) = record::read(&mut self.connection, &self.name).await? else { return Ok(()) };
+        let mut needs_record = false;
+        for Altered { member, restoration: removal } in altered {
+            let description = format!("REPLICA IDENTITY FULL of {}", member.name);
+            if let Some(publication) = member.publication().filter(|_| restores) {
+                inventory.kept.push(format!("{description}, because the publication {publication} may rely on it"));
+                continue;
+            }
+            let refusal = if restores { self.run(&removal).await? } else { None };
+            needs_record |= refusal.is_some();
+            inventory.objects.push(FeedObject { description, removal, refusal });
+        }
+        let description = format!("schema {} with the record of former replica identities", record::schema(&self.name));
+        if needs_record || !inventory.kept.is_empty() {
+            inventory.kept.push(description);
+            return Ok(());
+        }
+        let removal = record::removal(&self.name);
+        let refusal = if restores { self.run(&removal).await? } else { None };
+        inventory.objects.push(FeedObject { description, removal, refusal });
+        Ok(())
     }
 
     /// Takes the exclusive locks until the connection closes. Returns false if a node keeps its

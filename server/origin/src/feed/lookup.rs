@@ -1,31 +1,47 @@
 //! Reverse queries: they find the keys of changed rows by the joins of a group's query.
 //!
-//! They run one at a time, on a connection of their own to the primary. Changes that arrive
-//! meanwhile share the next query. In any doubt, the result is the whole group.
+//! Each statement has a *lane*, which all groups with the same join share. A lane runs one query at a
+//! time, and changes that arrive meanwhile share the next one. Lanes run side by side, so a slow one
+//! delays only its groups. In any doubt, the result is the whole group.
 
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Executor, Row};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::address::Address;
 use super::change::AffectedKeys;
 use super::log_once::LogOnce;
-use crate::derived::part;
-use crate::group::invalidation::Open;
-use crate::group::pattern::KeyPattern;
+use crate::derived::Naming;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 
 /// The most keys that one query may find. Beyond them, loading the group again costs less.
 pub const MAX_KEYS_OF_LOOKUP: usize = 10_000;
 
-/// Later changes wait for the query, so it gives up early. Without `row_security`, a policy makes it
-/// fail, instead of hiding keys.
+/// A query takes no further change when it has this many rows, so that it stays within its limits.
+const ROWS_OF_QUERY: usize = 256;
+
+/// The most connections of all lanes together.
+const CONNECTIONS: usize = 4;
+
+/// Idle lanes are forgotten at this number, because migrations leave some behind.
+const MAX_LANES: usize = 4096;
+
+/// The least time between the starts of a lane's queries. Under load, it makes batches.
+const INTERVAL: Duration = Duration::from_millis(5);
+
+/// After a query has reached its time limit, the lane spares the database for this long.
+const REST: Duration = Duration::from_secs(5);
+
+/// The group's keys stay old during the query, so it gives up early. Without `row_security`, a policy
+/// makes it fail, instead of hiding keys.
 const SETTINGS: &str = "SET row_security = off; SET lock_timeout = 100; SET statement_timeout = 1000; \
                         SET jit = off; SET datestyle = 'ISO'; SET bytea_output = 'hex'";
 
@@ -36,115 +52,158 @@ const TIME_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lookup {
     /// Its parameters are arrays with the rule's columns, as Postgres prints them. Each row of its
-    /// result has the number of a changed row, and the captures that are not `open`.
+    /// result has the number of a changed row, and the values for `naming`.
     pub(crate) sql: String,
     pub(crate) joins: usize,
-    pub(crate) group: String,
-    pub(crate) pattern: KeyPattern,
-    pub(crate) open: Open,
+    pub(crate) naming: Naming,
 }
 
 /// Runs reverse queries.
 pub struct Lookups {
     address: Address,
-    waiting: Mutex<Vec<Question>>,
-    session: tokio::sync::Mutex<Session>,
+    lanes: Mutex<HashMap<String, Arc<Lane>>>,
+    connections: Semaphore,
+    idle: Mutex<Vec<PgConnection>>,
+    logged: Mutex<LogOnce>,
 }
 
 #[derive(Default)]
-struct Session {
-    connection: Option<PgConnection>,
-    logged: LogOnce,
+struct Lane {
+    waiting: Mutex<VecDeque<Question>>,
+    /// The caller that holds this lock runs the next query.
+    last: tokio::sync::Mutex<Option<LastQuery>>,
 }
 
-/// The changed rows of one event.
+struct LastQuery {
+    began: Instant,
+    was_too_slow: bool,
+}
+
+/// The changed rows of one event. Dropping it answers with the whole group.
 struct Question {
     lookup: Arc<Lookup>,
     rows: Vec<Bytes>,
     answer: oneshot::Sender<AffectedKeys>,
 }
 
+/// For each changed row, its rows of the result.
+type Matches = BTreeMap<Bytes, Vec<PgRow>>;
+
 impl Lookups {
     /// `None` if `url` is not that of Postgres.
     pub(crate) fn of(url: &str, name: &str) -> Option<Lookups> {
         let address = Address::parse(url, &format!("{name} reverse queries")).ok()?;
-        Some(Lookups { address, waiting: Mutex::default(), session: Default::default() })
+        let (lanes, idle, logged) = Default::default();
+        Some(Lookups { address, lanes, connections: Semaphore::new(CONNECTIONS), idle, logged })
     }
 
     /// Finds the keys or parts of the rows of an [`AffectedKeys::Rows`]. New snapshots must already see
-    /// their transaction, and all transactions that the feed has reported before it.
-    pub async fn find(&self, lookup: &Arc<Lookup>, rows: &[Bytes]) -> AffectedKeys {
-        let (answer, answered) = oneshot::channel();
-        self.waiting.lock().push(Question { lookup: Arc::clone(lookup), rows: rows.to_vec(), answer });
-        let mut session = self.session.lock().await;
-        // This is empty if the caller before has answered the question, too.
-        let batch: Vec<Question> = self.waiting.lock().extract_if(.., |other| other.lookup == *lookup).collect();
-        if !batch.is_empty() {
-            self.answer(&mut session, lookup, batch).await;
-        }
-        answered.await.unwrap_or(AffectedKeys::All)
-    }
-
-    async fn answer(&self, session: &mut Session, lookup: &Lookup, batch: Vec<Question>) {
-        let rows: Vec<&Bytes> = batch.iter().flat_map(|question| &question.rows).collect();
-        let late = |_| Err(SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}")));
-        match tokio::time::timeout(TIME_LIMIT, self.ask(session, lookup, &rows)).await.unwrap_or_else(late) {
-            Ok(found) => {
-                let mut found = found.into_iter();
-                for Question { rows, answer, .. } in batch {
-                    // The caller may be gone.
-                    let _sent = answer.send(lookup.affected(found.by_ref().take(rows.len()).flatten().collect()));
-                }
+    /// their transaction, and all transactions that the feed has reported before it. `queries` counts
+    /// the statements.
+    pub async fn find(&self, lookup: &Arc<Lookup>, rows: &[Bytes], queries: &AtomicU64) -> AffectedKeys {
+        let (lane, (answer, mut answered)) = (self.lane(lookup), oneshot::channel());
+        lane.waiting.lock().push_back(Question { lookup: Arc::clone(lookup), rows: rows.to_vec(), answer });
+        loop {
+            tokio::select! {
+                biased;
+                keys = &mut answered => return keys.unwrap_or(AffectedKeys::All),
+                mut last = lane.last.lock() => Box::pin(self.serve(&lane, &mut last, queries)).await,
             }
-            Err(error) if session.logged.is_new(&lookup.group, &error) => tracing::warn!(
-                group = lookup.group,
-                %error,
-                "a reverse query has not found the keys of a change, so all keys of the group are invalidated"
-            ),
-            Err(_) => {}
         }
     }
 
-    /// The names of the keys or parts for each row.
-    async fn ask(
-        &self,
-        session: &mut Session,
-        lookup: &Lookup,
-        rows: &[&Bytes],
-    ) -> Result<Vec<Vec<Bytes>>, SessionError> {
-        let mut connection = match session.connection.take() {
-            Some(connection) => connection,
-            None => self.connect().await?,
-        };
-        let mut query = sqlx::query(AssertSqlSafe(format!("{} LIMIT {}", lookup.sql, MAX_KEYS_OF_LOOKUP + 1)));
-        for column in columns(rows)? {
+    fn lane(&self, lookup: &Lookup) -> Arc<Lane> {
+        let mut lanes = self.lanes.lock();
+        if lanes.len() >= MAX_LANES {
+            lanes.retain(|_, lane| Arc::strong_count(lane) > 1);
+        }
+        Arc::clone(lanes.entry(lookup.sql.clone()).or_default())
+    }
+
+    /// Answers the oldest questions of a lane.
+    async fn serve(&self, lane: &Lane, last: &mut Option<LastQuery>, queries: &AtomicU64) {
+        match last {
+            Some(last) if last.was_too_slow && last.began.elapsed() < REST => return lane.waiting.lock().clear(),
+            Some(last) if last.began.elapsed() < INTERVAL => {
+                tokio::time::sleep_until((last.began + INTERVAL).into()).await
+            }
+            // The other groups of the same change join meanwhile.
+            _ => tokio::task::yield_now().await,
+        }
+        let _connection = self.connections.acquire().await;
+        let (began, (batch, mut matches)) = (Instant::now(), lane.next_batch());
+        let Some(first) = batch.first() else { return };
+        queries.fetch_add(1, Relaxed);
+        let late = |_| Err(SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}")));
+        let asked =
+            tokio::time::timeout(TIME_LIMIT, self.ask(&first.lookup.sql, &mut matches)).await.unwrap_or_else(late);
+        *last = Some(LastQuery { began, was_too_slow: matches!(asked, Err(SessionError::TooSlow)) });
+        for Question { lookup, rows, answer } in batch {
+            match &asked {
+                Ok(()) => {
+                    let found = rows.iter().filter_map(|row| matches.get(row)).flatten();
+                    // The caller may be gone.
+                    let _sent = answer.send(lookup.affected(found).unwrap_or(AffectedKeys::All));
+                }
+                Err(error) if self.logged.lock().is_new(&lookup.naming.group, error) => tracing::warn!(
+                    group = lookup.naming.group,
+                    %error,
+                    "a reverse query has not found the keys of a change, so all keys of the group are invalidated"
+                ),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn ask(&self, sql: &str, matches: &mut Matches) -> Result<(), SessionError> {
+        let mut query = sqlx::query(AssertSqlSafe(format!("{sql} LIMIT {}", MAX_KEYS_OF_LOOKUP + 1)));
+        for column in columns(matches.keys())? {
             query = query.bind(column);
         }
-        let found = query.fetch_all(&mut connection).await.map_err(session_error);
-        // After a migration, a prepared statement can fail for good. A new connection has none.
-        session.connection = found.is_ok().then_some(connection);
-        let (found, mut names) = (found?, vec![Vec::new(); rows.len()]);
+        let mut connection = self.connect().await?;
+        // After a migration or a restart, the other connections would fail, too.
+        let found =
+            query.fetch_all(&mut connection).await.inspect_err(|_| self.idle.lock().clear()).map_err(session_error)?;
+        self.idle.lock().push(connection);
         if found.len() > MAX_KEYS_OF_LOOKUP {
             return Err(SessionError::unfit(format!("there are more than {MAX_KEYS_OF_LOOKUP} keys"), ""));
         }
-        for row in &found {
+        let mut lists: Vec<&mut Vec<PgRow>> = matches.values_mut().collect();
+        for row in found {
             let number: i64 = row.try_get(0).map_err(session_error)?;
-            if let Some(names) = names.get_mut(number as usize - 1) {
-                names.extend(lookup.name(row).map_err(session_error)?);
+            if let Some(list) = lists.get_mut(number as usize - 1) {
+                list.push(row);
             }
         }
-        Ok(names)
+        Ok(())
     }
 
     async fn connect(&self) -> Result<PgConnection, SessionError> {
+        if let Some(connection) = self.idle.lock().pop() {
+            return Ok(connection);
+        }
         let mut connection = self.address.connect_to_primary().await?;
         connection.execute(sqlx::raw_sql(SETTINGS)).await.map_err(session_error)?;
         Ok(connection)
     }
 }
 
+impl Lane {
+    fn next_batch(&self) -> (Vec<Question>, Matches) {
+        let (mut waiting, mut batch, mut rows) = (self.waiting.lock(), Vec::new(), Matches::new());
+        let fits = |next: &Question, rows: &Matches| {
+            rows.len() < ROWS_OF_QUERY || next.rows.iter().all(|row| rows.contains_key(row))
+        };
+        while let Some(question) = waiting.pop_front_if(|next| fits(next, &rows)) {
+            rows.extend(question.rows.iter().map(|row| (row.clone(), Vec::new())));
+            batch.push(question);
+        }
+        (batch, rows)
+    }
+}
+
 /// The values of each column.
-fn columns<'r>(rows: &[&'r Bytes]) -> Result<Vec<Vec<&'r str>>, SessionError> {
+fn columns<'r>(rows: impl Iterator<Item = &'r Bytes>) -> Result<Vec<Vec<&'r str>>, SessionError> {
     let mut columns: Vec<Vec<&str>> = Vec::new();
     for row in rows {
         let row = std::str::from_utf8(row).map_err(|_| SessionError::unfit("a changed row is not UTF-8", ""))?;
@@ -162,19 +221,17 @@ impl Lookup {
         self.joins
     }
 
-    /// The key or the part in a row of the result. `None` if the captures belong to no key.
-    fn name(&self, row: &PgRow) -> Result<Option<Bytes>, sqlx::Error> {
-        let captures = (1..row.len()).map(|place| row.try_get(place)).collect::<Result<Option<Vec<&[u8]>>, _>>()?;
-        let name = |captures: Vec<&[u8]>| match self.open.is_empty() {
-            true => self.pattern.key(&captures),
-            false => Some(part(&self.group, self.open, captures)),
-        };
-        Ok(captures.and_then(name).map(Bytes::from))
-    }
-
-    fn affected(&self, mut names: Vec<Bytes>) -> AffectedKeys {
+    /// The keys or the parts in rows of the result. `None` if any key may be affected.
+    fn affected<'r>(&self, rows: impl Iterator<Item = &'r PgRow>) -> Option<AffectedKeys> {
+        let mut names: Vec<Bytes> = Vec::new();
+        for row in rows {
+            let values: Result<Option<Vec<&[u8]>>, _> = (1..row.len()).map(|place| row.try_get(place)).collect();
+            if let Some(values) = values.ok()? {
+                names.extend(self.naming.names(values)?.into_iter().map(Bytes::from));
+            }
+        }
         names.sort_unstable();
         names.dedup();
-        if self.open.is_empty() { AffectedKeys::These(names) } else { AffectedKeys::Parts(names) }
+        Some(if self.naming.is_of_parts() { AffectedKeys::Parts(names) } else { AffectedKeys::These(names) })
     }
 }

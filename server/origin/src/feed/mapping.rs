@@ -8,10 +8,10 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::change::{Gathered, Route};
-use crate::derived::part;
-use crate::group::invalidation::{Open, TableName};
-use crate::group::pattern::KeyPattern;
+use super::change::{Gathered, MAX_INSERTED_KEYS, MAX_KEYS_OF_TRANSACTION, Route};
+use super::spelling::Spelling;
+use crate::derived::{Accepted, Filter, Naming};
+use crate::group::invalidation::{Invalidation, TableName};
 use crate::group::{Feed, GroupConfig};
 
 /// A table as a feed describes it.
@@ -73,25 +73,6 @@ pub(crate) struct OldRow<'r> {
     pub(crate) cells: Vec<Cell<'r>>,
 }
 
-/// How keys spell the values of a column. A feed gets these values as Postgres prints them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Spelling {
-    /// As printed: a text or the label of an enum.
-    Printed,
-    /// As printed: a whole number.
-    Integer,
-    /// As printed: a UUID.
-    Uuid,
-    /// As printed: a date.
-    Date,
-    /// `t` and `f` become `true` and `false`.
-    Bool,
-    /// The hexadecimal digits after `\x` become bytes.
-    Bytes,
-    /// Unknown, because a value can be written in more than one way, such as 1.5 and 1.50.
-    Ambiguous,
-}
-
 /// The types of columns, and the spelling of their values in keys. They are looked up in the
 /// database, because only the `wal` feed reports types, and no feed reports the spelling.
 #[derive(Debug, Clone, Default)]
@@ -102,6 +83,8 @@ pub(crate) struct Facts {
     with_complete_rows: HashSet<(String, String)>,
     /// For a partitioned table, its followed partitions whose changes can arrive under its name.
     partitions: HashMap<(String, String), Vec<TableName>>,
+    /// The names for [`BoundRelation::witnesses`].
+    witnesses: HashMap<(String, String), Vec<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,13 +101,10 @@ pub(crate) struct Mapping {
 
 #[derive(Debug, Clone)]
 struct Rule {
-    table: TableName,
-    columns: Vec<String>,
-    relevant: Vec<String>,
-    open: Open,
+    named: Invalidation,
     route: Route,
     group: Arc<str>,
-    pattern: KeyPattern,
+    naming: Arc<Naming>,
 }
 
 /// The rules for one relation.
@@ -133,14 +113,19 @@ pub(crate) struct BoundRelation {
     table: Arc<str>,
     rules: Vec<BoundRule>,
     columns: usize,
+    /// For a partitioned table with `FULL`, the columns outside all unique indexes. A partition can lose
+    /// `FULL` between two checks, and the log still calls its old rows complete. A value in one of these
+    /// columns proves that a row is.
+    witnesses: Option<Vec<usize>>,
 }
 
 #[derive(Debug)]
 struct BoundRule {
     group: Arc<str>,
-    pattern: KeyPattern,
-    open: Open,
+    naming: Arc<Naming>,
     route: Route,
+    /// The filters whose columns the feed reports.
+    filters: Vec<(BoundColumn, Accepted)>,
     /// The columns whose values take the place of the captures in the key's pattern, such as `{id}`
     /// in `product:{id}`. `None`: any change invalidates all keys.
     captures: Option<Vec<BoundColumn>>,
@@ -191,6 +176,10 @@ impl Facts {
         self.with_complete_rows.insert((schema.to_owned(), table.to_owned()));
     }
 
+    pub(crate) fn insert_witnesses(&mut self, schema: &str, table: &str, columns: Vec<String>) {
+        self.witnesses.insert((schema.to_owned(), table.to_owned()), columns);
+    }
+
     /// Notes that changes of `partition` can arrive under the name of `ancestor`.
     pub(crate) fn insert_partition(&mut self, ancestor: &TableName, partition: TableName) {
         let ancestor = (ancestor.schema.clone().unwrap_or_default(), ancestor.name.clone());
@@ -223,50 +212,9 @@ impl Facts {
         let path = (relation.schema.clone(), relation.name.clone(), column.name.clone());
         match self.by_column.get(&path) {
             Some(fact) if fact.type_oid == column.type_oid => fact.spelling,
-            _ => Spelling::Ambiguous,
+            _ => Spelling::Unreported,
         }
     }
-}
-
-impl Spelling {
-    /// The spelling of a type. `type_name` is its name in `pg_type`. For a domain, it is the name
-    /// of the base type.
-    pub(crate) fn of(type_name: &str, is_enum: bool) -> Spelling {
-        match type_name {
-            _ if is_enum => Spelling::Printed,
-            "text" | "varchar" | "name" => Spelling::Printed,
-            "int2" | "int4" | "int8" => Spelling::Integer,
-            "uuid" => Spelling::Uuid,
-            "date" => Spelling::Date,
-            "bool" => Spelling::Bool,
-            "bytea" => Spelling::Bytes,
-            _ => Spelling::Ambiguous,
-        }
-    }
-
-    fn written<'r>(self, printed: &'r [u8]) -> Option<Cow<'r, [u8]>> {
-        match self {
-            Spelling::Printed | Spelling::Integer | Spelling::Uuid | Spelling::Date => Some(printed.into()),
-            Spelling::Bool => match printed {
-                b"t" => Some(b"true".into()),
-                b"f" => Some(b"false".into()),
-                _ => None,
-            },
-            Spelling::Bytes => unhex(printed.strip_prefix(b"\\x")?).map(Cow::Owned),
-            Spelling::Ambiguous => None,
-        }
-    }
-}
-
-fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    digits
-        .chunks(2)
-        .map(|pair| match pair {
-            [high, low] => Some((digit(*high)? << 4 | digit(*low)?) as u8),
-            _ => None,
-        })
-        .collect()
 }
 
 impl Mapping {
@@ -275,19 +223,17 @@ impl Mapping {
         let mut rules = Vec::new();
         for group in groups.into_iter().filter(|group| group.change_feed() == Some(feed)) {
             let name: Arc<str> = group.name.as_str().into();
-            rules.extend(group.invalidated_by.iter().map(|invalidation| Rule {
-                table: invalidation.table.clone(),
-                columns: invalidation.columns.clone(),
-                relevant: invalidation.relevant.clone(),
-                open: invalidation.open,
-                route: match &invalidation.lookup {
+            for mut named in group.invalidated_by.iter().filter(|named| !named.is_void()).cloned() {
+                // Producers write NULL or a placeholder for values that they lack.
+                named.refinement.filters.retain(|_| feed != Feed::Kafka);
+                let naming = Arc::new(Naming::of(group, &named));
+                let route = match &named.lookup {
                     Some(lookup) => Route::Row(Arc::clone(lookup)),
-                    None if invalidation.open.is_empty() => Route::Key,
-                    None => Route::Part,
-                },
-                group: Arc::clone(&name),
-                pattern: group.key.clone(),
-            }));
+                    None if naming.is_of_parts() => Route::Part,
+                    None => Route::Key,
+                };
+                rules.push(Rule { named, route, group: Arc::clone(&name), naming });
+            }
         }
         Mapping { rules }
     }
@@ -302,42 +248,50 @@ impl Mapping {
     fn rules_of<'m>(&'m self, relation: &'m Relation, facts: &'m Facts) -> impl Iterator<Item = &'m Rule> {
         let partitions = facts.partitions_of(relation);
         self.rules.iter().filter(|rule| {
-            let schema = rule.table.schema.as_ref();
-            let is_named = rule.table.name == relation.name && schema.is_none_or(|schema| *schema == relation.schema);
-            is_named || partitions.iter().any(|partition| rule.table.may_be(partition))
+            let schema = rule.named.table.schema.as_ref();
+            let is_named =
+                rule.named.table.name == relation.name && schema.is_none_or(|schema| *schema == relation.schema);
+            is_named || partitions.iter().any(|partition| rule.named.table.may_be(partition))
         })
     }
 
     /// Prepares the rules for `relation`.
     pub(crate) fn bind(&self, relation: &Relation, facts: &Facts) -> BoundRelation {
-        let bound = |rule: &Rule, name: &String| {
+        let rules = self.rules_of(relation, facts).map(|rule| rule.bind(relation, facts));
+        let (columns, witnesses) =
+            (relation.columns.len(), facts.witnesses.get(&(relation.schema.clone(), relation.name.clone())));
+        let witnesses =
+            witnesses.map(|names| (0..columns).filter(|at| names.contains(&relation.columns[*at].name)).collect());
+        BoundRelation { table: relation.to_string().into(), rules: rules.collect(), columns, witnesses }
+    }
+}
+
+impl Rule {
+    fn bind(&self, relation: &Relation, facts: &Facts) -> BoundRule {
+        let Invalidation { columns, relevant, refinement, lookup, .. } = &self.named;
+        let bound = |name: &String| {
             let index = relation.columns.iter().position(|column| column.name == *name)?;
             let column = &relation.columns[index];
-            let spelling = facts.spelling(relation, column);
-            (spelling != Spelling::Ambiguous).then_some(BoundColumn {
-                index,
-                in_identity: column.in_identity,
-                // A reverse query takes the values as Postgres prints them.
-                spelling: if matches!(rule.route, Route::Row(_)) { Spelling::Printed } else { spelling },
-            })
+            Some(BoundColumn { index, in_identity: column.in_identity, spelling: facts.spelling(relation, column) })
         };
-        let has_complete_rows = facts.has_complete_rows(relation);
-        let index_of = |name: &String| relation.columns.iter().position(|column| column.name == *name);
-        let rules = self.rules_of(relation, facts).map(|rule| BoundRule {
-            group: Arc::clone(&rule.group),
-            pattern: rule.pattern.clone(),
-            open: rule.open,
-            route: rule.route.clone(),
-            captures: match rule.columns.is_empty() {
-                true => None,
-                false => rule.columns.iter().map(|name| bound(rule, name)).collect(),
-            },
-            relevant: match has_complete_rows && !rule.relevant.is_empty() {
-                true => rule.columns.iter().chain(&rule.relevant).map(index_of).collect(),
-                false => None,
-            },
-        });
-        BoundRelation { table: relation.to_string().into(), rules: rules.collect(), columns: relation.columns.len() }
+        let as_printed = |column| BoundColumn { spelling: Spelling::Printed, ..column };
+        let capture = |name| {
+            let column = bound(name).filter(|column| column.spelling.fits(&self.named))?;
+            Some(if lookup.is_some() { as_printed(column) } else { column })
+        };
+        let filter = |Filter { column, accepted }: &Filter| {
+            let column = bound(column).filter(|column| column.spelling != Spelling::Unreported)?;
+            Some((if column.spelling.is_exact() { column } else { as_printed(column) }, accepted.clone()))
+        };
+        let compared = columns.iter().chain(relevant).map(|name| Some(bound(name)?.index));
+        BoundRule {
+            group: Arc::clone(&self.group),
+            naming: Arc::clone(&self.naming),
+            route: self.route.clone(),
+            filters: refinement.filters.iter().filter_map(filter).collect(),
+            captures: if self.named.is_of_whole_group() { None } else { columns.iter().map(capture).collect() },
+            relevant: if facts.has_complete_rows(relation) && !relevant.is_empty() { compared.collect() } else { None },
+        }
     }
 }
 
@@ -373,23 +327,30 @@ impl BoundRelation {
                 return Err(WrongWidth { found: cells.len(), expected: self.columns });
             }
         }
-        let mut mapped = Mapped::default();
-        for rule in self.rules.iter().filter(|rule| rule.counts(row)) {
-            into.add_table(&self.table);
-            let Some(captures) = &rule.captures else {
-                into.add_all(&rule.group);
-                continue;
-            };
-            if let Some(new) = new {
-                let values = captures.iter().map(|column| new_value(*column, new, old));
-                rule.gather(values.collect(), into, &mut mapped);
+        let (mut mapped, is_insert) = (Mapped::default(), matches!(row, RowChange::Insert { .. }));
+        let doubted = if is_insert { None } else { self.doubted(old) };
+        let old = doubted.as_ref().or(old);
+        for rule in self.rules.iter().filter(|rule| doubted.is_some() || rule.counts(row)) {
+            let after = new.map(|new| move |column| new_value(column, new, old));
+            if let Some(after) = after.filter(|after| rule.accepts(after)) {
+                into.add_table(&self.table);
+                rule.gather(after, is_insert, into, &mut mapped);
             }
-            if !matches!(row, RowChange::Insert { .. }) {
-                let values = captures.iter().map(|column| old_value(*column, old, new.map(Vec::as_slice)));
-                rule.gather(values.collect(), into, &mut mapped);
+            let before = |column| old_value(column, old, new.map(Vec::as_slice));
+            if !is_insert && rule.accepts(before) {
+                into.add_table(&self.table);
+                rule.gather(before, false, into, &mut mapped);
             }
         }
         Ok(mapped)
+    }
+
+    /// An old row whose NULLs may stand for missing values, with unknown values in their place.
+    fn doubted<'r>(&self, old: Option<&OldRow<'r>>) -> Option<OldRow<'r>> {
+        let cell = |index: usize| old.map(|old| old.cells[index]).filter(|cell| *cell != Cell::Null);
+        let cells = || (0..self.columns).map(|index| cell(index).unwrap_or(Cell::Binary)).collect();
+        let is_doubtful = self.witnesses.as_ref()?.iter().all(|index| cell(*index).is_none());
+        is_doubtful.then(|| OldRow { is_complete: true, cells: cells() })
     }
 }
 
@@ -400,7 +361,24 @@ impl BoundRule {
         !old.is_complete || relevant.iter().any(|index| may_differ(old.cells[*index], new[*index]))
     }
 
-    fn gather(&self, captures: Vec<CaptureValue<'_>>, into: &mut Gathered, mapped: &mut Mapped) {
+    /// False if a row certainly fails a filter.
+    fn accepts<'r>(&self, value_of: impl Fn(BoundColumn) -> CaptureValue<'r>) -> bool {
+        self.filters.iter().all(|(column, accepted)| match value_of(*column) {
+            CaptureValue::Known(value) => accepted.has(Some(&value)),
+            CaptureValue::Null => accepted.has(None),
+            CaptureValue::Unknown => true,
+        })
+    }
+
+    fn gather<'r>(
+        &self,
+        value_of: impl Fn(BoundColumn) -> CaptureValue<'r>,
+        is_insert: bool,
+        into: &mut Gathered,
+        mapped: &mut Mapped,
+    ) {
+        let Some(columns) = &self.captures else { return into.add_all(&self.group) };
+        let captures: Vec<CaptureValue<'_>> = columns.iter().copied().map(value_of).collect();
         if captures.iter().any(|capture| matches!(capture, CaptureValue::Null)) {
             mapped.null_keys += 1;
             return;
@@ -409,25 +387,16 @@ impl BoundRule {
             CaptureValue::Known(value) => Some(&**value),
             CaptureValue::Null | CaptureValue::Unknown => None,
         });
-        match values.collect::<Option<Vec<&[u8]>>>() {
-            Some(values) => {
-                if let Some(name) = self.name(values) {
-                    into.add(&self.group, &self.route, name);
-                }
-            }
-            None => {
-                mapped.untold_keys += 1;
-                into.add_all(&self.group);
-            }
-        }
-    }
-
-    /// `None` if the values do not fit the pattern, and so belong to no key.
-    fn name(&self, values: Vec<&[u8]>) -> Option<Vec<u8>> {
-        match self.route {
-            Route::Key => self.pattern.key(&values),
-            Route::Part => Some(part(&self.group, self.open, values)),
-            Route::Row(_) => Some(values.join(&0)),
+        let Some(values) = values.collect::<Option<Vec<&[u8]>>>() else {
+            mapped.untold_keys += 1;
+            return into.add_all(&self.group);
+        };
+        let needs_query = matches!(self.route, Route::Row(_));
+        let names = if needs_query { Some(vec![values.join(&0)]) } else { self.naming.names(values) };
+        let Some(names) = names else { return into.add_all(&self.group) };
+        let limit = if is_insert && !needs_query { MAX_INSERTED_KEYS } else { MAX_KEYS_OF_TRANSACTION };
+        for name in names {
+            into.add(&self.group, &self.route, name, limit);
         }
     }
 }

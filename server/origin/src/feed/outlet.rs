@@ -15,11 +15,13 @@ use super::barrier::{BarrierRequests, Barriers};
 use super::change::{FeedEvent, FeedPosition};
 use super::config::FeedConfig;
 use super::handle::ChangeFeed;
+use super::identity::Identities;
 use super::lasting::lasting_fault;
 use super::log_once::LogOnce;
 use super::status::{FeedState, Health, count};
 use super::tables::{Survey, is_of_former_table};
 use crate::config::fault::Fault;
+use crate::config::script::without_repeated_fixes;
 use crate::derived::{DerivedGroups, Deriver};
 use crate::group::{Feed, GroupConfig};
 use crate::session::SessionError;
@@ -39,7 +41,7 @@ pub(super) const FURTHER_TABLES: &str = "the feed covers new tables, or an objec
 
 /// The longest hint in a log line, in bytes. Longer ones, such as the SQL of triggers, are left to
 /// `forebay check`.
-const LONGEST_HINT: usize = 120;
+const LONGEST_HINT: usize = 300;
 
 /// The unit in which the memory of events is counted, in bytes.
 const MEMORY_UNIT: usize = 1024;
@@ -70,6 +72,7 @@ pub(super) struct Outlet {
     pub(super) confirmed: watch::Receiver<FeedPosition>,
     pub(super) barriers: BarrierRequests,
     deriver: Deriver,
+    identities: Identities,
     derived: watch::Sender<Arc<DerivedGroups>>,
     pub(super) health: Arc<Health>,
     pub(super) closing: CancellationToken,
@@ -149,6 +152,7 @@ impl Outlet {
         let (deriving, derived) = watch::channel(Arc::default());
         let outlet = Outlet {
             deriver: Deriver::new(&config.url_of_loads),
+            identities: Identities::new(&config.name, config.replica_identity),
             derived: deriving,
             config,
             groups,
@@ -172,14 +176,22 @@ impl Outlet {
         }
     }
 
-    /// Looks up the groups' tables, and announces their rules ([`ChangeFeed::derived`]).
+    /// Looks up the groups' tables, prepares their replica identities, and announces their rules
+    /// ([`ChangeFeed::derived`]).
     pub(super) async fn survey(
         &mut self,
         control: &mut PgConnection,
         groups: &[GroupConfig],
         feed: Feed,
     ) -> Result<Survey, SessionError> {
-        let mut survey = Survey::make(control, groups, feed, &mut self.deriver).await?;
+        let is_unharmed = feed != Feed::Wal || self.identities.undo_harm(control).await?;
+        let mut survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+        if !survey.to_alter.is_empty() {
+            let pause = self.identities.alter(control, &survey.to_alter).await?;
+            survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+            survey.retry_after = (!survey.to_alter.is_empty()).then_some(pause);
+        }
+        survey.is_unfinished |= !is_unharmed;
         self.announce_rules(&mut survey);
         Ok(survey)
     }
@@ -259,7 +271,9 @@ impl Outlet {
     /// Logs the new ones.
     pub(super) fn report_faults(&self, faults: Vec<Fault>) {
         let (mut logged, groups) = (self.logged.lock(), Arc::clone(&self.groups.borrow()));
-        for fault in faults.iter().filter(|fault| !is_of_former_table(fault, &groups) && logged.is_new("fault", fault))
+        for fault in without_repeated_fixes(faults.clone())
+            .iter()
+            .filter(|fault| !is_of_former_table(fault, &groups) && logged.is_new("fault", fault))
         {
             tracing::warn!("{}", briefly(fault));
         }

@@ -5,7 +5,7 @@ use sqlx::postgres::{PgConnection, PgRow};
 
 use crate::postgres::session_error;
 use crate::session::SessionError;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Snapshot, Xid};
 
 /// The transactions of a database server at one moment.
 pub(super) struct ServerState {
@@ -27,4 +27,11 @@ pub(super) async fn ask(control: &mut PgConnection) -> Result<ServerState, Sessi
 pub(super) fn snapshot_of(row: &PgRow) -> Result<Snapshot, SessionError> {
     let text: &str = row.try_get(0).map_err(session_error)?;
     text.parse().map_err(|_| SessionError::unfit(format!("`{text}` is no snapshot"), ""))
+}
+
+/// As [`snapshot_of`], but it also sees the statement's own transaction, whose id is in the last column
+/// if it has one.
+pub(super) fn snapshot_with_own(row: &PgRow) -> Result<Snapshot, SessionError> {
+    let own: Option<&str> = row.try_get(row.len() - 1).map_err(session_error)?;
+    Ok(own.and_then(|id| id.parse().ok()).map(Xid).into_iter().fold(snapshot_of(row)?, Snapshot::and))
 }

@@ -6,17 +6,19 @@ mod queries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, SUM, Uses, words_of};
+use super::identity::{Identities, Member};
 use super::mapping::{ColumnFact, Facts, Mapping};
 use crate::config::fault::{Fault, nearest};
-use crate::derived::{Derived, DerivedGroups, Deriver, is_passing};
+use crate::derived::{Accepted, Derived, DerivedGroups, Deriver, Filter, Refinement, is_passing};
 use crate::group::invalidation::{Invalidation, TableName};
 use crate::group::text::quoted;
-use crate::group::{Feed, GroupConfig};
+use crate::group::{Feed, GroupConfig, Refresh, WriteStrategy};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 use found::{Found, FoundColumn};
@@ -51,7 +53,13 @@ pub(crate) struct Survey {
     /// The named tables whose updates Postgres refuses while they are published.
     pub(crate) unpublishable: BTreeSet<TableName>,
     /// The objects on which the groups' values depend.
-    pub(crate) definitions: Definitions,
+    pub(crate) definitions: Arc<Definitions>,
+    /// Each group, with the objects that it uses directly.
+    pub(crate) uses: Vec<(String, Uses)>,
+    /// For each table that the feed will give `REPLICA IDENTITY FULL`, the members that lack it.
+    pub(crate) to_alter: Vec<Vec<Member>>,
+    /// The time after which the feed tries these again.
+    pub(crate) retry_after: Option<Duration>,
     /// True if the feed could not prepare a table for a passing reason, such as a lock.
     pub(crate) is_unfinished: bool,
 }
@@ -94,12 +102,13 @@ impl Survey {
         groups: &[GroupConfig],
         feed: Feed,
         deriver: &mut Deriver,
+        identities: &Identities,
     ) -> Result<Survey, SessionError> {
         let groups: Vec<&GroupConfig> = groups.iter().filter(|group| group.change_feed() == Some(feed)).collect();
         deriver.retain(&groups);
         let mut derivations = 0;
         loop {
-            let (mut survey, sums) = Survey::look_up(connection, &groups, feed, deriver).await?;
+            let (mut survey, sums) = Survey::look_up(connection, &groups, feed, deriver, identities).await?;
             let is_due = |(group, sum): &(&GroupConfig, u64)| {
                 group.is_auto
                     && (!deriver.has_tried(group, *sum) || derivations == 0 && deriver.failure(group).is_some())
@@ -121,6 +130,7 @@ impl Survey {
         groups: &[&GroupConfig],
         feed: Feed,
         deriver: &Deriver,
+        identities: &Identities,
     ) -> Result<(Survey, Vec<u64>), SessionError> {
         let groups: Vec<GroupConfig> = groups.iter().map(|group| deriver.with_rules(group)).collect();
         let named: BTreeSet<&TableName> =
@@ -143,16 +153,22 @@ impl Survey {
             // Groups can name the same table with its schema and without it.
             found.values_mut().filter(|table| table.oid == oid).for_each(|table| table.columns.push(column.clone()));
         }
-        let mut survey = Survey::of(&groups, &found, feed, deriver);
+        let to_alter = if feed == Feed::Wal {
+            plan_identities(connection, &groups, &mut found, identities).await?
+        } else {
+            Vec::new()
+        };
+        let mut survey = Survey { to_alter, ..Survey::of(&groups, &found, feed, deriver) };
         let uses: Vec<Uses> = groups.iter().map(|group| uses_of(group, &found)).collect();
         let roots: Vec<&Uses> = uses.iter().collect();
-        survey.definitions = Definitions::look_up(connection, &roots).await.map_err(session_error)?;
+        survey.definitions = Arc::new(Definitions::look_up(connection, &roots).await.map_err(session_error)?);
         let sums: Vec<u64> = uses.iter().map(|uses| survey.definitions.sum(uses)).collect();
         for (group, sum) in groups.iter().zip(&sums) {
             if let Some(description) = survey.covered.get_mut(&group.name) {
                 description.push(format!("{sum:x}"));
             }
         }
+        survey.uses = groups.into_iter().map(|group| group.name).zip(uses).collect();
         Ok((survey, sums))
     }
 
@@ -191,38 +207,33 @@ impl Survey {
             if table.is_full || feed != Feed::Wal {
                 survey.facts.insert_complete_rows(&table.schema, &table.name);
             }
+            if table.is_full && table.kind == "p" && feed == Feed::Wal {
+                let witnesses = table.columns.iter().filter(|it| !it.may_identify).map(|it| it.name.clone());
+                survey.facts.insert_witnesses(&table.schema, &table.name, witnesses.collect());
+            }
             // The write-ahead log reports the changes of a partition under the name of its topmost
             // published ancestor.
             for ancestor in table.ancestors.iter().filter(|_| feed == Feed::Wal) {
                 survey.facts.insert_partition(ancestor, table.full_name());
             }
         }
-        let is_indexed = |table: &TableName, column: &str| {
-            found.get(&table.to_string()).and_then(|table| table.column(column)).is_none_or(|column| column.is_indexed)
-        };
+        let missing_index =
+            |table: &TableName, columns: &[String]| found.get(&table.to_string())?.missing_index(columns);
         for group in groups {
             let (faults_before, advice_before) = (survey.faults.len(), survey.advice.len());
             survey.faults.extend(deriver.obstacle(group));
-            survey.advice.extend(deriver.advice(group, is_indexed));
+            survey.advice.extend(deriver.advice(group, missing_index));
             survey.is_unfinished |= deriver.failure(group).is_some_and(is_passing);
             for named in &group.invalidated_by {
                 survey.check_table(group, named, found.get(&named.table.to_string()), feed);
             }
             let remarks = survey.faults[faults_before..].iter().chain(&survey.advice[advice_before..]);
-            let derived = Some(deriver.derived(group, remarks)).filter(|derived| *derived != Derived::default());
+            let mut derived = deriver.derived(group, remarks);
+            derived.keying.has_roster = needs_roster(group, found, feed);
+            let derived = Some(derived).filter(|derived| *derived != Derived::default());
             survey.derived.extend(derived.map(|derived| (group.name.clone(), Arc::new(derived))));
             if survey.faults.len() == faults_before {
-                let of = |named: &Invalidation| {
-                    let table = found.get(&named.table.to_string());
-                    // The description shows whether the table has REPLICA IDENTITY FULL, because
-                    // that decides how updates are compared.
-                    let compares = feed != Feed::Notify && !named.relevant.is_empty();
-                    let full = if compares && table.is_some_and(|table| table.is_full) { " full" } else { "" };
-                    // The description has the key's pattern, because it decides which keys belong
-                    // to a row.
-                    let lookup = named.lookup.as_ref().map_or("", |lookup| &lookup.sql);
-                    format!("{named} {}{full}{lookup}", group.key)
-                };
+                let of = |named: &Invalidation| describe(group, named, found.get(&named.table.to_string()), feed);
                 let description: Vec<String> = group.invalidated_by.iter().map(of).collect();
                 // Derived rules are long, and the checkpoint must hold those of thousands of groups.
                 let sum = || vec![format!("{:x}", SUM.checksum(description.join("\0").as_bytes()))];
@@ -241,6 +252,7 @@ impl Survey {
             };
             return self.faults.push(fault(format!("{NO_TABLE} `{}`", named.table), hint.to_owned()));
         };
+        let fault = |problem, hint| table.with_fix(fault(problem, hint));
         if let Some((problem, hint)) = table.unfit(feed) {
             return self.faults.push(fault(problem, hint));
         }
@@ -285,14 +297,73 @@ impl Survey {
         });
         followed.groups.insert(group.name.clone());
         followed.columns.extend(named.columns.iter().filter(|name| table.column(name).is_some()).cloned());
+        // A trigger must send the values of a filter, and a notification is short.
+        let is_sent = |Filter { column, accepted }: &&Filter| {
+            let fits = |column: &FoundColumn| column.is_short() || matches!(accepted, Accepted::OneOf(_));
+            feed == Feed::Notify && !named.is_void() && table.column(column).is_some_and(fits)
+        };
+        let filtered = named.refinement.filters.iter().filter(is_sent).map(|filter| &filter.column);
+        followed.columns.extend(filtered.clone().cloned());
         let is_comparable = |name: &&String| table.column(name).is_some_and(|column| !column.is_virtual);
         followed.relevant.extend(named.relevant.iter().filter(is_comparable).cloned());
         let compares =
             !named.relevant.is_empty() && named.columns.iter().chain(&named.relevant).all(|name| is_comparable(&name));
         followed.every_update_counts |= !compares;
-        let types = named.columns.iter().chain(&named.relevant);
+        let types = named.columns.iter().chain(&named.relevant).chain(filtered);
         followed.types.extend(types.filter_map(|name| Some((name.clone(), table.column(name)?.type_oid))));
     }
+}
+
+/// Decides about the tables whose rules need old rows, and returns [`Survey::to_alter`].
+async fn plan_identities(
+    connection: &mut PgConnection,
+    groups: &[GroupConfig],
+    found: &mut BTreeMap<String, Found>,
+    identities: &Identities,
+) -> Result<Vec<Vec<Member>>, SessionError> {
+    let mut oids = Vec::new();
+    for group in groups {
+        let needing =
+            |rule: &Invalidation| found.get(&rule.table.to_string()).filter(|it| it.needs_old_rows(group, rule));
+        oids.extend(group.invalidated_by.iter().filter_map(needing).map(|table| table.oid));
+    }
+    let mut to_alter = Vec::new();
+    for (oid, plan) in identities.plan(connection, &oids).await? {
+        to_alter.extend((plan.will_alter && !plan.lacking.is_empty()).then(|| plan.lacking.clone()));
+        let plan = Arc::new(plan);
+        for table in found.values_mut().filter(|table| table.oid == oid) {
+            table.set_plan(&plan, identities.is_check);
+        }
+    }
+    Ok(to_alter)
+}
+
+/// True if ordinary commits invalidate the whole group, or need a reverse query. Some settings rely on
+/// a new generation of the group instead: they keep written values, or load keys by themselves.
+fn needs_roster(group: &GroupConfig, found: &BTreeMap<String, Found>, feed: Feed) -> bool {
+    let lacks_keys = |rule: &Invalidation, table: &Found| {
+        rule.columns.iter().filter_map(|name| table.column(name)).any(|it| table.advice(it, rule, feed).is_some())
+    };
+    let is_wide = |rule: &Invalidation| {
+        let table = found.get(&rule.table.to_string());
+        rule.is_of_whole_group() || rule.lookup.is_some() || table.is_some_and(|table| lacks_keys(rule, table))
+    };
+    let is_passive =
+        group.preload.is_none() && group.refresh != Refresh::OnChange && group.write == WriteStrategy::None;
+    is_passive && group.invalidated_by.iter().any(is_wide)
+}
+
+/// All that decides which keys the feed reports for a rule: the key's pattern, and the old rows.
+fn describe(group: &GroupConfig, rule: &Invalidation, table: Option<&Found>, feed: Feed) -> String {
+    let identity = match table {
+        Some(table) if table.is_full && feed != Feed::Notify && !rule.relevant.is_empty() => " full",
+        Some(table) if !table.is_uniform && feed == Feed::Wal => " mixed",
+        _ => "",
+    };
+    let lookup = rule.lookup.as_ref().map_or("", |lookup| &lookup.sql);
+    let refined =
+        if rule.refinement == Refinement::default() { String::new() } else { format!("{:?}", rule.refinement) };
+    format!("{rule} {}{identity}{lookup}{refined}", group.key)
 }
 
 /// The problem of a missing column, with a hint.

@@ -4,7 +4,6 @@
 //! replicas, the time between the two can be long. A feed reads the log. If it reported the change
 //! at once, the next load would still read the old row, and would have to be repeated.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use sqlx::{PgConnection, Row as _};
@@ -32,9 +31,9 @@ const NOT_ASSIGNED: &str = "22023";
 /// Checks whether new snapshots of the primary see a transaction. It has its own connection.
 pub struct Visibility {
     address: Address,
-    latest: Mutex<LatestSnapshot>,
-    /// True if the snapshot in `latest` may be of an earlier history of the database.
-    is_outdated: AtomicBool,
+    /// One task at a time asks the server.
+    asker: Mutex<Asker>,
+    latest: parking_lot::Mutex<LatestSnapshot>,
 }
 
 /// The state of a committed transaction in new snapshots.
@@ -48,25 +47,29 @@ pub enum Seen {
     Undone,
 }
 
-/// The newest snapshot, and the connection for further ones.
-#[derive(Default)]
+/// The newest snapshot of the database's present history, and the time when it was requested.
 struct LatestSnapshot {
+    snapshot: Option<Snapshot>,
+    asked_at: Instant,
+}
+
+#[derive(Default)]
+struct Asker {
     connection: Option<PgConnection>,
-    /// The newest snapshot, and the time when it was requested.
-    seen: Option<(Snapshot, Instant)>,
 }
 
 impl Visibility {
     /// Creates the check for the primary at `url`. `None` if that is not Postgres.
     pub(crate) fn of(url: &str, name: &str) -> Option<Visibility> {
         let address = Address::parse(url, &format!("{name} visibility")).ok()?;
-        Some(Visibility { address, latest: Mutex::default(), is_outdated: AtomicBool::new(false) })
+        let latest = LatestSnapshot { snapshot: None, asked_at: Instant::now() }.into();
+        Some(Visibility { address, asker: Mutex::default(), latest })
     }
 
     /// Discards the last snapshot, because the database may have gone back in time. That snapshot
     /// would seem to see new transactions.
     pub fn begin_anew(&self) {
-        self.is_outdated.store(true, Relaxed);
+        *self.latest.lock() = LatestSnapshot { snapshot: None, asked_at: Instant::now() };
     }
 
     /// Waits briefly until new snapshots see the transaction.
@@ -105,33 +108,38 @@ impl Visibility {
     /// True if new snapshots see the transaction. Tasks check one after the other, and usually use
     /// the snapshot of the last check.
     async fn sees(&self, xid: Xid) -> Result<bool, sqlx::Error> {
-        let asked_at = Instant::now();
-        let mut latest = self.latest.lock().await;
-        if self.is_outdated.swap(false, Relaxed) {
-            latest.seen = None;
+        let since = Instant::now();
+        if self.has_seen(xid) {
+            return Ok(true);
         }
-        latest.sees(&self.address, xid, asked_at).await
+        let mut asker = self.asker.lock().await;
+        if !self.has_seen(xid) && self.latest.lock().asked_at < since {
+            let asked_at = Instant::now();
+            let snapshot = Box::pin(asker.snapshot(&self.address)).await?;
+            let mut latest = self.latest.lock();
+            if latest.asked_at < asked_at {
+                *latest = LatestSnapshot { snapshot, asked_at };
+            }
+        }
+        Ok(self.has_seen(xid))
+    }
+
+    /// True if an earlier check has shown that new snapshots see the transaction.
+    pub fn has_seen(&self, xid: Xid) -> bool {
+        self.latest.lock().snapshot.as_ref().is_some_and(|snapshot| snapshot.sees(xid))
     }
 
     async fn is_of_another_server(&self, xid: Xid) -> Result<bool, sqlx::Error> {
-        self.latest.lock().await.is_unassigned(&self.address, xid).await
+        Box::pin(self.asker.lock().await.is_unassigned(&self.address, xid)).await
     }
 }
 
-impl LatestSnapshot {
-    /// True if a snapshot that was requested after `since` sees the transaction. The stored
-    /// snapshot is enough if it sees the transaction, or if it was requested after `since`.
-    async fn sees(&mut self, address: &Address, xid: Xid, since: Instant) -> Result<bool, sqlx::Error> {
-        let is_enough = |seen: &(Snapshot, Instant)| seen.0.sees(xid) || seen.1 >= since;
-        if !self.seen.as_ref().is_some_and(is_enough) {
-            let asked_at = Instant::now();
-            let mut connection = self.connect(address).await?;
-            let row = sqlx::query("SELECT pg_current_snapshot()::text").fetch_one(&mut connection).await?;
-            let snapshot = row.try_get::<String, _>(0)?.parse().ok();
-            self.seen = snapshot.map(|snapshot| (snapshot, asked_at));
-            self.connection = Some(connection);
-        }
-        Ok(self.seen.as_ref().is_some_and(|(seen, _)| seen.sees(xid)))
+impl Asker {
+    async fn snapshot(&mut self, address: &Address) -> Result<Option<Snapshot>, sqlx::Error> {
+        let mut connection = self.connect(address).await?;
+        let row = sqlx::query("SELECT pg_current_snapshot()::text").fetch_one(&mut connection).await?;
+        self.connection = Some(connection);
+        Ok(row.try_get::<&str, _>(0)?.parse().ok())
     }
 
     /// True if the server has not assigned the id yet.

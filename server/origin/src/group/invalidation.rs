@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::derived::{Accepted, Refinement};
 use crate::feed::Lookup;
 use crate::group::pattern::MAX_CAPTURES;
 use crate::sql::quoting::Name;
@@ -39,6 +40,7 @@ pub struct Invalidation {
     pub open: Open,
     /// The query that finds the captures, in a derived rule. `columns` are its parameters then.
     pub(crate) lookup: Option<Arc<Lookup>>,
+    pub(crate) refinement: Refinement,
 }
 
 /// A set of captures, by their indexes.
@@ -48,7 +50,29 @@ pub struct Open(u8);
 impl Invalidation {
     /// The rule by which these columns spell the key.
     pub(crate) fn of(table: TableName, columns: Vec<String>) -> Invalidation {
-        Invalidation { table, columns, relevant: Vec::new(), open: Open::default(), lookup: None }
+        Invalidation {
+            table,
+            columns,
+            relevant: Vec::new(),
+            open: Open::default(),
+            lookup: None,
+            refinement: Refinement::default(),
+        }
+    }
+
+    /// True if a change invalidates every key of the group.
+    pub(crate) fn is_of_whole_group(&self) -> bool {
+        self.columns.is_empty() && self.refinement.fixed.is_empty()
+    }
+
+    /// True if no row passes the rule's filters.
+    pub(crate) fn is_void(&self) -> bool {
+        self.refinement.filters.iter().any(|filter| filter.accepted == Accepted::NOTHING)
+    }
+
+    /// True if a column may have loose texts. The analysis has then chosen a fold or a function.
+    pub(crate) fn accepts_loose_texts(&self) -> bool {
+        self.lookup.is_some() || !self.refinement.folds.is_empty()
     }
 
     /// The number of columns and `*` before the semicolon.

@@ -188,6 +188,11 @@ impl Groups {
         self.named(name).map(|served| &served.load.counters.usage)
     }
 
+    /// The rules of the group with this name, if nodes keep its [roster](crate::roster).
+    pub fn with_roster(&self, name: &[u8]) -> Option<&Rules> {
+        self.rules().find(|rules| rules.keying().is_some_and(|it| it.has_roster) && rules.group.name.as_bytes() == name)
+    }
+
     /// All groups in their order.
     pub fn iter(&self) -> impl Iterator<Item = &Group> {
         self.served.iter().map(|served| &*served.rules.group)

@@ -17,7 +17,7 @@ macro_rules! counters {
         pub struct UsageCounts { $($(#[$doc])* pub $name: u64,)* }
 
         impl GroupUsage {
-            pub(crate) fn read(&self) -> UsageCounts {
+            pub fn read(&self) -> UsageCounts {
                 UsageCounts { $($name: self.$name.load(Relaxed),)* }
             }
         }

@@ -113,17 +113,17 @@ impl GroupLoad {
         Ok(plan)
     }
 
-    /// Checks the queries without keeping the plan. Returns the columns of `load`.
+    /// Checks the queries without keeping the plan. Returns it with the columns of `load`.
     ///
     /// # Errors
     /// Returns the error with the name of the setting that caused it.
     pub(crate) async fn describe(
         &self,
         session: &mut Session,
-    ) -> Result<Vec<LoadedColumn>, (&'static str, SessionError)> {
+    ) -> Result<(Vec<LoadedColumn>, Plan), (&'static str, SessionError)> {
         let plan = session.plan(&self.load).await?;
         session.try_plan(&plan).await?;
-        session.columns(&plan).await.map_err(|error| ("load", error))
+        Ok((session.columns(&plan).await.map_err(|error| ("load", error))?, plan))
     }
 
     /// The value of a key, when all its rows are read.

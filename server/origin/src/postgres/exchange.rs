@@ -13,16 +13,13 @@ use postgres_protocol::message::frontend;
 use smallvec::SmallVec;
 use tokio::io::AsyncWriteExt;
 
-use super::prepared::Statement;
+use super::prepared::{BINARY, Statement};
 use super::session::{PostgresSession, milliseconds};
 use crate::connect::{Reported, texts};
 use crate::session::SessionError;
 
 /// The first capacity of an exchange's buffer. A lone load on a direct connection fits.
 const USUAL_BYTES: usize = 256;
-
-/// The format code of parameters. Columns have the default format, which is text.
-const BINARY: i16 = 1;
 
 /// SQLSTATEs "invalid SQL statement name" and "duplicate prepared statement".
 const SHARED_SESSION: [&str; 2] = ["26000", "42P05"];
@@ -39,6 +36,8 @@ pub(super) enum Step<'s> {
     Run(&'s Statement, &'s [Bytes]),
     /// As [`Step::Run`], for SQL that does not stay prepared.
     RunOnce(&'s str, &'s [Bytes]),
+    /// Returns the plan for these arguments, as JSON.
+    Explain(&'s Statement, &'s [Bytes]),
 }
 
 /// The parameters and the columns of a statement.
@@ -176,19 +175,27 @@ impl PostgresSession {
     }
 
     fn encode(&self, step: Step<'_>, progress: &mut Progress, messages: &mut BytesMut) -> io::Result<()> {
-        let (name, arguments) = match step {
+        let (name, formats, arguments) = match step {
             Step::Describe(sql) => {
                 frontend::parse("", sql, [], messages)?;
                 return frontend::describe(b'S', "", messages);
             }
-            Step::RunOnce(sql, arguments) => (frontend::parse("", sql, [], messages).map(|()| "")?, arguments),
-            Step::Run(statement, arguments) => (self.prepare(statement, progress, messages)?, arguments),
+            Step::RunOnce(sql, arguments) => {
+                (frontend::parse("", sql, [], messages).map(|()| "")?, &[BINARY][..], arguments)
+            }
+            Step::Run(statement, arguments) => {
+                (self.prepare(statement, progress, messages)?, &*statement.formats, arguments)
+            }
+            Step::Explain(Statement { sql, formats, .. }, arguments) => {
+                frontend::parse("", &format!("EXPLAIN (VERBOSE, FORMAT JSON) {sql}"), [], messages)?;
+                ("", &**formats, arguments)
+            }
         };
         let copy = |argument: &Bytes, messages: &mut BytesMut| {
             messages.extend_from_slice(argument);
             Ok(IsNull::No)
         };
-        frontend::bind("", name, [BINARY], arguments, copy, [], messages)
+        frontend::bind("", name, formats.iter().copied(), arguments, copy, [], messages)
             .map_err(|_| io::Error::other("the parameters are too large for Postgres"))?;
         frontend::execute("", 0, messages)
     }
@@ -200,7 +207,7 @@ impl PostgresSession {
         progress: &mut Progress,
         messages: &mut BytesMut,
     ) -> io::Result<&'s str> {
-        let Statement { sql, name, id } = statement;
+        let Statement { sql, name, id, .. } = statement;
         match &self.prepared {
             _ if progress.named.contains(id) => return Ok(name),
             Some(prepared) if prepared.has(*id) => progress.reuses = true,

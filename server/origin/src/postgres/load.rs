@@ -11,18 +11,39 @@
 //! 3. If this time is new, the queries are described after the load. If it is that of a load which
 //!    has passed a check, nothing has changed since.
 
+use std::sync::LazyLock;
+use std::time::Instant;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::exchange::{ExchangeError, Reply, Step};
 use super::plan::{Parameter, PostgresPlan, Wrapped};
+use super::prepared::Statement;
 use super::rows::{PLACE_BYTES, RowReader, place_of};
-use super::session::PostgresSession;
+use super::session::{PostgresSession, milliseconds};
 use crate::load::results::{Found, KeyProblem, Results};
 use crate::session::{MatchedKey, SessionError};
 
 /// A key to load, and its index in the [`Results`].
-type Asked<'k> = (usize, &'k MatchedKey);
+pub(super) type Asked<'k> = (usize, &'k MatchedKey);
+
+/// The most bytes of a pipeline. The node reads no reply until it has sent all of them, so they must fit
+/// into the sockets' buffers.
+const PIPELINE_BYTES: usize = 64 << 10;
+
+/// The bytes of a key's messages, beside the key and the SQL.
+const MESSAGE_BYTES: usize = 112;
+
+/// Gives the next statement the rest of the transaction's `$1` milliseconds. Otherwise each statement of
+/// a pipeline would get the whole time limit.
+static REST_OF_TIME: LazyLock<Statement> = LazyLock::new(|| {
+    Statement::new(
+        "SELECT WHERE pg_catalog.set_config('statement_timeout', greatest(1, $1::text::int8 \
+         - (1000 * date_part('epoch', clock_timestamp() - now()))::int8)::text, true) IS NULL"
+            .to_owned(),
+    )
+});
 
 impl PostgresSession {
     /// Loads keys that the plan accepts.
@@ -40,8 +61,11 @@ impl PostgresSession {
             let has_text = plan.load.parameters.iter().any(|parameter| parameter.kind.is_text());
             asked.retain(|(index, _)| has_text && matches!(results.keys[*index], Ok(Found { value: None, .. })));
         }
-        if let Some(batched) = plan.batched.as_ref().filter(|_| asked.len() > 1) {
+        if let Some(batched) = plan.joined(asked.len()) {
             return self.query(plan, batched, &asked, results).await;
+        }
+        if plan.batched.is_some() && asked.len() > 1 {
+            return Box::pin(self.pipelines(plan, &asked, results)).await;
         }
         for key in asked {
             match self.query(plan, &plan.single, &[key], results).await {
@@ -59,25 +83,82 @@ impl PostgresSession {
         asked: &[Asked<'_>],
         results: &mut Results<'_>,
     ) -> Result<(), SessionError> {
-        let arguments = plan.load.parameters.iter().map(|parameter| argument(parameter, wrapped, asked));
-        let arguments: SmallVec<[Bytes; 2]> = arguments.collect::<Result<_, _>>()?;
-        let id = wrapped.statement.id;
+        let arguments = arguments(plan, wrapped, asked)?;
         loop {
-            let is_checked = self.prepared.as_ref().is_some_and(|prepared| prepared.checked(id).is_some());
+            let is_checked = self.is_checked(wrapped);
             let described = if is_checked { &[][..] } else { &wrapped.signatures };
             let mut steps: SmallVec<[Step<'_>; 3]> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
             steps.push(Step::Run(&wrapped.statement, &arguments));
             self.send(&steps, results.time_limit()).await?;
             let mut reader = RowReader::new(&plan.load, described, asked.iter().map(|(index, _)| *index));
-            if self.read(&mut reader, results).await? {
+            if self.read(&mut reader, results, usize::MAX).await? {
                 let analysed_at = reader.finish(results, self.of_standby)?;
                 return self.check_analysis(wrapped, &analysed_at, is_checked).await;
             }
         }
     }
 
-    /// Reads the replies to a load. False if it must be sent again.
-    async fn read(&mut self, reader: &mut RowReader<'_>, results: &mut Results<'_>) -> Result<bool, SessionError> {
+    /// Sends a statement for each key, in as few round trips as possible.
+    async fn pipelines(
+        &mut self,
+        plan: &PostgresPlan,
+        mut asked: &[Asked<'_>],
+        results: &mut Results<'_>,
+    ) -> Result<(), SessionError> {
+        let deadline = Instant::now() + results.time_limit();
+        while !asked.is_empty() {
+            let is_named = self.prepared.as_ref().is_some_and(|prepared| prepared.has_room());
+            let sql = if is_named { 0 } else { plan.single.statement.sql.len() + REST_OF_TIME.sql.len() };
+            let longest = asked.iter().map(|(_, key)| key.key.len()).max().unwrap_or_default();
+            let (some, rest) = asked.split_at((PIPELINE_BYTES / (MESSAGE_BYTES + sql + longest)).clamp(1, asked.len()));
+            if self.pipeline(plan, some, deadline, results).await? {
+                asked = rest;
+            }
+        }
+        Ok(())
+    }
+
+    /// False if it must be sent again.
+    async fn pipeline(
+        &mut self,
+        plan: &PostgresPlan,
+        asked: &[Asked<'_>],
+        deadline: Instant,
+        results: &mut Results<'_>,
+    ) -> Result<bool, SessionError> {
+        let (single, is_checked) = (&plan.single, self.is_checked(&plan.single));
+        let time = [milliseconds(deadline.checked_duration_since(Instant::now()).ok_or(SessionError::TooSlow)?).into()];
+        let all: Vec<_> = asked.chunks(1).map(|key| arguments(plan, single, key)).collect::<Result<_, _>>()?;
+        let mut described = if is_checked { &[][..] } else { &single.signatures };
+        let mut steps: Vec<Step<'_>> = described.iter().map(|query| Step::Describe(&query.sql)).collect();
+        for arguments in &all {
+            steps.extend([Step::Run(&REST_OF_TIME, &time), Step::Run(&single.statement, arguments)]);
+        }
+        self.send(&steps, results.time_limit()).await?;
+        let mut analysed_at = Ok(Bytes::new());
+        for (place, (index, _)) in asked.iter().enumerate() {
+            results.keys[*index] = Ok(Found::default());
+            let mut reader = RowReader::new(&plan.load, std::mem::take(&mut described), std::iter::once(*index));
+            // After an error, the remaining replies are still read, so that the connection stays usable.
+            if !self.read(&mut reader, results, if place + 1 < asked.len() { 2 } else { usize::MAX }).await? {
+                return Ok(false);
+            }
+            analysed_at = analysed_at.and(reader.finish(results, self.of_standby));
+        }
+        self.check_analysis(single, &analysed_at?, is_checked).await.map(|()| true)
+    }
+
+    fn is_checked(&self, wrapped: &Wrapped) -> bool {
+        self.prepared.as_ref().is_some_and(|prepared| prepared.checked(wrapped.statement.id).is_some())
+    }
+
+    /// Reads the replies to at most this many statements. False if the load must be sent again.
+    async fn read(
+        &mut self,
+        reader: &mut RowReader<'_>,
+        results: &mut Results<'_>,
+        mut statements: usize,
+    ) -> Result<bool, SessionError> {
         loop {
             let (length, beginning) = self.wire.peek(PLACE_BYTES).await.map_err(ExchangeError::Broken)?;
             let index = place_of(beginning).map(|place| reader.index(place)).transpose()?;
@@ -87,8 +168,9 @@ impl PostgresSession {
             match self.reply().await {
                 Ok(Reply::Row(row)) => reader.add(&row, results)?,
                 Ok(Reply::Described(description)) => reader.compare(&description),
-                Ok(Reply::Done(_) | Reply::Other) => {}
-                Ok(Reply::End) => return Ok(true),
+                Ok(Reply::Done(_)) if statements > 1 => statements -= 1,
+                Ok(Reply::Other) => {}
+                Ok(Reply::Done(_) | Reply::End) => return Ok(true),
                 Err(ExchangeError::Unprepared(_)) => return Ok(false),
                 Err(error) => return Err(reader.explain(error.into())),
             }
@@ -116,6 +198,14 @@ impl PostgresSession {
         }
         Ok(())
     }
+}
+
+pub(super) fn arguments(
+    plan: &PostgresPlan,
+    wrapped: &Wrapped,
+    asked: &[Asked<'_>],
+) -> Result<SmallVec<[Bytes; 2]>, SessionError> {
+    plan.load.parameters.iter().map(|parameter| argument(parameter, wrapped, asked)).collect()
 }
 
 /// The capture of one key, or those of all keys.

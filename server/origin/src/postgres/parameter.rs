@@ -53,6 +53,8 @@ pub(super) enum ParameterType {
     Timestamptz,
     /// An enum by its SQL name, quoted where it must be.
     Enum(String),
+    /// The type of the extension citext, by its SQL name.
+    Citext(String),
 }
 
 impl ParameterType {
@@ -78,6 +80,7 @@ impl ParameterType {
             "date" => ParameterType::Date,
             "timestamp" => ParameterType::Timestamp,
             "timestamptz" => ParameterType::Timestamptz,
+            name if name.rsplit('.').next() == Some("citext") => ParameterType::Citext(of.name.clone()),
             _ => return None,
         })
     }
@@ -87,7 +90,14 @@ impl ParameterType {
     }
 
     pub(super) fn is_text(&self) -> bool {
-        matches!(self, ParameterType::Text | ParameterType::Varchar | ParameterType::Bpchar | ParameterType::Name)
+        matches!(
+            self,
+            ParameterType::Text
+                | ParameterType::Varchar
+                | ParameterType::Bpchar
+                | ParameterType::Name
+                | ParameterType::Citext(_)
+        )
     }
 
     /// The SQL that turns the placeholder `$number`, an array of texts or bytes, into an array of
@@ -105,12 +115,21 @@ impl ParameterType {
         }
     }
 
-    /// The SQL that turns the placeholder `$number`, one text or bytes, into this type.
+    /// The placeholder `$number` with this type. Its value is sent in the text format, or as bytes.
     pub(super) fn scalar(&self, number: usize) -> String {
         match self {
-            ParameterType::Bytea => format!("(${number}::bytea)"),
             ParameterType::Enum(_) => self.label(&format!("${number}::text")),
-            _ => format!("(${number}::text::{})", self.sql()),
+            _ => format!("(${number}::{})", self.sql()),
+        }
+    }
+
+    /// A value for a plan of a typical key.
+    pub(super) fn example(&self) -> &'static str {
+        match self {
+            ParameterType::Bool => "true",
+            ParameterType::Uuid => "12345678-1234-1234-1234-123456789012",
+            ParameterType::Date | ParameterType::Timestamp | ParameterType::Timestamptz => "today",
+            _ => "123",
         }
     }
 
@@ -180,7 +199,7 @@ impl ParameterType {
             ParameterType::Date => "date",
             ParameterType::Timestamp => "timestamp",
             ParameterType::Timestamptz => "timestamptz",
-            ParameterType::Enum(name) => name,
+            ParameterType::Enum(name) | ParameterType::Citext(name) => name,
         }
     }
 
@@ -222,7 +241,7 @@ pub(crate) fn is_printed_integer(text: &str) -> bool {
 }
 
 /// Postgres also reads a UUID in capitals, in braces, and without hyphens.
-fn printed_uuid(text: &str) -> Option<String> {
+pub(crate) fn printed_uuid(text: &str) -> Option<String> {
     let mut text = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text).to_ascii_lowercase();
     if text.len() == 32 && text.is_ascii() {
         for at in [8, 13, 18, 23] {

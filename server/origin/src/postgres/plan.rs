@@ -12,10 +12,13 @@
 //! | 4 | the time at which Postgres has analysed the statement | NULL |
 //! | the rest | NULL | the query's columns, or the row as a JSON object |
 
+use tokio::sync::OnceCell;
+
+use super::argument::SentAs;
 use super::columns::{Column, is_document};
 use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
-use super::prepared::Statement;
+use super::prepared::{BINARY, Statement, TEXT};
 use crate::group::Shape;
 use crate::session::{MatchedKey, SessionError};
 use crate::sql::placeholder::Query;
@@ -31,6 +34,9 @@ pub(crate) struct PostgresPlan {
     /// Wraps `load` for many keys. `None` if `load` cannot be joined with a list of keys, such as
     /// an UPDATE with RETURNING.
     pub(super) batched: Option<Wrapped>,
+    /// The least number of keys for which the plan of `batched` is as good as theirs. Fewer keys are
+    /// loaded by a pipeline of single statements.
+    pub(super) least_joined: OnceCell<usize>,
     /// Wraps `load_many`.
     pub(super) many: Option<Wrapped>,
 }
@@ -84,7 +90,16 @@ impl PostgresPlan {
 
     /// The number of statements that load `keys` keys.
     pub(crate) fn statements_for(&self, keys: usize) -> usize {
-        if self.is_batched() { 1 } else { keys }
+        if self.many.is_some() || self.joined(keys).is_some() { 1 } else { keys }
+    }
+
+    pub(crate) fn is_weighed(&self) -> bool {
+        self.least_joined.get().is_some()
+    }
+
+    /// The joined statement, if it suits this number of keys.
+    pub(super) fn joined(&self, keys: usize) -> Option<&Wrapped> {
+        self.batched.as_ref().filter(|_| keys > 1 && self.least_joined.get().is_none_or(|least| keys >= *least))
     }
 }
 
@@ -98,7 +113,10 @@ impl Load {
     pub(super) fn single(&self, query: &Query) -> Result<Wrapped, SessionError> {
         let inner = for_one_key(query, &self.parameters);
         let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}", self.with_head_row("1::int8", "__forebay_q"));
-        Ok(Wrapped::new(sql, false, vec![self.signature.clone()], trial(&inner, "NULL")?))
+        let mut single = Wrapped::new(sql, false, vec![self.signature.clone()], trial(&inner, "(SELECT NULL::text)")?);
+        let format = |parameter: &Parameter| if parameter.kind.sent_as() == SentAs::Bytea { BINARY } else { TEXT };
+        single.statement.formats = self.parameters.iter().map(format).collect();
+        Ok(single)
     }
 
     /// The statement that loads many keys at once. Every key is a row of `unnest`. The group's
@@ -176,14 +194,14 @@ pub(super) fn parameters(query: &Query, signature: &Signature) -> Result<Vec<Par
     parameters.collect()
 }
 
-/// The query with the casts of its parameters. The subquery is no constant, and has the name of the
-/// column in a batch. So the query has the same errors and the same names of columns for one key as
-/// for many.
+/// The query with the types of its parameters. The planner reduces each CASE to its parameter, so it sees
+/// the value. The ELSE gives a selected parameter the name that it has in a batch.
 pub(super) fn for_one_key(query: &Query, parameters: &[Parameter]) -> String {
     let used = query.used();
     query.replace(|number| {
         let place = place_among(&used, number);
-        format!("(SELECT {} AS c{place})", parameters[place - 1].kind.scalar(place))
+        let kind = &parameters[place - 1].kind;
+        format!("(CASE WHEN true THEN {} ELSE (SELECT NULL::{} AS c{place}) END)", kind.scalar(place), kind.sql())
     })
 }
 

@@ -72,7 +72,13 @@ impl PostgresSession {
         self.describe(&single.statement.sql).await?;
         let batched = load.batched(query, &single);
         let is_batched = !load.parameters.is_empty() && self.accepts(&batched.statement.sql).await?;
-        Ok(PostgresPlan { load, single, batched: is_batched.then_some(batched), many: None })
+        Ok(PostgresPlan {
+            load,
+            single,
+            batched: is_batched.then_some(batched),
+            least_joined: Default::default(),
+            many: None,
+        })
     }
 
     async fn plan_many(&mut self, load: &Load, many: &ManyQuery) -> Result<Wrapped, SessionError> {

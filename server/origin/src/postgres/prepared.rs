@@ -10,6 +10,10 @@ use foldhash::HashMap;
 /// up to seven. Further statements are unnamed.
 const MOST_STATEMENTS: usize = 1024;
 
+/// The format codes of parameters. Columns have the default format, which is text.
+pub(super) const TEXT: i16 = 0;
+pub(super) const BINARY: i16 = 1;
+
 /// Makes names that no other process uses, in case a pooler shares the session unnoticed.
 static NAMES: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -19,6 +23,8 @@ pub(super) struct Statement {
     pub(super) sql: String,
     pub(super) name: String,
     pub(super) id: u64,
+    /// The format code of each parameter, or one for all.
+    pub(super) formats: Vec<i16>,
 }
 
 /// The statements that a session has prepared, by their ids. Each statement for loads has the time
@@ -34,7 +40,7 @@ impl Statement {
     /// A statement whose name also depends on `schema`, the facts for which it was made.
     pub(super) fn for_schema(sql: String, schema: impl Hash) -> Self {
         let id = NAMES.hash_one((&sql, schema));
-        Statement { sql, name: format!("forebay_{id:016x}"), id }
+        Statement { sql, name: format!("forebay_{id:016x}"), id, formats: vec![BINARY] }
     }
 }
 

@@ -48,6 +48,7 @@ const RELATIONS: &str = "
             WHERE t.tgrelid = c.oid AND starts_with(t.tgname::text, $1 || '_') AND t.tgenabled = 'A') AS has_triggers
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
     WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND s.nspname !~ '^pg_' AND s.nspname <> 'information_schema'
+        AND NOT (s.nspname ~ '_feed$' AND c.relname = 'replica_identities')
     ORDER BY s.nspname, c.relname";
 
 /// The columns of the tables whose oids are in `$1`. If a column's type is a domain, the query

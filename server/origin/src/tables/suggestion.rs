@@ -15,8 +15,8 @@ load            the query: it returns one row for a key, and may contain joins
 invalidated_by  with \"auto\", a change of any row that the query reads removes the entry";
 
 impl ServedTables {
-    /// The groups as a groups file with comments.
-    pub fn suggestion(&self) -> String {
+    /// The groups as a groups file with comments. `script` has the SQL that they need.
+    pub fn suggestion(&self, script: &str) -> String {
         let mut text = String::new();
         comment(&mut text, format_args!("Groups for the tables of {}", self.origin));
         HEAD.lines().for_each(|line| comment(&mut text, format_args!("{line}")));
@@ -28,6 +28,12 @@ impl ServedTables {
         }
         for warning in &self.warnings {
             comment(&mut text, format_args!("\nwarning: {}", warning.problem));
+        }
+        if !script.is_empty() {
+            comment(
+                &mut text,
+                format_args!("\nThese groups cost the database less after this script:\n{}", script.trim_end()),
+            );
         }
         text.push('\n');
         text.push_str(&to_toml(&self.suggested));

@@ -80,7 +80,7 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
 /// A column such as a time has several spellings. So the other columns name the keys, if there are any.
 fn rule(relation: &Relation) -> Invalidation {
     let key = relation.key();
-    let is_exact = |column: &&Column| Spelling::of(&column.type_name, column.is_enum) != Spelling::Ambiguous;
+    let is_exact = |column: &&Column| Spelling::of(&column.type_name, column.is_enum).is_exact();
     let has_exact = key.iter().any(is_exact);
     let is_open = |index: &usize| has_exact && !is_exact(&key[*index]);
     let columns = (0..key.len()).filter(|index| !is_open(index)).map(|index| key[index].name.clone());

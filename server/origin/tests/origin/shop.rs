@@ -103,7 +103,7 @@ pub(crate) async fn fields(origin: &Origin, key: &str) -> Vec<(String, String)> 
 pub(crate) async fn calls(postgres: &TestPostgres, part: &str) -> u64 {
     let sql = format!(
         "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements \
-         WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_statements%' AND query NOT LIKE 'CREATE TEMP VIEW%'"
+         WHERE query LIKE '%{part}%' AND query NOT LIKE '%pg_stat_statements%' AND query !~ '^(CREATE TEMP VIEW|EXPLAIN)'"
     );
     postgres.sql("postgres", &sql).await.parse().expect("a count is a number")
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 use forebay_cluster::membership::admin::Admin;
 use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, ListedGroups};
 use forebay_origin::{
-    Fault, GroupsFile, TablesError, TextFileError, nearest, read_groups, read_text_file, serve_tables,
+    Fault, GroupsFile, TablesError, TextFileError, examine, nearest, read_groups, read_text_file, script_of,
+    serve_tables,
 };
 
 use super::AdministerError;
@@ -39,7 +40,10 @@ async fn suggest(config: &Config) -> Result<(), AdministerError> {
     let Some((origin, selection)) = tables::wanted(config) else { return Ok(()) };
     let served = serve_tables(origin, selection, &[]).await;
     let served = served.map_err(TablesError::into_faults).map_err(AdministerError::Faults)?;
-    Ok(io::stdout().write_all(served.suggestion().as_bytes())?)
+    // The other groups select by primary keys.
+    let derived = served.suggested.iter().filter(|group| group.is_auto).cloned().collect();
+    let script = script_of(&examine(origin.clone(), derived).await.advice);
+    Ok(io::stdout().write_all(served.suggestion(&script).as_bytes())?)
 }
 
 async fn apply(admin: &Admin, file: &str, unchecked: bool, may_be_empty: bool) -> Result<(), AdministerError> {

@@ -45,6 +45,12 @@ impl Channels {
         Published { receivers, is_forwarded: !listeners.is_empty() }
     }
 
+    /// True if a message on this channel may reach a subscriber of any process.
+    pub fn has_audience(&self, kind: ChannelKind, channel: &[u8]) -> bool {
+        let registry = self.registry.read();
+        registry.backlog.is_some() || registry.audiences_of(kind, channel).next().is_some()
+    }
+
     /// Sends a message of another node to this process' subscribers.
     pub fn deliver(&self, message: &Publication) {
         for (pattern, audience) in self.registry.read().audiences_of(message.kind(), &message.channel) {

@@ -180,6 +180,9 @@ fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         );
     }
     call.node.freshness.guards.set(guard, is_on);
+    if let Some(kind) = guard.rule_kind() {
+        kind.set(is_on);
+    }
     if let Some(member) = call.node.member() {
         member.replication.guards.set(guard, is_on);
         member.hot.grants.listen(member.replication.guards.has(Guard::Revocations));

@@ -1,11 +1,15 @@
 //! Reports the keys of a change to their owners. Keys that a change names by a part or by a joined
 //! row are found first.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Seen, Xid};
+use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Lookup, Seen, Xid, is_plain_part};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 
 use super::{EventHandler, until_done};
@@ -13,16 +17,34 @@ use crate::engine::{bulks, number};
 use crate::freshness::parts::{self, Listed};
 use crate::freshness::sync::SYNC_SINCE;
 use crate::guards::Guard;
+use crate::member::level::ROSTERS;
 use crate::pubsub::changes as announce;
 use crate::telemetry::commits::AppliedCommit;
 
 /// The most keys or parts in one request.
 const KEYS_OF_REQUEST: usize = 256;
 
-/// The first arguments of the requests for one change.
-struct Commit {
+/// The argument for a transaction or a time that is not known.
+const UNKNOWN: &str = "-";
+
+/// The first arguments of the requests for one change, and their results.
+pub(super) struct Commit {
     xid: String,
     at: String,
+    applied: Mutex<AppliedCommit>,
+}
+
+impl Commit {
+    /// The arguments of a request that stands for this many changes, including this one.
+    pub(super) fn shared_by(&self, changes: u64) -> Commit {
+        let xid = if changes == 1 { &self.xid } else { UNKNOWN };
+        Commit { xid: xid.to_owned(), at: self.at.clone(), applied: Mutex::default() }
+    }
+
+    /// The reported keys that had an entry.
+    pub(super) fn removed(&self) -> u64 {
+        self.applied.lock().removed
+    }
 }
 
 impl EventHandler {
@@ -49,104 +71,139 @@ impl EventHandler {
     /// Reverse queries also wait for the `earlier` transactions. A read replica shows commits in
     /// the order of the log, so a load there may have followed a link that the primary does not
     /// show yet.
-    pub(super) async fn report_until_visible(&self, change: &FeedChange, earlier: Vec<Xid>) -> AppliedCommit {
+    pub(super) async fn report_until_visible(
+        &self,
+        change: &FeedChange,
+        earlier: Vec<Xid>,
+        place: OwnedSemaphorePermit,
+    ) -> AppliedCommit {
         let (Some(visibility), Some(xid)) = (&self.visibility, change.xid) else {
-            return self.report(change, change.xid).await;
+            return self.report(change, change.xid, Some(place)).await;
         };
         let mut seen = visibility.wait_briefly(xid).await;
         if seen == Seen::NotYet {
             warn!(
                 "transaction {xid} is committed, but not visible yet; its keys are invalidated now, and once more when it is visible; until then, the database keeps its write-ahead log from this transaction on"
             );
-            self.report(change, Some(xid)).await;
+            self.report(change, Some(xid), None).await;
             seen = visibility.wait_for(xid).await;
         }
         self.transactions.lock().retain(|(_, other)| *other != xid);
-        for other in earlier {
+        for other in earlier.into_iter().filter(|other| !visibility.has_seen(*other)) {
             if visibility.wait_briefly(other).await == Seen::NotYet {
-                self.report(change, Some(xid)).await;
+                self.report(change, Some(xid), None).await;
                 visibility.wait_for(other).await;
             }
         }
-        self.report(change, (seen == Seen::Visible).then_some(xid)).await
+        self.report(change, (seen == Seen::Visible).then_some(xid), Some(place)).await
     }
 
-    async fn report(&self, change: &FeedChange, xid: Option<Xid>) -> AppliedCommit {
+    async fn report(
+        &self,
+        change: &FeedChange,
+        xid: Option<Xid>,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> AppliedCommit {
         let at = change.committed_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let commit = Commit {
-            xid: xid.map_or_else(|| "-".to_owned(), |xid| xid.to_string()),
-            at: at.map_or_else(|| "-".to_owned(), |at| at.as_micros().to_string()),
+            xid: xid.map_or_else(|| UNKNOWN.to_owned(), |xid| xid.to_string()),
+            at: at.map_or_else(|| UNKNOWN.to_owned(), |at| at.as_micros().to_string()),
+            applied: Mutex::default(),
         };
-        let mut applied = AppliedCommit::default();
-        for Affected { group, keys } in &change.affected {
-            let found = self.look_up(keys).await;
-            let is_reported = match found.as_ref().unwrap_or(keys) {
-                AffectedKeys::These(keys) => {
-                    self.report_keys(&commit, keys, &mut applied).await;
-                    announce::changed(self.engine.node(), group, keys).await;
-                    true
-                }
-                AffectedKeys::Parts(parts) => {
-                    let is_reported = self.report_parts(&commit, parts, &mut applied).await;
-                    if is_reported {
-                        // Only the cached keys of a part are known.
-                        announce::reload(self.engine.node(), group).await;
-                    }
-                    is_reported
-                }
-                AffectedKeys::All | AffectedKeys::Rows(..) => !self.has(Guard::WholeGroups),
-            };
-            if !is_reported {
-                applied.whole_groups.push(group.to_string());
+        let mut rest = Vec::new();
+        for affected in &change.affected {
+            if !self.report_named(&commit, &affected.group, &affected.keys).await {
+                rest.push(self.report_rest(&commit, affected));
             }
         }
-        if !applied.whole_groups.is_empty() {
-            self.invalidate(applied.whole_groups.clone(), None).await;
-        }
-        applied
+        drop(place);
+        join_all(rest).await;
+        commit.applied.into_inner()
     }
 
-    /// The result of the reverse query, if `keys` need one.
-    async fn look_up(&self, keys: &AffectedKeys) -> Option<AffectedKeys> {
-        let (AffectedKeys::Rows(lookup, rows), Some(lookups)) = (keys, &self.lookups) else { return None };
-        if !self.has(Guard::Lookups) {
-            return Some(AffectedKeys::These(Vec::new()));
+    /// False if the keys need a reverse query, or the whole group must be invalidated.
+    async fn report_named(&self, commit: &Commit, group: &str, keys: &AffectedKeys) -> bool {
+        match keys {
+            AffectedKeys::These(keys) => {
+                self.report_keys(commit, keys).await;
+                announce::changed(self.engine.node(), group, keys).await;
+            }
+            AffectedKeys::Parts(parts) => {
+                if !self.report_parts(commit, parts).await {
+                    return false;
+                }
+                // Only the cached keys of a part are known.
+                announce::reload(self.engine.node(), group).await;
+            }
+            AffectedKeys::All | AffectedKeys::Rows(..) => return false,
         }
-        let (found, counts) = (lookups.find(lookup, rows).await, &self.engine.node().freshness.counts);
+        true
+    }
+
+    async fn report_rest(&self, commit: &Commit, Affected { group, keys, table }: &Affected) {
+        if let AffectedKeys::Rows(lookup, rows) = keys {
+            if !self.has(Guard::Lookups) || self.is_unused(group, commit).await {
+                return;
+            }
+            let found = self.look_up(lookup, rows).await;
+            let _place = self.reports.acquire().await;
+            if self.report_named(commit, group, &found).await {
+                return;
+            }
+        }
+        if !self.has(Guard::WholeGroups) {
+            return;
+        }
+        commit.applied.lock().whole_groups.push(group.to_string());
+        self.record_cause(group, table.as_ref());
+        if !self.empty_roster(group, commit).await {
+            self.invalidate(vec![group.to_string()], None).await;
+        }
+    }
+
+    async fn look_up(&self, lookup: &Arc<Lookup>, rows: &[Bytes]) -> AffectedKeys {
+        let (counts, Some(lookups)) = (&self.engine.node().freshness.counts, &self.lookups) else {
+            return AffectedKeys::All;
+        };
+        let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
         }
         counts.most_joins.fetch_max(lookup.joins(), Relaxed);
         counts.lookups.fetch_add(1, Relaxed);
-        Some(found)
+        found
     }
 
-    async fn report_keys(&self, commit: &Commit, keys: &[Bytes], applied: &mut AppliedCommit) {
+    pub(super) async fn report_keys(&self, commit: &Commit, keys: &[Bytes]) {
         for some in keys.chunks(KEYS_OF_REQUEST) {
             let mut reply = self.run_until_done(&request(&["FOREBAY.CHANGED", &commit.xid, &commit.at], some)).await;
-            applied.add_keys(some, number(&mut reply, b':').unwrap_or_default() as u64);
+            commit.applied.lock().add_keys(some, number(&mut reply, b':').unwrap_or_default() as u64);
         }
     }
 
     /// False if the whole group must be invalidated instead.
-    async fn report_parts(&self, commit: &Commit, parts: &[Bytes], applied: &mut AppliedCommit) -> bool {
+    async fn report_parts(&self, commit: &Commit, parts: &[Bytes]) -> bool {
         for some in parts.chunks(KEYS_OF_REQUEST).filter(|_| self.has(Guard::Parts)) {
-            let args = request(&["FOREBAY.PARTS", &commit.xid], some);
-            let listing = || async {
-                if self.has_older_members() {
-                    return Ok(Listed::TooMany);
-                }
-                bulks(self.run(&args).await?).and_then(parts::read).ok_or_else(|| "a slot is being moved".to_owned())
-            };
-            let Listed::Keys(keys) = until_done(listing).await else { return false };
-            self.report_keys(commit, &keys, applied).await;
+            let Listed::Keys(keys) = until_done(|| self.list(commit, some)).await else { return false };
+            self.report_keys(commit, &keys).await;
         }
         true
     }
 
-    fn has_older_members(&self) -> bool {
-        let state = self.engine.node().member().map(|member| member.membership.state().borrow().clone());
-        state.is_some_and(|state| state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE))
+    /// Asks all nodes for the keys of these parts.
+    pub(super) async fn list(&self, commit: &Commit, parts: &[Bytes]) -> Result<Listed, String> {
+        if !self.can_all_list(parts) {
+            return Ok(Listed::TooMany);
+        }
+        let answers = Box::pin(self.run(&request(&["FOREBAY.PARTS", &commit.xid], parts))).await?;
+        bulks(answers).and_then(parts::read).ok_or_else(|| "a slot is being moved".to_owned())
+    }
+
+    fn can_all_list(&self, parts: &[Bytes]) -> bool {
+        let Some(member) = self.engine.node().member().filter(|member| !member.has_level(ROSTERS)) else { return true };
+        let state = Arc::clone(&member.membership.state().borrow());
+        parts.iter().all(|part| is_plain_part(part))
+            && state.oldest_member().is_none_or(|it| it.release() >= SYNC_SINCE)
     }
 }
 

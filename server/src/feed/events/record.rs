@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_origin::FeedChange;
+use forebay_origin::{FeedChange, GroupUsage};
 
 use super::EventHandler;
 use crate::telemetry::commits::AppliedCommit;
@@ -30,6 +30,14 @@ impl EventHandler {
         for usage in names.iter().filter_map(|name| groups.usage_of(name)) {
             usage.invalidated_whole.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Counts a commit of `table` that invalidates the whole group.
+    pub(super) fn record_cause(&self, group: &Arc<str>, table: Option<&Arc<str>>) {
+        let node = self.engine.node();
+        let (Some(origin), Some(table)) = (&node.origin, table) else { return };
+        let usage = || origin.groups().usage_of(group).map(GroupUsage::read).unwrap_or_default();
+        node.freshness.emptied.count([group, table].map(Arc::clone), usage);
     }
 
     fn add_to_log(&self, commit: AppliedCommit) {

@@ -1,13 +1,17 @@
 //! The index of cached keys by their parts. [`crate::freshness::parts`] explains it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::Instant;
 
 use foldhash::quality::RandomState;
-use forebay_origin::Rules;
+use forebay_origin::{Rules, roster_of};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+/// The most keys in a roster. For a larger group, a new generation costs about as much.
+const MAX_KEYS_OF_ROSTER: usize = 10_000;
 
 /// The index of the keys that this node stores, by their parts.
 #[derive(Default)]
@@ -19,7 +23,7 @@ pub struct Parts {
 }
 
 /// The hash of a part's name, and a key. Equal hashes only cause additional loads.
-pub(crate) type Member = (u64, Box<[u8]>);
+pub(crate) type Member = (u64, Arc<[u8]>);
 
 #[derive(Default)]
 pub(crate) struct Index {
@@ -27,18 +31,68 @@ pub(crate) struct Index {
     pub(crate) members: BTreeMap<Member, Option<Instant>>,
     /// The size at which the next purge is due.
     pub(crate) limit: usize,
+    /// By the hashes of their names.
+    rosters: HashMap<u64, Roster>,
+}
+
+#[derive(Default)]
+struct Roster {
+    size: usize,
+    /// The last two [`Rules::definition`]s of which a key has not fit. A load of the former generation
+    /// can end after one of the present generation.
+    incomplete: [Option<u16>; 2],
+}
+
+impl Index {
+    /// True if the roster has each key of this generation.
+    pub(crate) fn is_complete(&self, roster: u64, definition: u16) -> bool {
+        self.rosters.get(&roster).is_none_or(|roster| !roster.incomplete.contains(&Some(definition)))
+    }
+
+    pub(crate) fn of_part(&self, hash: u64) -> impl Iterator<Item = &Member> {
+        self.members.range((hash, Arc::default())..).map(|(member, _)| member).take_while(move |(own, _)| *own == hash)
+    }
+
+    pub(crate) fn remove(&mut self, member: &Member) {
+        if let (Some(_), Some(roster)) = (self.members.remove(member), self.rosters.get_mut(&member.0)) {
+            roster.size = roster.size.saturating_sub(1);
+        }
+    }
+
+    /// Counts a new member of a roster. False if it does not fit.
+    fn admits(&mut self, member: &Member, definition: u16) -> bool {
+        let roster = self.rosters.entry(member.0).or_default();
+        if roster.incomplete.contains(&Some(definition)) {
+            return false;
+        }
+        let size = roster.size + usize::from(!self.members.contains_key(member));
+        if size > MAX_KEYS_OF_ROSTER {
+            roster.incomplete = [Some(definition), roster.incomplete[0]];
+            return false;
+        }
+        roster.size = size;
+        true
+    }
 }
 
 impl Parts {
     /// Enters a key of a group. Call it under the lock of the key's shard.
     pub fn enter(&self, rules: &Rules, key: &[u8]) {
+        let mut shared: Option<Arc<[u8]>> = None;
         for part in parts_of(rules, key) {
+            let member = (self.hasher.hash_one(&*part), Arc::clone(shared.get_or_insert_with(|| key.into())));
             let mut index = self.index.lock();
-            index.members.insert((self.hasher.hash_one(&*part), key.into()), None);
+            if roster_of(&part).is_none() || index.admits(&member, rules.definition) {
+                index.members.insert(member, None);
+            }
             if index.members.len() > index.limit {
                 self.has_grown.notify_one();
             }
         }
+    }
+
+    pub fn has_keys_in(&self, part: &[u8]) -> bool {
+        self.index.lock().of_part(self.hasher.hash_one(part)).next().is_some()
     }
 
     /// The number of keys in the index. A key counts once for each of its parts.

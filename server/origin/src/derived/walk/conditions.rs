@@ -1,175 +1,145 @@
-//! Turns the conditions of WHERE and ON into edges.
+//! Turns the conditions of WHERE and ON into facts: AND, OR, CASE, subqueries and outer joins.
 
 use std::ops::Range;
 
 use super::{Narrowed, Walk};
-use crate::derived::term::{Edge, Term, is_equality};
+use crate::derived::facts::{Fact, Facts};
 use crate::derived::tree::Tree;
 
 /// The values of `subLinkType`.
 const EXISTS: &str = "0";
 const IN: &str = "2";
 
-/// The functions that give the same result for several texts, besides casts.
-const FOLDING: [&str; 8] = ["lower", "upper", "casefold", "btrim", "ltrim", "rtrim", "unaccent", "normalize"];
+/// A LEFT or RIGHT join, or one of the two halves of a FULL join.
+pub(super) struct OuterJoin {
+    is_full: bool,
+    /// The side that it may fill with NULL.
+    nullable: Range<usize>,
+    /// The facts about the other side that hold if a later condition refuses these rows.
+    more: Vec<Fact>,
+}
+
+/// False for a condition that is never true.
+pub(super) type IsPossible = bool;
 
 impl<'t> Walk<'t> {
-    /// Walks through WHERE. An equality there refuses the rows that an outer join has filled with
-    /// NULL, so it can turn a FULL JOIN into a LEFT or RIGHT JOIN.
-    pub(super) fn require_where(&mut self, condition: &'t Tree, narrowed: &Narrowed) {
-        let first = self.found.edges.len();
-        self.require(condition, narrowed);
-        let required: Vec<usize> = self.found.edges[first..].iter().map(|edge| edge.from.usage).collect();
-        for (side, edges) in self.scopes.last_mut().map(|scope| scope.full_joins.split_off(0)).unwrap_or_default() {
-            if required.iter().any(|usage| side.contains(usage)) {
-                self.found.edges.extend(edges);
+    /// Walks through WHERE or ON. A strict fact refuses the rows that an earlier outer join has filled
+    /// with NULL, so that join narrows its other side, too.
+    pub(super) fn clause(&mut self, condition: &'t Tree, narrowed: &Narrowed) -> Facts {
+        let earlier = self.outer_joins.len();
+        let (_, mut all) = self.apart(|walk| walk.require(condition, narrowed));
+        for facts in all.choices.iter_mut().flatten().chain([&mut all.certain]) {
+            // A join comes after the joins within its sides.
+            for OuterJoin { is_full, nullable, more } in self.outer_joins[..earlier].iter().rev() {
+                let refuses_null = |it: &Fact| it.is_strict() && !self.found.uses[it.usage()].may_stay_null;
+                let is_required = facts.iter().any(|it| refuses_null(it) && nullable.contains(&it.usage()));
+                for fact in more.iter().filter(|fact| is_required && !facts.contains(fact)).collect::<Vec<_>>() {
+                    self.found.uses[fact.usage()].relies_on_outer_join = true;
+                    self.found.uses[fact.usage()].may_stay_null |= is_full;
+                    facts.push(fact.clone());
+                }
             }
         }
+        all
     }
 
-    pub(super) fn note_full_join(&mut self, condition: &'t Tree, sides: [Range<usize>; 2]) {
-        let edges = self.edges(condition, &Narrowed(sides.to_vec()));
-        for side in sides {
-            let of_other = edges.iter().filter(|edge| !side.contains(&edge.from.usage)).cloned().collect();
-            if let Some(scope) = self.scopes.last_mut() {
-                scope.full_joins.push((side, of_other));
+    /// Walks through ON. `is_kept` tells for each side if its rows stay when they fail the condition.
+    pub(super) fn join_on(&mut self, condition: &'t Tree, sides: [Range<usize>; 2], is_kept: [bool; 2]) {
+        let facts = self.clause(condition, &Narrowed(sides.to_vec()));
+        let kept = || (0..2).filter(|side| is_kept[*side]);
+        self.found.facts.add(facts.about(|usage| !kept().any(|side| sides[side].contains(&usage))));
+        for (kept, nullable) in kept().map(|side| (&sides[side], sides[1 - side].clone())) {
+            for usage in &mut self.found.uses[nullable.clone()] {
+                usage.is_nullable = true;
             }
+            let more = facts.about(|usage| kept.contains(&usage)).certain;
+            self.outer_joins.push(OuterJoin { is_full: is_kept == [true; 2], nullable, more });
         }
     }
 
     /// Walks through a condition that all rows of the uses `narrowed` must meet.
-    pub(super) fn require(&mut self, condition: &'t Tree, narrowed: &Narrowed) {
+    fn require(&mut self, condition: &'t Tree, narrowed: &Narrowed) -> IsPossible {
         let arguments = condition.get("args").items();
-        match (condition.kind(), condition.word("boolop"), condition.word("subLinkType")) {
-            ("BOOLEXPR", "and", _) => {
-                for argument in arguments {
-                    self.nested(|walk| walk.require(argument, narrowed));
-                }
+        self.nested(|walk| match (condition.kind(), condition.word("boolop"), condition.word("subLinkType")) {
+            ("BOOLEXPR", "and", _) => arguments.iter().filter(|it| !walk.require(it, narrowed)).count() == 0,
+            ("BOOLEXPR", "or", _) => walk.one_of(arguments.len(), |walk, at| walk.require(&arguments[at], narrowed)),
+            ("CASEEXPR", ..) if !condition.has("arg") => walk.require_case(condition, narrowed),
+            ("SUBLINK", _, EXISTS) => {
+                walk.query(condition.get("subselect"), narrowed.clone());
+                true
             }
-            ("BOOLEXPR", "or", _) => {
-                let alternatives = arguments.iter().map(|argument| self.edges(argument, narrowed)).collect();
-                self.choose(alternatives);
-            }
-            ("SCALARARRAYOPEXPR", ..) if condition.has("useOr") => self.require_any(condition, narrowed),
-            ("SUBLINK", _, EXISTS) => drop(self.query(condition.get("subselect"), narrowed.clone())),
-            ("SUBLINK", _, IN) => self.require_in(condition, narrowed),
-            _ => {
-                let edges = self.edges(condition, narrowed);
-                self.found.edges.extend(edges);
-            }
-        }
+            ("SUBLINK", _, IN) => walk.require_in(condition, narrowed),
+            _ => walk.require_comparison(condition, narrowed),
+        })
     }
 
-    /// The edges that hold if `condition` is true.
-    fn edges(&mut self, condition: &'t Tree, narrowed: &Narrowed) -> Vec<Edge> {
-        self.note_similar(condition);
-        match (condition.kind(), condition.get("args").items()) {
-            ("BOOLEXPR", [negated]) if negated.kind() == "DISTINCTEXPR" && self.compares_capture(negated) => {
-                let [left, right] = [0, 1].map(|side| self.term(&negated.get("args").items()[side]));
-                narrowed.edges(&left, &right)
+    /// Each branch of a CASE is an alternative, in which all earlier tests have failed.
+    fn require_case(&mut self, case: &'t Tree, narrowed: &Narrowed) -> IsPossible {
+        let branches = case.get("args").items();
+        // The rows that a test reads also matter when it fails.
+        let has_no_uses = |branch: &'t Tree| {
+            let first = self.found.uses.len();
+            self.term(branch.get("expr"));
+            Some(branch.get("expr")).filter(|_| self.found.uses.len() == first)
+        };
+        let tests: Vec<Option<&Tree>> = branches.iter().map(has_no_uses).collect();
+        self.one_of(branches.len() + 1, |walk, at| {
+            let mut is_possible =
+                walk.require(branches.get(at).map_or(case.get("defresult"), |it| it.get("result")), narrowed);
+            for failed in tests[..at].iter().flatten() {
+                is_possible &= walk.pin(failed, false, narrowed).unwrap_or(true);
             }
-            ("BOOLEXPR", all) if condition.word("boolop") == "and" => {
-                all.iter().flat_map(|argument| self.nested(|walk| walk.edges(argument, narrowed))).collect()
-            }
-            ("OPEXPR", [left, right]) if self.is_equality(condition) => {
-                narrowed.edges(&self.term(left), &self.term(right))
-            }
-            _ => {
-                self.term(condition);
-                Vec::new()
-            }
-        }
-    }
-
-    /// `a IN (b, c)`.
-    fn require_any(&mut self, condition: &'t Tree, narrowed: &Narrowed) {
-        match condition.get("args").items() {
-            [left, array] if array.kind() == "ARRAYEXPR" && self.is_equality(condition) => {
-                let (left, elements) = (self.term(left), array.get("elements").items());
-                let alternatives = elements.iter().map(|element| narrowed.edges(&left, &self.term(element))).collect();
-                self.choose(alternatives);
-            }
-            _ => self.visit(condition),
-        }
+            is_possible && tests.get(at).copied().flatten().is_none_or(|test| walk.require(test, narrowed))
+        })
     }
 
     /// `a IN (SELECT b …)`.
-    fn require_in(&mut self, link: &'t Tree, narrowed: &Narrowed) {
+    fn require_in(&mut self, link: &'t Tree, narrowed: &Narrowed) -> IsPossible {
         let (test, first) = (link.get("testexpr"), self.found.uses.len());
         let columns = self.query(link.get("subselect"), narrowed.clone());
         let mut both = narrowed.clone();
         both.0.push(first..self.found.uses.len());
         match (test.kind(), test.get("args").items(), columns.first()) {
-            ("OPEXPR", [left, right], Some(column)) if self.is_equality(test) && is_subquery_column(right) => {
-                let edges = both.edges(&self.term(left), column);
-                self.found.edges.extend(edges);
+            ("OPEXPR", [left, right], Some(column)) if is_subquery_column(right) => {
+                let left = self.term(left);
+                self.compare(test, [&left, column], &both)
             }
-            _ => drop(self.term(test)),
-        }
-    }
-
-    /// An OR narrows nothing if one of its alternatives does not.
-    fn choose(&mut self, alternatives: Vec<Vec<Edge>>) {
-        if !alternatives.is_empty() && !alternatives.iter().any(Vec::is_empty) {
-            self.found.choices.push(alternatives);
-        }
-    }
-
-    /// True for an equality with a capture itself. That is never NULL, so IS NOT DISTINCT FROM is `=`.
-    fn compares_capture(&self, operation: &Tree) -> bool {
-        let is_capture = |tree: &Tree| tree.kind() == "VAR" && self.level(tree, "varlevelsup") == Some(0);
-        let is_in_load = self
-            .scopes
-            .first()
-            .and_then(|scope| scope.sources.first())
-            .is_some_and(|(_, source)| source.is_of_captures());
-        let arguments = operation.get("args").items();
-        is_in_load && self.is_equality(operation) && arguments.len() == 2 && arguments.iter().any(is_capture)
-    }
-
-    fn note_similar(&mut self, condition: &'t Tree) {
-        let function = condition.number("opfuncid").and_then(|oid| self.schema.functions.get(&oid));
-        let ([left, right], Some(function)) = (condition.get("args").items(), function) else { return };
-        let sides = [left, right].map(|side| self.without_folding(side));
-        if (function.name.ends_with("eq") || function.name.ends_with("iclike"))
-            && sides.iter().all(|it| it.kind() == "VAR")
-        {
-            match sides.map(|side| self.term(side)) {
-                [Term::Column(from), to @ Term::Capture(_)] | [to @ Term::Capture(_), Term::Column(from)] => {
-                    self.found.similar.push(Edge { from, to });
-                }
-                _ => {}
+            _ => {
+                self.term(test);
+                true
             }
         }
     }
 
-    fn without_folding(&self, mut tree: &'t Tree) -> &'t Tree {
-        loop {
-            let function = tree.number("funcid").and_then(|oid| self.schema.functions.get(&oid));
-            let is_cast = ["1", "2"].contains(&tree.word("funcformat"));
-            tree = match (tree.kind(), tree.get("args").items().first()) {
-                ("RELABELTYPE" | "COERCEVIAIO" | "COLLATEEXPR", _) => tree.get("arg"),
-                ("FUNCEXPR", Some(first)) if is_cast || function.is_some_and(|it| FOLDING.contains(&&*it.name)) => {
-                    first
-                }
-                _ => return tree,
-            };
+    /// Notes that one of `count` alternatives holds. `require` walks through one of them.
+    pub(super) fn one_of(&mut self, count: usize, require: impl Fn(&mut Self, usize) -> IsPossible) -> IsPossible {
+        let mut alternatives: Vec<Vec<Fact>> = Vec::new();
+        for at in 0..count {
+            let first = self.found.uses.len();
+            let (is_possible, facts) = self.apart(|walk| require(walk, at));
+            // The alternative's own subqueries matter only if it holds.
+            self.found.facts.add(facts.about(|usage| usage >= first));
+            if is_possible {
+                let outside = facts.about(|usage| usage < first);
+                alternatives.extend(outside.combinations().into_iter().map(|all| all.into_iter().cloned().collect()));
+            }
         }
+        for fact in alternatives.iter().flatten().filter(|fact| matches!(fact, Fact::Edge(_))) {
+            self.found.uses[fact.usage()]
+                .note("an OR or a CASE has a branch that selects other rows, or too many branches");
+        }
+        let is_possible = !alternatives.is_empty();
+        self.found.facts.add_choice(alternatives);
+        is_possible
     }
 
-    fn is_equality(&self, operation: &Tree) -> bool {
-        operation.number("opfuncid").and_then(|oid| self.schema.functions.get(&oid)).is_some_and(is_equality)
+    /// Returns the facts that `require` finds, instead of keeping them.
+    fn apart(&mut self, require: impl FnOnce(&mut Self) -> IsPossible) -> (IsPossible, Facts) {
+        let earlier = std::mem::take(&mut self.found.facts);
+        (require(self), std::mem::replace(&mut self.found.facts, earlier))
     }
 }
 
 fn is_subquery_column(tree: &Tree) -> bool {
     tree.kind() == "PARAM" || (tree.kind() == "RELABELTYPE" && tree.get("arg").kind() == "PARAM")
-}
-
-impl Narrowed {
-    /// The edges of `left = right`.
-    fn edges(&self, left: &Term, right: &Term) -> Vec<Edge> {
-        let may_narrow = |usage| self.0.iter().any(|uses| uses.contains(&usage));
-        [left.edges_to(right, &may_narrow), right.edges_to(left, &may_narrow)].concat()
-    }
 }

@@ -18,10 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::message::{Columns, Message, Op, Value};
 use super::publications::Partitions;
+use crate::feed::Spelling;
 use crate::feed::change::Gathered;
-use crate::feed::mapping::{
-    BoundRelation, Cell, Column, Facts, Mapped, Mapping, OldRow, Relation, RowChange, Spelling,
-};
+use crate::feed::mapping::{BoundRelation, Cell, Column, Facts, Mapped, Mapping, OldRow, Relation, RowChange};
 use crate::feed::tables::{Survey, Table};
 use crate::group::invalidation::TableName;
 use crate::snapshot::Xid;

@@ -2,7 +2,9 @@ use proptest::prelude::*;
 
 use super::super::change::{Affected, AffectedKeys};
 use super::*;
+use crate::derived::Fold;
 use crate::group::Shape;
+use crate::group::pattern::KeyPattern;
 
 const TEXT: u32 = 25;
 
@@ -127,7 +129,7 @@ fn column_values_are_converted_to_their_form_in_keys() {
         ("mood", false, Spelling::Ambiguous),
         ("numeric", false, Spelling::Ambiguous),
         ("timestamptz", false, Spelling::Ambiguous),
-        ("bpchar", false, Spelling::Ambiguous),
+        ("bpchar", false, Spelling::Loose(Fold::Spaces)),
     ] {
         assert_eq!(Spelling::of(name, is_enum), spelling, "{name}");
     }

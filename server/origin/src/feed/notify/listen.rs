@@ -61,6 +61,8 @@ struct Listening {
     /// The time of the last notification. If none arrives, the feed sends one to itself.
     last_received: Instant,
     barrier: Option<AwaitedBarrier>,
+    /// The transactions that the last barrier has covered.
+    synced: Option<Snapshot>,
 }
 
 /// A [barrier](crate::feed::barrier) that waits for the feed's own notification. Postgres delivers
@@ -75,7 +77,7 @@ struct AwaitedBarrier {
 struct PayloadMapper {
     mapping: Mapping,
     facts: Facts,
-    tables: HashMap<(String, String, Vec<String>), BoundRelation>,
+    tables: HashMap<(String, String, Vec<String>, usize), BoundRelation>,
     logged: LogOnce,
 }
 
@@ -125,6 +127,7 @@ impl Source for Listener {
             pace,
             last_received,
             barrier: None,
+            synced: None,
         };
         self.pump(listener, listening).await
     }
@@ -330,15 +333,28 @@ impl Listener {
             return Ok(());
         }
         let probed = self.probe(listening, needs_beat.then_some("beat")).await?;
-        self.check(listening, probed, Settling::end).await
+        let is_due = listening.catalog.is_due(&mut listening.control, &probed.now);
+        let is_due = self.outlet.within(timeout, is_due).await?;
+        self.check(listening, probed, Settling::end).await?;
+        if is_due { self.refresh_groups(listening).await } else { Ok(()) }
     }
 
     /// Sends the barrier's notification, and reports the gaps of commits before it.
     async fn begin_barrier(&mut self, listening: &mut Listening, number: u64) -> Result<(), End> {
+        let timeout = self.outlet.config.timeout;
+        let glance = self.outlet.within(timeout, listening.catalog.glance(&mut listening.control)).await?;
+        let is_synced = listening.synced.as_ref().is_some_and(|synced| synced.covers(&glance.snapshot));
+        if self.outlet.within(timeout, listening.catalog.is_due_at(&mut listening.control, glance)).await? {
+            self.refresh_groups(listening).await?;
+        }
+        if is_synced {
+            return self.send_barrier(number, None).await;
+        }
         let payload = format!("barrier {:016x}", rand::random::<u64>());
         match self.probe(listening, Some(&payload)).await {
             Ok(probed) => {
                 listening.barrier = Some(AwaitedBarrier { number, payload });
+                listening.synced = Some(probed.with_own.clone());
                 self.check(listening, probed, Settling::advance).await
             }
             Err(refusal @ SessionError::Statement { .. }) => self.send_barrier(number, Some(refusal)).await,
@@ -356,16 +372,13 @@ impl Listener {
         Ok(probed)
     }
 
-    /// Reports the gaps of a crowded queue, of the transactions that `settle` finds ended, and of
-    /// altered tables.
+    /// Reports the gaps of a crowded queue, and of the transactions that `settle` finds ended.
     async fn check(
         &mut self,
         listening: &mut Listening,
-        Probed { now, is_crowded }: Probed,
+        Probed { now, is_crowded, .. }: Probed,
         settle: fn(&mut Option<Settling>, Snapshot) -> Option<Gap>,
     ) -> Result<(), End> {
-        let is_due = listening.catalog.is_due(&mut listening.control, &now);
-        let is_altered = self.outlet.within(self.outlet.config.timeout, is_due).await?;
         // The queue may have stayed crowded until just before this check. So the first check that
         // does not find it crowded reports one more gap.
         if std::mem::replace(&mut listening.is_crowded, is_crowded) || is_crowded {
@@ -375,7 +388,7 @@ impl Listener {
             let memory = listening.settling.is_none().then(|| self.memory.clone());
             self.report_gap(Gap { memory, ..gap }).await?;
         }
-        if is_altered { self.refresh_groups(listening).await } else { Ok(()) }
+        Ok(())
     }
 
     /// Reports a gap while the queue of notifications is crowded. The triggers then send nothing,
@@ -398,6 +411,7 @@ impl Listener {
             return Err(End::Lost("no group needs the feed".to_owned()));
         }
         let survey = self.prepare(&mut listening.control, &groups).await?;
+        listening.catalog.carry_over(&mut listening.control, &survey, &mut self.memory).await;
         listening.catalog.surveyed(&survey);
         listening.reader.map(&survey);
         self.memory.uncover(|group| !survey.covered.contains_key(group));
@@ -433,10 +447,11 @@ impl PayloadMapper {
             self.tables.clear();
         }
         let columns = read.columns();
-        let place = (read.s.clone(), read.t.clone(), columns.clone());
+        let place = (read.s.clone(), read.t.clone(), columns.clone(), read.values());
         let bound = self.tables.entry(place).or_insert_with(|| {
-            let columns = columns.into_iter().map(|name| Column {
-                type_oid: self.facts.type_of(&read.s, &read.t, &name),
+            let columns = columns.into_iter().enumerate().map(|(place, name)| Column {
+                // Without a type, a placeholder is never taken for a value.
+                type_oid: if place < read.values() { self.facts.type_of(&read.s, &read.t, &name) } else { 0 },
                 in_identity: true,
                 name,
             });

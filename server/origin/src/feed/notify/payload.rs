@@ -53,6 +53,11 @@ impl Payload {
         self.c.iter().chain(&self.k).cloned().collect()
     }
 
+    /// The number of first columns whose cells have real values.
+    pub(super) fn values(&self) -> usize {
+        self.c.len()
+    }
+
     /// The change of the row. `None` if any row may have changed.
     pub(super) fn change(&self) -> Option<RowChange<'_>> {
         let old = self.o.as_deref().map(|old| OldRow { is_complete: true, cells: self.cells(old, b"old") });

@@ -4,18 +4,20 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::triggers::CROWDED;
-use crate::feed::server_state::snapshot_of;
+use crate::feed::server_state::{snapshot_of, snapshot_with_own};
 use crate::postgres::session_error;
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 
 const PROBE: &str = "
     SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.pg_notification_queue_usage() > $1,
-           CASE WHEN $3::text IS NOT NULL THEN pg_catalog.pg_notify($2, $3)::text END";
+           CASE WHEN $3::text IS NOT NULL THEN pg_catalog.pg_notify($2, $3)::text || pg_catalog.pg_current_xact_id() END";
 
 /// The state of the server.
 pub(super) struct Probed {
     pub(super) now: Snapshot,
+    /// The same, with the transaction that has sent the notification.
+    pub(super) with_own: Snapshot,
     /// True if the queue may have been crowded since the last check, so that triggers sent nothing.
     /// The limit here is only half of [`CROWDED`], so that the check also notices a queue that has
     /// shrunk again. Between two checks, the queue does not shrink from [`CROWDED`] to this limit,
@@ -31,5 +33,9 @@ pub(super) async fn probe(
 ) -> Result<Probed, SessionError> {
     let query = sqlx::query(PROBE).bind(CROWDED / 2.0).bind(channel).bind(payload);
     let row = query.fetch_one(control).await.map_err(session_error)?;
-    Ok(Probed { now: snapshot_of(&row)?, is_crowded: row.try_get(1).map_err(session_error)? })
+    Ok(Probed {
+        now: snapshot_of(&row)?,
+        with_own: snapshot_with_own(&row)?,
+        is_crowded: row.try_get(1).map_err(session_error)?,
+    })
 }

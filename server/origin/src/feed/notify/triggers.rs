@@ -59,6 +59,12 @@ const MARK: &str = "-- Made by Forebay, which also replaces and drops it.";
 /// [`MARK`].
 const FORMER_MARK: &str = "what jsonb := jsonb_build_object('x', pg_current_xact_id()::text, ";
 
+/// The problem of triggers for which [`Triggers::are_coarser`] is true.
+pub(crate) const COARSER: &str = "were made for other rules, so a change can invalidate more keys than necessary";
+
+/// The end of the test by which a function skips an update.
+const SKIPS: &str = "THEN RETURN NULL; END IF;";
+
 /// The kinds of triggers: the suffix of the name, and the event.
 const KINDS: [(&str, &str); 2] = [
     ("row", "AFTER INSERT OR UPDATE OR DELETE ON {} FOR EACH ROW"),
@@ -118,6 +124,18 @@ impl Triggers {
         let reports = |function: &&Function| function.body.contains(FORMER_MARK) && function.body.contains(&about);
         let triggers = present.functions.values().filter(reports).flat_map(|function| &function.triggers);
         triggers.filter(|trigger| trigger.table == self.table && trigger.is_always).count() == KINDS.len()
+    }
+
+    /// True if the present triggers report every change that counts, but may send other columns.
+    pub(crate) fn are_coarser(&self, present: &Present) -> bool {
+        let Some(found) = present.functions.get(&self.function).filter(|found| found.body.contains(MARK)) else {
+            return false;
+        };
+        let is_decisive = |line: &&str| line.ends_with(SKIPS) || line.trim_start().starts_with("about :=");
+        let triggers = found.triggers.iter().filter(|trigger| trigger.table == self.table && trigger.is_always);
+        found.is_definer
+            && triggers.count() == KINDS.len()
+            && found.body.lines().filter(is_decisive).eq(self.body.lines().filter(is_decisive))
     }
 
     fn trigger(&self, kind: &str) -> String {
@@ -228,7 +246,7 @@ fn skip<'c>(columns: impl Iterator<Item = &'c String>) -> String {
     format!(
         "
         IF TG_OP = 'UPDATE' THEN
-            IF {} *= {} THEN RETURN NULL; END IF;
+            IF {} *= {} {SKIPS}
         END IF;",
         row("OLD"),
         row("NEW"),

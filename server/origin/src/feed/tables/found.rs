@@ -1,14 +1,18 @@
 //! A table as the database describes it, and the reasons why a feed cannot follow it well.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::feed::mapping::Spelling;
-use crate::group::Feed;
+use crate::config::fault::Fault;
+use crate::config::script::create_index;
+use crate::feed::Spelling;
+use crate::feed::identity::{IdentityPlan, Member};
 use crate::group::invalidation::{Invalidation, TableName};
 use crate::group::text::quoted;
+use crate::group::{Feed, GroupConfig};
 
 /// A table as the database describes it.
 #[derive(Debug)]
@@ -26,7 +30,7 @@ pub(super) struct Found {
     is_deferrable: bool,
     /// True if all partitions have the same kind of replica identity as the table. Always false for
     /// a partitioned table with `REPLICA IDENTITY USING INDEX`.
-    is_uniform: bool,
+    pub(super) is_uniform: bool,
     /// True if the table and all its partitions have `REPLICA IDENTITY FULL`.
     pub(super) is_full: bool,
     pub(super) is_owned: bool,
@@ -36,6 +40,8 @@ pub(super) struct Found {
     pub(super) children: Vec<TableName>,
     pub(super) ancestors: Vec<TableName>,
     pub(super) columns: Vec<FoundColumn>,
+    /// Set if a rule needs `REPLICA IDENTITY FULL`.
+    plan: Option<Arc<IdentityPlan>>,
 }
 
 /// A column as the database describes it.
@@ -43,7 +49,7 @@ pub(super) struct Found {
 pub(super) struct FoundColumn {
     pub(super) name: String,
     /// True if an index begins with the column.
-    pub(super) is_indexed: bool,
+    is_indexed: bool,
     pub(super) type_oid: u32,
     type_name: String,
     is_enum: bool,
@@ -60,6 +66,8 @@ pub(super) struct FoundColumn {
     in_identity: bool,
     /// True if old rows of at least one partition include the column.
     in_any_identity: bool,
+    /// True if the column is in an index that could be the replica identity of a partition.
+    pub(super) may_identify: bool,
 }
 
 impl Found {
@@ -84,6 +92,7 @@ impl Found {
             is_owned: row.try_get("is_owned")?,
             may_create: row.try_get("may_create")?,
             columns: Vec::new(),
+            plan: None,
         })
     }
 
@@ -98,6 +107,41 @@ impl Found {
     pub(super) fn identity(&self) -> BTreeSet<String> {
         let columns = self.columns.iter().filter(|column| column.in_identity && self.is_uniform);
         columns.map(|column| column.name.clone()).collect()
+    }
+
+    /// True if the feed `wal` needs `REPLICA IDENTITY FULL` for this rule. A derived rule for a single
+    /// key does not need it to skip updates, because a load costs less than the larger log.
+    pub(super) fn needs_old_rows(&self, group: &GroupConfig, rule: &Invalidation) -> bool {
+        if self.is_full || self.unfit(Feed::Wal).is_some() {
+            return false;
+        }
+        if !self.has_identity {
+            // `--tables` chooses triggers for such a table.
+            return !group.is_of_table;
+        }
+        let columns = || rule.columns.iter().filter_map(|name| self.column(name));
+        let names_keys = columns().all(|it| !it.is_unknown_to(Feed::Wal) && self.spelling_of_type(it).fits(rule));
+        let lacks_keys = names_keys && columns().any(|column| !column.in_identity || !self.is_uniform);
+        let is_cheap = group.is_auto && !rule.columns.is_empty() && rule.lookup.is_none();
+        let skips_updates = !rule.relevant.is_empty() || !rule.refinement.filters.is_empty();
+        !rule.is_void() && (lacks_keys || skips_updates && !is_cheap)
+    }
+
+    /// With `is_assumed`, the table counts as altered if the feed will alter it.
+    pub(super) fn set_plan(&mut self, plan: &Arc<IdentityPlan>, is_assumed: bool) {
+        self.plan = Some(Arc::clone(plan));
+        if is_assumed && plan.will_alter {
+            (self.has_identity, self.is_uniform, self.is_full) = (true, true, true);
+            for column in &mut self.columns {
+                (column.in_identity, column.in_any_identity) = (true, true);
+            }
+        }
+    }
+
+    /// The statement for an index, unless one begins with one of the columns.
+    pub(super) fn missing_index(&self, columns: &[String]) -> Option<String> {
+        let is_indexed = columns.iter().any(|name| self.column(name).is_none_or(|column| column.is_indexed));
+        (!is_indexed).then(|| create_index(&self.full_name(), columns, self.kind == "p"))
     }
 
     /// The reason why `feed` cannot follow the table, with a hint.
@@ -124,7 +168,7 @@ impl Found {
     /// The reason why Postgres would refuse updates of the table if it were published, with a hint.
     pub(super) fn unpublishable(&self) -> Option<(String, String)> {
         let table = self.full_name();
-        let full = format!("run: ALTER TABLE {table} REPLICA IDENTITY FULL;{}", self.of_each_partition());
+        let full = self.identity_hint();
         let (cause, hint) = match self.columns.iter().find(|column| column.is_virtual && column.in_any_identity) {
             Some(column) => (
                 format!("has the virtual column `{}` in its replica identity", column.name),
@@ -153,7 +197,7 @@ impl Found {
             );
             return Some((problem, computed_hint(column).to_owned()));
         }
-        if self.spelling_of_type(column) == Spelling::Ambiguous {
+        if !self.spelling_of_type(column).fits(named) {
             let problem = format!(
                 "a value of the column `{}` ({}) can be written in more than one way, so any change of `{table}` invalidates every key of \
                  the group",
@@ -171,20 +215,14 @@ impl Found {
                 "the partitions of `{table}` do not have the replica identity of the table itself, so any change \
                  invalidates every key of the group"
             );
-            return Some((
-                problem,
-                format!("run: ALTER TABLE {table} REPLICA IDENTITY FULL;{}", self.of_each_partition()),
-            ));
+            return Some((problem, self.identity_hint()));
         }
         if feed == Feed::Wal && !column.in_identity {
             let problem = format!(
                 "old rows of `{table}` come without the column `{}`, so an update or a delete invalidates every key of the group",
                 column.name
             );
-            return Some((
-                problem,
-                format!("run: ALTER TABLE {table} REPLICA IDENTITY FULL;{}", self.of_each_partition()),
-            ));
+            return Some((problem, self.identity_hint()));
         }
         None
     }
@@ -211,15 +249,33 @@ impl Found {
             "the write-ahead log does not have the old values of all columns of `{table}`, so every update invalidates \
              keys, even if it changes none of the named columns"
         );
-        (problem, format!("run: ALTER TABLE {table} REPLICA IDENTITY FULL;{}", self.of_each_partition()))
+        (problem, self.identity_hint())
     }
 
-    fn of_each_partition(&self) -> &'static str {
-        if self.kind == "p" { " and the same for each of its partitions" } else { "" }
+    /// Adds the statements to a fault that `REPLICA IDENTITY FULL` solves.
+    pub(super) fn with_fix(&self, fault: Fault) -> Fault {
+        match self.plan.as_ref().filter(|plan| !plan.is_harmful && fault.hint.ends_with(&self.identity_hint())) {
+            Some(plan) => fault.fixed_by(plan.lacking.iter().map(Member::statement).collect()),
+            None => fault,
+        }
+    }
+
+    fn identity_hint(&self) -> String {
+        let partitions = if self.kind == "p" { " and the same for each of its partitions" } else { "" };
+        let run = format!("run: ALTER TABLE {} REPLICA IDENTITY FULL;{partitions}", self.full_name());
+        match self.plan.as_ref().and_then(|plan| Some((plan.reason.as_ref()?, plan.is_harmful))) {
+            Some((reason, true)) => {
+                format!("write feed = \"notify\". REPLICA IDENTITY FULL is not an option, because {reason}")
+            }
+            Some((reason, false)) => {
+                format!("Forebay has not altered the table, because {reason}. To do it yourself, {run}")
+            }
+            None => run,
+        }
     }
 
     fn spelling_of_type(&self, column: &FoundColumn) -> Spelling {
-        if column.is_exact { Spelling::of(&column.type_name, column.is_enum) } else { Spelling::Ambiguous }
+        Spelling::of(&column.type_name, column.is_enum).collated(column.is_exact)
     }
 }
 
@@ -237,7 +293,14 @@ impl FoundColumn {
             may_publish_generated: row.try_get("may_publish_generated")?,
             in_identity: row.try_get("in_identity")?,
             in_any_identity: row.try_get("in_any_identity")?,
+            may_identify: row.try_get("may_identify")?,
         })
+    }
+
+    /// True if every value is short.
+    pub(super) fn is_short(&self) -> bool {
+        self.is_enum
+            || ["bool", "int2", "int4", "int8", "uuid", "date", "timestamp", "timestamptz"].contains(&&*self.type_name)
     }
 
     /// True if the feed never gets the column's values.
@@ -251,10 +314,9 @@ impl FoundColumn {
     }
 
     /// How keys spell the column's values. If partitions have another replica identity than the
-    /// table, the columns of old rows are unknown, so the values count as ambiguous. The values of
-    /// a virtual column count as ambiguous, too, because no feed gets them.
+    /// table, the columns of old rows are unknown. No feed gets the values of a virtual column.
     pub(super) fn spelling(&self, table: &Found) -> Spelling {
-        if table.is_uniform && !self.is_virtual { table.spelling_of_type(self) } else { Spelling::Ambiguous }
+        if table.is_uniform && !self.is_virtual { table.spelling_of_type(self) } else { Spelling::Unreported }
     }
 }
 

@@ -66,7 +66,8 @@ pub(super) const COLUMNS: &str = concat!(
         current_setting('server_version_num')::int4 >= 180000 AS may_publish_generated,
         coalesce((SELECT l.collisdeterministic FROM pg_catalog.pg_collation l WHERE l.oid = a.attcollation), true) AS is_exact,
         EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indkey[0] = a.attnum) AS is_indexed,
-        coalesce(identity.of_all, true) AS in_identity, coalesce(identity.of_any, false) AS in_any_identity
+        coalesce(identity.of_all, true) AS in_identity, coalesce(identity.of_any, false) AS in_any_identity,
+        coalesce(identity.may_identify, false) AS may_identify
     FROM (SELECT c.oid, ARRAY(",
     leaves!(),
     ") AS leaves FROM pg_catalog.pg_class c WHERE c.oid = ANY ($1::int8[]::oid[]) OFFSET 0) c
@@ -79,11 +80,13 @@ pub(super) const COLUMNS: &str = concat!(
         ) SELECT * FROM base WHERE typtype <> 'd'
     ) AS t
     CROSS JOIN LATERAL (
-        SELECT bool_and(is_in) AS of_all, bool_or(is_in) AS of_any FROM (
+        SELECT bool_and(is_in) AS of_all, bool_or(is_in) AS of_any, bool_or(may_identify) AS may_identify FROM (
             SELECT l.relreplident = 'f' OR EXISTS (SELECT FROM pg_catalog.pg_index i
                 WHERE la.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND ",
     is_identity!(),
-    ") AS is_in
+    ") AS is_in,
+                la.attnotnull AND EXISTS (SELECT FROM pg_catalog.pg_index i
+                    WHERE i.indrelid = l.oid AND i.indisunique AND la.attnum = ANY (i.indkey)) AS may_identify
             FROM pg_catalog.pg_class l JOIN pg_catalog.pg_attribute la ON la.attrelid = l.oid AND la.attname = a.attname
             WHERE l.oid = ANY (c.leaves)
         ) AS leaf

@@ -5,6 +5,8 @@
 //! 2. The server sends only flushed log. If some is not flushed, the feed commits a logical message,
 //!    which flushes all log before it. The stream omits the message, and no row is written.
 //! 3. When the server has sent all flushed log, it reports the position in a keepalive message.
+//! 4. New snapshots see each acknowledged commit. If they see no further transaction, the barrier has
+//!    the same position as the last one.
 
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
@@ -13,7 +15,7 @@ use super::follow::Follower;
 use super::pump::Stream;
 use crate::feed::change::FeedPosition;
 use crate::feed::outlet::End;
-use crate::feed::server_state::snapshot_of;
+use crate::feed::server_state::snapshot_with_own;
 use crate::feed::settling::Settling;
 use crate::postgres::session_error;
 use crate::session::SessionError;
@@ -23,8 +25,9 @@ use crate::snapshot::Snapshot;
 const END_OF_LOG: &str = "
     SELECT pg_catalog.pg_current_snapshot()::text, inserted::text,
            CASE WHEN inserted > pg_catalog.pg_current_wal_flush_lsn() THEN
-               pg_catalog.set_config('synchronous_commit', 'local', true)
-               || pg_catalog.pg_logical_emit_message(true, 'forebay', '')::text
+               CASE WHEN pg_catalog.set_config('synchronous_commit', 'local', true)
+                   || pg_catalog.pg_logical_emit_message(true, 'forebay', '')::text IS NOT NULL
+               THEN pg_catalog.pg_current_xact_id()::text END
            END
     FROM pg_catalog.pg_current_wal_insert_lsn() inserted";
 
@@ -39,21 +42,25 @@ pub(super) struct AwaitedBarrier {
 impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
-        let (snapshot, behind) = match self.outlet.within(self.outlet.config.timeout, ask(&mut stream.control)).await {
-            Ok(found) => found,
-            // For example, the role may not call a function. The feed itself still works.
-            Err(refusal @ SessionError::Statement { .. }) => {
-                stream.barrier =
-                    Some(AwaitedBarrier { number, behind: FeedPosition::default(), refusal: Some(refusal) });
-                return Ok(());
+        let timeout = self.outlet.config.timeout;
+        let glance = self.outlet.within(timeout, stream.checks.catalog.glance(&mut stream.control)).await?;
+        let mut barrier = AwaitedBarrier { number, behind: FeedPosition::default(), refusal: None };
+        if !stream.synced.as_ref().is_some_and(|synced| synced.covers(&glance.snapshot)) {
+            match self.outlet.within(timeout, ask(&mut stream.control)).await {
+                Ok((snapshot, behind)) => (stream.synced, barrier.behind) = (Some(snapshot), behind),
+                // For example, the role may not call a function. The feed itself still works.
+                Err(refusal @ SessionError::Statement { .. }) => barrier.refusal = Some(refusal),
+                Err(error) => return Err(error.into()),
             }
-            Err(error) => return Err(error.into()),
-        };
-        self.check_catalog(stream, &snapshot).await?;
+        }
+        let snapshot = glance.snapshot.clone();
+        if self.outlet.within(timeout, stream.checks.catalog.is_due_at(&mut stream.control, glance)).await? {
+            self.refresh_groups(stream).await?;
+        }
         if let Some(gap) = Settling::advance(&mut self.settling, snapshot) {
             self.report_gap(gap);
         }
-        stream.barrier = Some(AwaitedBarrier { number, behind, refusal: None });
+        stream.barrier = Some(barrier);
         Ok(())
     }
 }
@@ -62,5 +69,5 @@ async fn ask(control: &mut PgConnection) -> Result<(Snapshot, FeedPosition), Ses
     let row = sqlx::query(END_OF_LOG).fetch_one(control).await.map_err(session_error)?;
     let position: &str = row.try_get(1).map_err(session_error)?;
     let no_position = |_| SessionError::unfit(format!("`{position}` is no position in the log"), "");
-    Ok((snapshot_of(&row)?, position.parse().map_err(no_position)?))
+    Ok((snapshot_with_own(&row)?, position.parse().map_err(no_position)?))
 }

@@ -39,7 +39,7 @@ const RUN_PER_PAUSE: u32 = 50;
 
 /// The results of the last check.
 pub(super) struct Checks {
-    catalog: CatalogWatch,
+    pub(super) catalog: CatalogWatch,
     watched: Watched,
     /// The position that the stream had reached. `None` before the first check.
     read: Option<FeedPosition>,
@@ -95,7 +95,7 @@ impl Follower {
     }
 
     /// Looks up the tables again if a transaction that the snapshot `now` sees has altered them.
-    pub(super) async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
+    async fn check_catalog(&mut self, stream: &mut Stream, now: &Snapshot) -> Result<(), End> {
         let is_due = stream.checks.catalog.is_due(&mut stream.control, now);
         if self.outlet.within(self.outlet.config.timeout, is_due).await? {
             self.refresh_groups(stream).await?;
@@ -141,6 +141,7 @@ impl Follower {
         if let Some(missed) = self.discarded.take() {
             return Err(End::Lost(missed.reason));
         }
+        self.has_new_memory |= stream.checks.catalog.carry_over(&mut stream.control, &survey, &mut self.memory).await;
         stream.checks.catalog.surveyed(&survey);
         stream.transactions.map(survey.mapping.clone(), survey.facts.clone());
         self.memory.uncover(|group| !survey.covered.contains_key(group));

@@ -19,7 +19,7 @@ use crate::session::SessionError;
 use crate::sql::quoting::{Name, literal};
 
 /// The comment on publications that a feed has created.
-pub(super) const MARK: &str = "Made by Forebay, which also changes and drops it.";
+pub(in crate::feed) const MARK: &str = "Made by Forebay, which also changes and drops it.";
 
 /// The options that a feed needs.
 const OPTIONS: &str = "publish = 'insert, update, delete, truncate', publish_via_partition_root = true";

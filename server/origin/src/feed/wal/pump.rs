@@ -15,11 +15,15 @@ use super::transaction::{Output, Transactions};
 use crate::feed::change::{FeedChange, FeedEvent, FeedPosition, Gap};
 use crate::feed::outlet::{End, Room};
 use crate::session::SessionError;
+use crate::snapshot::Snapshot;
 
 /// The interval of reports to the server while nothing new is confirmed. The server closes a
 /// connection after a minute without reports. Its response to a report shows that the connection
 /// still works.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
+
+/// The most reports about confirmed changes between two checks. Each wakes the server's process.
+const CONFIRMATIONS_PER_CHECK: u32 = 4;
 
 /// How long the stream is still read after the connection for queries has failed. A server that
 /// shuts down closes that connection first, and then sends the rest of its log.
@@ -35,6 +39,10 @@ pub(super) struct Stream {
     pub(super) progress: Progress,
     pub(super) checks: Checks,
     pub(super) barrier: Option<AwaitedBarrier>,
+    /// The transactions that the last barrier has covered.
+    pub(super) synced: Option<Snapshot>,
+    /// The earliest time of the next report about confirmed changes.
+    next_confirmation: Instant,
     /// The end of the log when the stream started.
     backlog_end: FeedPosition,
     /// True after the connection for queries has failed.
@@ -61,6 +69,8 @@ impl Stream {
             progress,
             checks,
             barrier: None,
+            synced: None,
+            next_confirmation: last_received,
             backlog_end,
             is_ending: false,
             pending: None,
@@ -86,11 +96,14 @@ impl Follower {
         let queue = self.outlet.queue.clone();
         loop {
             let weight = self.weight_of_next(&stream);
+            let may_confirm = Instant::now() >= stream.next_confirmation;
             tokio::select! {
                 // The rare events are first, so that a busy stream does not delay them.
                 biased;
-                changed = self.outlet.confirmed.changed() => {
+                () = tokio::time::sleep_until(stream.next_confirmation.into()), if !may_confirm => {}
+                changed = self.outlet.confirmed.changed(), if may_confirm => {
                     changed.map_err(|_| End::Closed)?;
+                    stream.next_confirmation = Instant::now() + self.outlet.config.watch_every / CONFIRMATIONS_PER_CHECK;
                     self.report(&mut stream, false).await?;
                 }
                 _ = reporting.tick() => {

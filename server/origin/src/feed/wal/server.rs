@@ -58,7 +58,7 @@ impl Watched {
 }
 
 /// The server's version, such as 170002.
-pub(super) async fn version(connection: &mut PgConnection) -> Result<i32, SessionError> {
+pub(in crate::feed) async fn version(connection: &mut PgConnection) -> Result<i32, SessionError> {
     let row = sqlx::query("SELECT current_setting('server_version_num')::int4").fetch_one(connection).await;
     row.and_then(|row| row.try_get(0)).map_err(session_error)
 }

@@ -162,6 +162,7 @@ impl Loader {
         if keys.is_empty() {
             return Ok((results, Duration::ZERO));
         }
+        session.weigh_batch(plan, &keys).await?;
         let statements = plan.statements_for(keys.len());
         self.group.counters.count_query(keys.len(), statements);
         let loaded = session.load(plan, &keys, &mut results).await;

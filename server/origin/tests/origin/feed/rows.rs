@@ -77,13 +77,13 @@ async fn a_subtransaction_is_reported_with_the_id_of_its_transaction() {
 #[tokio::test]
 async fn a_transaction_with_too_many_keys_invalidates_the_whole_group() {
     let shop = Shop::open().await;
-    let (mut feed, _) = shop.start_feed().await;
     let rows = 3 * MAX_KEYS_OF_TRANSACTION;
-    shop.sql(&format!(
-        "BEGIN; INSERT INTO notes VALUES ('ann', 7); INSERT INTO products (id) SELECT n FROM generate_series(10000, {}) n; \
+    shop.sql(&format!("INSERT INTO products (id) SELECT n FROM generate_series(10000, {}) n", 9999 + rows)).await;
+    let (mut feed, _) = shop.start_feed().await;
+    shop.sql(
+        "BEGIN; INSERT INTO notes VALUES ('ann', 7); DELETE FROM products WHERE id >= 10000; \
          INSERT INTO notes VALUES ('ann', 8); COMMIT; INSERT INTO products (id) VALUES (9000)",
-        9999 + rows
-    ))
+    )
     .await;
     let (mut products, mut lines, mut parts) = (0, Vec::new(), 0);
     let mut all_reported = false;

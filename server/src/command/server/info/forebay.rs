@@ -70,6 +70,7 @@ fn freshness(report: &mut Report<'_>) {
         ("late_fills", counts.late.load(Relaxed)),
         ("reverse_lookups", counts.lookups.load(Relaxed)),
         ("reverse_lookups_failed", counts.failed_lookups.load(Relaxed)),
+        ("reverse_queries", counts.reverse_queries.load(Relaxed)),
         ("keys_indexed_by_part", parts.size() as u64),
         ("change_delay_p50_us", delays.quantile(0.5)),
         ("change_delay_p99_us", delays.quantile(0.99)),

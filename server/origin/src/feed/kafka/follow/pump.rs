@@ -372,6 +372,7 @@ impl Follower {
     /// Applies new groups, and checks the tables, which may have been altered.
     async fn refresh_groups(&mut self, following: &mut Following) -> Result<(), End> {
         let (survey, tables) = self.prepare(&mut following.control).await?;
+        following.catalog.carry_over(&mut following.control, &survey, &mut self.memory).await;
         following.catalog.surveyed(&survey);
         following.tables.refresh(tables);
         self.memory.uncover(|group| !survey.covered.contains_key(group));

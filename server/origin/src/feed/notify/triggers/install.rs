@@ -79,6 +79,8 @@ pub(in crate::feed::notify) async fn complete(
     // Triggers of release 0.1 are used until an administrator replaces them.
     let (former, lacking): (Vec<_>, Vec<_>) = refused.into_iter().partition(|triggers| triggers.are_former(&present));
     completed.faults.extend(refusal(&former, &present, "are of release 0.1, which can make writes fail"));
+    let (coarser, lacking): (Vec<_>, Vec<_>) = lacking.into_iter().partition(|triggers| triggers.are_coarser(&present));
+    completed.faults.extend(refusal(&coarser, &present, super::COARSER));
     completed.faults.extend(refusal(&lacking, &present, "cannot be created by this user"));
     completed.lacking.extend(lacking.into_iter().map(|triggers| triggers.table));
     Ok(completed)

@@ -150,8 +150,10 @@ pub(in crate::feed::notify) async fn stamps(
     connection: &mut PgConnection,
     feed: &str,
 ) -> Result<BTreeMap<TableName, String>, SessionError> {
+    // The trigger that a new partition gets from its table does not count.
     let sql = "SELECT s.nspname::text, c.relname::text, sum(t.xmin::text::int8)::text FROM pg_catalog.pg_trigger root \
-               JOIN pg_catalog.pg_trigger t ON t.tgfoid = root.tgfoid AND (t.oid = root.oid OR t.tgparentid <> 0) \
+               JOIN pg_catalog.pg_trigger t ON t.tgfoid = root.tgfoid AND (t.oid = root.oid OR t.tgparentid <> 0 AND NOT EXISTS ( \
+               SELECT FROM pg_catalog.pg_inherits i WHERE i.inhrelid = t.tgrelid AND i.xmin = t.xmin AND t.tgenabled = 'A')) \
                JOIN pg_catalog.pg_proc p ON p.oid = root.tgfoid JOIN pg_catalog.pg_class c ON c.oid = root.tgrelid \
                JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace \
                WHERE root.tgparentid = 0 AND starts_with(p.proname::text, $1) AND strpos(p.prosrc, $2) > 0 GROUP BY 1, 2";

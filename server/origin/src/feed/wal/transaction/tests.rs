@@ -1,7 +1,8 @@
 use super::super::pgoutput::tests::written;
 use super::*;
+use crate::feed::Spelling;
 use crate::feed::change::{Affected, AffectedKeys, MAX_KEYS_OF_CHANGE};
-use crate::feed::mapping::{Cell, Column, ColumnFact, Spelling};
+use crate::feed::mapping::{Cell, Column, ColumnFact};
 use crate::group::pattern::KeyPattern;
 use crate::group::{Feed, GroupConfig, Shape};
 
@@ -39,7 +40,7 @@ fn commit(end: u64) -> Vec<u8> {
 }
 
 fn of_product(keys: AffectedKeys) -> Vec<Affected> {
-    vec![Affected { group: "product".into(), keys }]
+    vec![Affected { group: "product".into(), keys, table: Some("public.products".into()) }]
 }
 
 /// The results of messages in order, without [`Output::Nothing`].
@@ -101,6 +102,7 @@ fn a_large_transaction_comes_in_parts_and_only_the_last_part_has_a_position() {
 
 #[test]
 fn an_unreadable_message_invalidates_all_keys() {
+    let without_table = vec![Affected { group: "product".into(), keys: AffectedKeys::All, table: None }];
     let wide = RowChange::Insert { new: vec![Cell::Null, Cell::Null] };
     for unreadable in [vec![], b"I\0\0".to_vec(), insert(99, "1"), written(&Message::Row { relation: 1, change: wide })]
     {
@@ -108,7 +110,7 @@ fn an_unreadable_message_invalidates_all_keys() {
         let received = taken(&mut transactions, [begin(5), unreadable.clone(), insert(1, "1"), commit(80)]);
         assert_eq!(received.len(), 1, "{unreadable:?}");
         let Output::Change(change) = &received[0] else { panic!("{received:?}") };
-        assert_eq!((&change.affected, change.position), (&of_product(AffectedKeys::All), Some(FeedPosition::new(80))));
+        assert_eq!((&change.affected, change.position), (&without_table, Some(FeedPosition::new(80))));
         assert_eq!(health.status().counts.unreadable, 1);
     }
     let (mut transactions, _) = transactions();
@@ -117,7 +119,7 @@ fn an_unreadable_message_invalidates_all_keys() {
         tables: vec!["public.products".into()],
         xid: None,
         committed_at: None,
-        affected: of_product(AffectedKeys::All),
+        affected: without_table,
         position: Some(FeedPosition::new(90)),
     };
     assert_eq!(received, [Output::Change(all)], "a transaction without its start has no id");

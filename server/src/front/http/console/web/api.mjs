@@ -3,13 +3,15 @@
 /**
  * @typedef {string | {base64: string}} Bytes
  * @typedef {{node: number, reason: string}} Silent
- * @typedef {{level: string, problem: string, advice: string, nodes: number[]}} Finding
+ * @typedef {{level: string, problem: string, advice: string, script?: string, nodes: number[]}} Finding
  * @typedef {Record<"at_ms" | "requests" | "hits" | "misses" | "group_reads" | "group_misses" | "queries" | "commits"
- *   | "loads" | "request_p99_us" | "query_mean_us" | "commit_delay_us" | "memory_bytes", number>} Point
+ *   | "loads" | "request_p99_us" | "query_mean_us" | "commit_delay_us" | "memory_bytes"
+ *   | "feed_queries", number>} Point
  * @typedef {Record<"reads" | "misses" | "loads" | "queries" | "query_us" | "invalidated_keys"
  *   | "invalidated_whole", number>} Usage
  * @typedef {{uptime_ms: number, raft_role: string | null, connections: number, memory_bytes: number,
- *   max_memory_bytes: number, groups: number, usage: Usage, fresh_checks: number, stale_checks: number}} NodeState
+ *   max_memory_bytes: number, groups: number, usage: Usage, fresh_checks: number, stale_checks: number,
+ *   feed_queries: number}} NodeState
  * @typedef {{version: string, here: number | null, now_ms: number, findings: Finding[], points: Point[],
  *   nodes: Record<string, NodeState>, silent: Silent[]}} Overview
  *

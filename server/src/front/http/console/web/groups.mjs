@@ -37,6 +37,7 @@ function draw({ groups, coverage, silent }, parameters) {
           bar(hitRatio(usage.reads, usage.misses), percent(hitRatio(usage.reads, usage.misses))),
         "#Load time": ({ usage }) => duration(usage.query_us / usage.queries),
         "#Invalidated": (group) => count(group.usage.invalidated_keys),
+        "#Emptied": (group) => count(group.usage.invalidated_whole),
         "#Failures": (group) => count(group.failures),
       }),
       isCut &&

@@ -89,8 +89,12 @@ function remember(latest) {
 /** @param {Overview} overview */
 function health({ findings: [first, ...more], nodes }) {
   if (first && shown?.title === "Trouble") {
-    return [first, ...more].map((each) => notice(each, each.nodes.length > 0 && `(node ${each.nodes.join(", ")})`));
+    return [first, ...more].map((each) => [
+      notice(each, each.nodes.length > 0 && `(node ${each.nodes.join(", ")})`),
+      each.script && h("pre", each.script),
+    ]);
   }
+  if (first?.script) return notice(first, link("#trouble", "Show the script and all problems"));
   if (first) return notice(first, more.length > 0 && link("#trouble", plural(more.length, "more problem")));
   const advice = `${plural(Object.keys(nodes).length, "node is", "nodes are")} up, and nothing needs attention.`;
   return notice({ level: "good", problem: "All is well.", advice, nodes: [] });

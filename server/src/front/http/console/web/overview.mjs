@@ -30,7 +30,7 @@ function draw({ points, nodes, silent }) {
 /** @param {NodeState[]} nodes @param {Point} [latest] */
 function savings(nodes, latest) {
   const reads = sum(nodes, (node) => node.usage.reads);
-  const saved = Math.max(0, reads - sum(nodes, (node) => node.usage.loads));
+  const saved = reads && reads - sum(nodes, (node) => node.usage.loads + node.feed_queries);
   const summary = reads
     ? `That is ${percent(saved / reads)} of ${plural(reads, "read")} since the nodes started.`
     : ["No client has read a row yet. ", link("#key", "Try a key"), "."];
@@ -39,7 +39,8 @@ function savings(nodes, latest) {
   /** @param {string} name @param {number} share */
   const pipe = (name, share, value = 0) =>
     h(`div.pipe.${name}.width${Math.ceil(4 * share) || 0}`, h("b", rate(value)), h("hr"), name);
-  const most = Math.max(latest?.group_reads ?? 0, latest?.queries ?? 0);
+  const sent = latest ? latest.queries + latest.feed_queries : 0;
+  const most = Math.max(latest?.group_reads ?? 0, sent);
   return h(
     "section.card.savings",
     h("div", h("h2", "Queries saved"), h("p.total", count(saved)), note(summary)),
@@ -48,7 +49,7 @@ function savings(nodes, latest) {
       stage("Clients", "your code"),
       pipe("reads", (latest?.group_reads ?? 0) / most, latest?.group_reads),
       stage("Forebay", plural(nodes.length, "node")),
-      pipe("queries", (latest?.queries ?? 0) / most, latest?.queries),
+      pipe("queries", sent / most, sent),
       stage("Database", plural(nodes[0].groups, "group")),
     ),
   );
@@ -73,7 +74,10 @@ function charts(nodes, hasGroups) {
     hasGroups && {
       title: "Queries",
       format: rate,
-      series: { saved: (point) => Math.max(0, point.group_reads - point.loads), sent: (point) => point.queries },
+      series: {
+        saved: (point) => Math.max(0, point.group_reads - point.loads - point.feed_queries),
+        sent: (point) => point.queries + point.feed_queries,
+      },
     },
     {
       title: "Latency",

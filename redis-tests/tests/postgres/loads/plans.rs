@@ -1,0 +1,97 @@
+//! A load gets the plan that the application's own statement gets.
+
+use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::films::group;
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::Forebay;
+
+use crate::postgres::check::check;
+
+const PEOPLE: &str = "
+    CREATE TABLE people AS SELECT n AS id, n AS badge, 'name' || n || '.' AS name FROM generate_series(1, 100000) n;
+    ALTER TABLE people ADD PRIMARY KEY (id); CREATE INDEX ON people (name text_pattern_ops); ANALYZE";
+
+const PATIENT: [&str; 2] = ["--origin-load-timeout", "30s"];
+
+fn pages(database: &Database, statements: &str) -> u64 {
+    let sql =
+        format!("SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements WHERE query ~ '{statements}'");
+    database.sql(&sql).parse().expect("a number")
+}
+
+#[test]
+fn a_miss_reads_as_few_pages_as_the_application() {
+    let database = Database::start(PEOPLE);
+    for (condition, capture, statements) in
+        [("$1 = 0 OR id = $1", "N", 20), ("name LIKE $1", "nameN.%", 20), ("id = $1", "N", 11)]
+    {
+        let load = format!("SELECT badge FROM people WHERE {condition}");
+        let server = Forebay::with_database(&database, &group("g", "g:{x}", &load, ""), &PATIENT);
+        let captures: Vec<String> = (1..=20).map(|n| capture.replace('N', &(n * 999).to_string())).collect();
+        let values: Vec<Reply> = (1..=20).map(|n| Reply::bulk(&(n * 999).to_string())).collect();
+        database.reset_statistics();
+        let executions: String = captures.iter().map(|capture| format!("EXECUTE own('{capture}');")).collect();
+        database.sql(&format!("PREPARE own AS {load}; {executions}"));
+        let mut client = server.connect();
+        for (capture, value) in captures[..10].iter().zip(&values) {
+            assert_eq!(client.command(&format!("GET g:{capture}")), *value);
+        }
+        assert_eq!(client.command(&format!("MGET g:{}", captures[10..].join(" g:"))).items(), Some(&values[10..]));
+        let [own, loads] = ["^PREPARE own", "^(WITH|SELECT).*pg_current_snapshot"].map(|it| pages(&database, it));
+        println!("{condition}: {loads} pages for 20 keys, and {own} in the application");
+        assert!(2 * loads <= 3 * own, "{condition}: {loads} pages, and {own} in the application");
+        assert_eq!(database.statement_count("%__forebay_q"), statements, "{condition}");
+    }
+}
+
+#[test]
+fn a_lock_on_another_partition_delays_no_load() {
+    let database = Database::start(
+        "CREATE TABLE visits (day date PRIMARY KEY, count int) PARTITION BY LIST (day);
+         DO $$ BEGIN FOR n IN 0..364 LOOP
+             EXECUTE format('CREATE TABLE visits_%s PARTITION OF visits FOR VALUES IN (%L)', n, '2030-01-01'::date + n);
+         END LOOP; END $$;
+         INSERT INTO visits SELECT '2030-01-01'::date + n, n + 1 FROM generate_series(0, 364) n",
+    );
+    let server = Forebay::with_database(
+        &database,
+        &group("g", "g:{day}", "SELECT count FROM visits WHERE day = $1", ""),
+        &PATIENT,
+    );
+    let (mut client, mut locker) = (server.connect(), Psql::open(&database.url()));
+    locker.run("BEGIN; LOCK visits_300").expect("the database answers");
+    assert_eq!(client.command("GET g:2030-01-01"), Reply::bulk("1"));
+    assert_eq!(client.command("MGET g:2030-01-02 g:2030-01-03").items(), Some(&["2", "3"].map(Reply::bulk)[..]));
+}
+
+#[test]
+fn a_pipeline_of_statements_keeps_errors_and_time_limits_to_their_keys() {
+    let database = Database::start(PEOPLE);
+    let load = "SELECT 100 / (id - 7) || pg_sleep(CASE WHEN id > 100 THEN 1.5 ELSE 0 END)::text FROM people WHERE $1 = 0 OR id = $1";
+    let server = Forebay::with_database(&database, &group("g", "g:{x}", load, ""), &[]);
+    let mut client = server.connect();
+    assert!(client.command("MGET g:6 g:7 g:8").is_error("ORIGINERR"));
+    client.await_reply("DBSIZE", &Reply::Integer(2));
+    assert!(client.command("MGET g:101 g:102 g:103 g:104 g:105 g:106 g:107 g:108").is_error("ORIGINDOWN"));
+    database.await_sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "0");
+    assert!(database.statement_count("pg_sleep") < 8, "the pipeline has gone on after its time limit");
+}
+
+#[test]
+fn check_warns_about_a_load_that_scans_a_large_table() {
+    let database = Database::start(PEOPLE);
+    let complaints = |condition| {
+        check(
+            &database.url(),
+            &group("g", "g:{x}", &format!("SELECT name FROM people WHERE {condition}"), "ttl = '1m'"),
+        )
+        .complaints
+    };
+    let scanning = complaints("badge = $1");
+    assert!(
+        scanning.contains("pages of `public.people`") && scanning.contains("ON public.people (badge);"),
+        "{scanning}"
+    );
+    assert!(!complaints("$1 = 0 OR id = $1").contains("pages"));
+}

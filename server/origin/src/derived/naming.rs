@@ -1,0 +1,62 @@
+//! Turns the values of a changed row into the names of keys or parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::filter::Filter;
+use super::fold::Fold;
+use super::keying::{folded_part, part, uncertain_part};
+use crate::group::GroupConfig;
+use crate::group::invalidation::{Invalidation, Open};
+use crate::group::pattern::KeyPattern;
+
+/// The parts of a derived rule that a list by hand cannot express.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Refinement {
+    /// The captures that have a constant instead of a column, by their indexes.
+    pub(crate) fixed: BTreeMap<usize, String>,
+    pub(crate) folds: BTreeMap<usize, Fold>,
+    /// A row that fails one of these affects no key.
+    pub(crate) filters: BTreeSet<Filter>,
+}
+
+/// Names the keys of one rule.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Naming {
+    pub(crate) group: String,
+    pattern: KeyPattern,
+    open: Open,
+    fixed: BTreeMap<usize, String>,
+    folds: BTreeMap<usize, Fold>,
+}
+
+impl Naming {
+    pub(crate) fn of(group: &GroupConfig, rule: &Invalidation) -> Naming {
+        let Refinement { fixed, folds, .. } = rule.refinement.clone();
+        Naming { group: group.name.clone(), pattern: group.key.clone(), open: rule.open, fixed, folds }
+    }
+
+    /// True if the names are those of parts.
+    pub(crate) fn is_of_parts(&self) -> bool {
+        !self.open.is_empty() || !self.folds.is_empty()
+    }
+
+    /// `values` are the captures that are neither open nor fixed. `None` if any key may be affected.
+    pub(crate) fn names<'v>(&'v self, values: impl IntoIterator<Item = &'v [u8]>) -> Option<Vec<Vec<u8>>> {
+        let mut values = values.into_iter();
+        let indexes = || (0..self.pattern.names().len()).filter(|index| !self.open.has(*index));
+        let captures = indexes().map(|index| self.fixed.get(&index).map(String::as_bytes).or_else(|| values.next()));
+        let captures: Vec<&[u8]> = captures.collect::<Option<_>>()?;
+        if !self.is_of_parts() {
+            return Some(Vec::from_iter(self.pattern.key(&captures)));
+        }
+        if self.folds.is_empty() {
+            return Some(vec![part(&self.group, self.open, captures)]);
+        }
+        let folded = indexes().zip(captures).map(|(index, value)| match self.folds.get(&index) {
+            Some(fold) => fold.of_value(value),
+            None => Some(value.to_vec()),
+        });
+        let folded: Vec<Vec<u8>> = folded.collect::<Option<_>>()?;
+        Some(vec![folded_part(&self.group, self.open, &folded), uncertain_part(&self.group)])
+    }
+}

@@ -1,0 +1,150 @@
+//! Asks Postgres' planner what a group's statements cost.
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use super::exchange::Step;
+use super::load::arguments;
+use super::plan::{PostgresPlan, Wrapped};
+use super::session::PostgresSession;
+use crate::group::invalidation::TableName;
+use crate::session::{MatchedKey, SessionError};
+use crate::sql::quoting::Name;
+
+/// The number of elements that the planner assumes for an array that it cannot see.
+const ASSUMED_KEYS: f64 = 10.0;
+
+/// A joined batch may cost this many times as much as its keys alone, because it saves statements.
+const TOLERANCE: f64 = 1.5;
+
+/// A plan below this cost reads a handful of pages.
+const NEGLIGIBLE_COST: f64 = 40.0;
+
+/// The keys whose own plans are compared with the batch. One key may switch a filter off.
+const SAMPLES: usize = 3;
+
+/// A table with this many pages is worth an index.
+const LARGE_PAGES: u64 = 128;
+
+/// The joined statement locks every partition, and no load must wait for that.
+const SETTINGS: &str = "SELECT pg_catalog.set_config('lock_timeout', '20', true)";
+
+/// The pages of the table `$2` in the schema `$1`, and its columns with which no index begins.
+const TABLE: &str = "
+    SELECT pg_catalog.pg_relation_size(c.oid) / 8192, attname FROM pg_catalog.pg_class c
+    JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
+    LEFT JOIN pg_catalog.pg_attribute ON attrelid = c.oid AND attnum > 0
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indkey[0] = attnum)
+    WHERE nspname = $1::text AND relname = $2::text ORDER BY attnum";
+
+/// A large table that each load reads completely.
+pub(crate) struct LargeScan {
+    pub(crate) table: TableName,
+    pub(crate) pages: u64,
+    /// The columns without an index that the scan compares by `=`.
+    pub(crate) columns: Vec<String>,
+}
+
+/// A node in the output of EXPLAIN.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct PlanNode {
+    #[serde(rename = "Node Type")]
+    kind: String,
+    #[serde(rename = "Total Cost")]
+    cost: f64,
+    #[serde(rename = "Relation Name")]
+    table: String,
+    schema: String,
+    filter: String,
+    plans: Vec<PlanNode>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Explained {
+    plan: PlanNode,
+}
+
+impl PostgresSession {
+    /// Sets [`PostgresPlan::least_joined`]. If the keys' own statements have no plan now, a later batch
+    /// tries again.
+    pub(crate) async fn weigh_batch(&mut self, plan: &PostgresPlan, keys: &[&MatchedKey]) -> Result<(), SessionError> {
+        let Some(batched) = &plan.batched else { return Ok(()) };
+        let weighing = async {
+            let mut samples = Vec::new();
+            for key in keys.iter().take(SAMPLES) {
+                samples.push((&plan.single, arguments(plan, &plan.single, &[(0, key)])?.to_vec()));
+            }
+            let singles = self.explain(&samples).await?;
+            let cheapest = singles.iter().min_by(|one, other| one.cost.total_cmp(&other.cost)).ok_or(None)?;
+            let joined = self.explain(&[(batched, arguments(plan, batched, &[])?.to_vec())]).await?;
+            Ok(joined.first().and_then(|joined| least_joined(joined, cheapest)).unwrap_or(usize::MAX))
+        };
+        let weighed: Result<_, Option<SessionError>> = plan.least_joined.get_or_try_init(|| weighing).await;
+        weighed.err().flatten().map_or(Ok(()), Err)
+    }
+
+    /// The large tables that the load of a typical key scans.
+    pub(crate) async fn large_scans(&mut self, plan: &PostgresPlan) -> Result<Vec<LargeScan>, SessionError> {
+        let examples = plan.load.parameters.iter().map(|parameter| parameter.kind.example().into()).collect();
+        let (plans, mut scans) = (self.explain(&[(&plan.single, examples)]).await?, Vec::new());
+        // A scan that costs more than its whole plan ends early, at a LIMIT.
+        let complete = plans.iter().flat_map(|top| top.sequential_scans().filter(|scan| scan.cost <= top.cost));
+        for PlanNode { schema, table, filter, .. } in complete.collect::<Vec<_>>() {
+            let rows = self.rows(TABLE, &[schema.clone().into(), table.clone().into()]).await?;
+            let pages = rows.first().and_then(|row| row.first()?.parse().ok()).unwrap_or_default();
+            let is_compared = |name: &&String| {
+                ["", ")::text"].iter().any(|cast| filter.contains(&format!(".{}{cast} = ", Name(name))))
+            };
+            let columns = rows.iter().filter_map(|row| row.get(1)).filter(is_compared).cloned().collect();
+            let table = TableName { schema: Some(schema.clone()), name: table.clone() };
+            scans.extend((pages >= LARGE_PAGES).then_some(LargeScan { table, pages, columns }));
+        }
+        Ok(scans)
+    }
+
+    /// The plan of each statement. Empty if Postgres refuses one of them.
+    async fn explain(&mut self, statements: &[(&Wrapped, Vec<Bytes>)]) -> Result<Vec<PlanNode>, SessionError> {
+        let mut steps = vec![Step::RunOnce(SETTINGS, &[])];
+        steps.extend(statements.iter().map(|(wrapped, arguments)| Step::Explain(&wrapped.statement, arguments)));
+        let answers = match self.exchange(&steps).await.map_err(SessionError::from) {
+            Err(error @ SessionError::Unreachable(_)) => return Err(error),
+            answers => answers.unwrap_or_default(),
+        };
+        let plans = answers.iter().skip(1).map(|answer| {
+            let [Explained { plan }] = serde_json::from_str(answer.rows.first()?.first()?).ok()?;
+            Some(plan)
+        });
+        Ok(plans.collect::<Option<_>>().unwrap_or_default())
+    }
+}
+
+/// The least number of keys for which the joined statement is as good as single ones.
+fn least_joined(joined: &PlanNode, single: &PlanNode) -> Option<usize> {
+    let keys = joined.cost / (TOLERANCE * single.cost);
+    if joined.scans().count() > single.scans().count() {
+        // The values of the key remove partitions or branches.
+        None
+    } else if joined.cost < NEGLIGIBLE_COST {
+        Some(0)
+    } else if joined.sequential_scans().count() > single.sequential_scans().count() {
+        // A hash join reads its table for any number of keys.
+        (keys <= ASSUMED_KEYS).then_some(keys.ceil() as usize)
+    } else {
+        (keys <= ASSUMED_KEYS).then_some(0)
+    }
+}
+
+impl PlanNode {
+    /// The nodes that read a table.
+    fn scans(&self) -> impl Iterator<Item = &PlanNode> {
+        let mut next = vec![self];
+        let all = std::iter::from_fn(move || next.pop().inspect(|node| next.extend(&node.plans)));
+        all.filter(|node| !node.table.is_empty())
+    }
+
+    fn sequential_scans(&self) -> impl Iterator<Item = &PlanNode> {
+        self.scans().filter(|node| node.kind == "Seq Scan")
+    }
+}
