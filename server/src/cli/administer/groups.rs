@@ -41,7 +41,9 @@ async fn suggest(config: &Config) -> Result<(), AdministerError> {
     let served = serve_tables(origin, selection, &[]).await;
     let served = served.map_err(TablesError::into_faults).map_err(AdministerError::Faults)?;
     // The other groups select by primary keys.
-    let derived = served.suggested.iter().filter(|group| group.is_auto).cloned().collect();
+    let mut derived = Vec::from_iter(served.suggested.iter().filter(|group| group.is_auto).cloned());
+    // In a file, they get the checks of any other group.
+    derived.iter_mut().for_each(|group| group.is_of_table = false);
     let script = script_of(&examine(origin.clone(), derived).await.advice);
     Ok(io::stdout().write_all(served.suggestion(&script).as_bytes())?)
 }
