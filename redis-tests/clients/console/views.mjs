@@ -34,7 +34,8 @@ async function password() {
 async function overview() {
   for (let read = 0; read < 20; read++) await redis.get(`product:${read % 5}`);
   await shows(health, "All is well. 3 nodes are up");
-  await shows(page.locator(".savings"), "Queries saved15That is 75% of 20 reads");
+  // The reads have cost five loads, and FOREBAY.SYNC has cost one barrier.
+  await shows(page.locator(".savings"), "Queries saved14That is 70% of 20 reads");
   for (const title of ["Requests", "Hit ratio", "Queries", "Latency", "Memory"]) {
     await card(title).locator(".line[d^=M]").first().waitFor({ state: "attached" });
   }
