@@ -40,14 +40,15 @@ impl Store {
         let mut options = ForebayOptions::in_front_of(url, groups);
         options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
         let server = Forebay::start(options).expect("the node starts");
-        let mut client = Connection::open_within(server.address(), Store::TIMEOUT).expect("the node accepts clients");
+        let mut client = Connection::open_within(server.address(), 5 * Store::TIMEOUT).expect("the node accepts clients");
         assert_eq!(client.command(SYNC), Reply::ok());
         Store { server, client, database }
     }
 
+    /// An unoptimized node can take a minute for the notifications of a large commit.
     pub(super) fn commit(&mut self, sql: &str) {
         self.database.sql(sql);
-        assert_eq!(self.client.command(SYNC), Reply::ok());
+        assert_eq!(self.client.command("FOREBAY.SYNC 0"), Reply::ok());
     }
 
     pub(super) fn get(&mut self, key: &str) -> Reply {

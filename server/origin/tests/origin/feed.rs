@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::{
     AffectedKeys, ChangeFeed, Feed, FeedChange, FeedConfig, FeedEvent, FeedMemory, FeedState, Gap, GroupConfig, Origin,
-    OriginConfig, Snapshot, Xid, parse_groups,
+    OriginConfig, ReplicaIdentity, Snapshot, Xid, parse_groups,
 };
 use forebay_test_postgres::{TestPostgres, program};
 
@@ -123,6 +123,11 @@ impl Shop {
 
 pub(crate) fn config(term: u64, memory: Option<FeedMemory>) -> FeedConfig {
     FeedConfig { watch_every: Duration::from_millis(50), ..FeedConfig::new(term, memory) }
+}
+
+/// The settings for checking a feed of [`config`], which alters no table.
+pub(crate) fn keeping_identities(postgres: &TestPostgres) -> OriginConfig {
+    OriginConfig { replica_identity: ReplicaIdentity::Keep, ..shop::long_timeout(postgres) }
 }
 
 pub(crate) async fn next(feed: &mut ChangeFeed) -> FeedEvent {

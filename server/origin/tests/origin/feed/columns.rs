@@ -4,7 +4,7 @@
 use forebay_origin::{Feed, examine};
 use forebay_test_postgres::TestPostgres;
 
-use crate::feed::{change, config, gap, groups, keys};
+use crate::feed::{change, config, gap, groups, keeping_identities, keys};
 use crate::shop;
 
 const SCHEMA: &str = "
@@ -53,7 +53,7 @@ async fn every_update_invalidates_if_the_log_lacks_old_values() {
     let postgres = TestPostgres::start().await;
     postgres.sql("postgres", SCHEMA).await;
     let groups = groups(&pages("wal"));
-    let advice = examine(shop::long_timeout(&postgres), groups.clone()).await.advice;
+    let advice = examine(keeping_identities(&postgres), groups.clone()).await.advice;
     let reason = "the write-ahead log does not have the old values of all columns of `public.pages`";
     let has_reason =
         advice.iter().any(|fault| fault.problem.contains(reason) && fault.hint.contains("REPLICA IDENTITY FULL"));

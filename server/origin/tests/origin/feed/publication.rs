@@ -2,7 +2,7 @@
 
 use forebay_origin::examine;
 
-use crate::feed::{Shop, change_of, config, gap, gap_behind_changes, groups, keys, wait_until};
+use crate::feed::{Shop, change_of, config, gap, gap_behind_changes, groups, keeping_identities, keys, wait_until};
 use crate::shop;
 
 const PUBLISHED: &str =
@@ -22,7 +22,7 @@ fn groups_of(tables: &[&str]) -> String {
 /// Asserts that the feed leaves `table` out, and that the check names the problem and its solution.
 async fn assert_is_left_out(shop: &Shop, table: &str, problem: &str, hint: &str) {
     let text = groups_of(&["products", table]);
-    let faults = examine(shop::long_timeout(&shop.postgres), groups(&text)).await.faults;
+    let faults = examine(keeping_identities(&shop.postgres), groups(&text)).await.faults;
     assert!(faults.iter().any(|fault| fault.problem.contains(problem) && fault.hint.contains(hint)), "{faults:#?}");
     shop.origin.replace(groups(&text), 2).await.unwrap();
     let (feed, _) = shop.start_feed().await;
