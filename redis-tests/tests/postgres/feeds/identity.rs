@@ -186,7 +186,7 @@ fn all_tools_lead_to_one_script_without_repeats() {
 /// docs/old-rows.md has these figures.
 #[test]
 fn old_rows_add_about_their_own_size_to_the_log() {
-    let database = Database::start_with("", &[("autovacuum", "off")]);
+    let database = Database::start_with("", &[("autovacuum", "off"), ("full_page_writes", "off")]);
     for bytes in [100, 1000, 20_000] {
         let [usual, full] = ["DEFAULT", "FULL"].map(|identity| {
             let table = format!("t_{bytes}_{identity}");
