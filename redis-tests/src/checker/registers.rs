@@ -23,6 +23,9 @@ const ENOUGH: u64 = 100;
 /// after this owner has accepted writes.
 const SLOW: Duration = Duration::from_millis(20);
 
+/// The same while slots are handed over. On a slow machine, their first writes take longer than [`SLOW`].
+const SLOW_IN_HANDOVERS: Duration = Duration::from_millis(80);
+
 /// Options of a check.
 #[derive(Clone, Debug)]
 pub struct RegisterCheck {
@@ -79,7 +82,8 @@ fn round(check: &RegisterCheck, fault: Fault, faults: &mut NodeFaults<'_>, repor
     let addresses: Vec<_> = cluster.running().chain(&cluster.frontends).map(|process| process.address()).collect();
     let before = replica_reads(cluster);
     cluster.set_links(UNEVEN);
-    cluster.set_links_to(slow, LinkConditions { delay: SLOW, ..UNEVEN });
+    let delay = if matches!(fault, Fault::JoinOrLeave | Fault::Restart) { SLOW_IN_HANDOVERS } else { SLOW };
+    cluster.set_links_to(slow, LinkConditions { delay, ..UNEVEN });
     registers.add(CLIENTS, &addresses);
     registers.await_writes(ENOUGH, TIMEOUT);
     faults.inject(fault);

@@ -40,7 +40,8 @@ impl Store {
         let mut options = ForebayOptions::in_front_of(url, groups);
         options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
         let server = Forebay::start(options).expect("the node starts");
-        let mut client = Connection::open_within(server.address(), 5 * Store::TIMEOUT).expect("the node accepts clients");
+        let mut client =
+            Connection::open_within(server.address(), 5 * Store::TIMEOUT).expect("the node accepts clients");
         assert_eq!(client.command(SYNC), Reply::ok());
         Store { server, client, database }
     }
