@@ -281,7 +281,7 @@ impl<'c> Trial<'c> {
             Flipped if self.file == LOG => change(&path, |content| {
                 content.chunks_mut(BLOCK).skip(1).for_each(|block| block[8] ^= 1);
             }),
-            // The first digit then names a later format, whatever the version is.
+            // A flipped first digit turns each format 0.x into the later format 1.x.
             Flipped if self.file == RELEASE => change(&path, |content| content[0] ^= 1),
             Flipped | FlippedOnFullDisk => change(&path, |content| {
                 let place = if self.file == JOURNAL { find(content, &format!("{:0>100}", WRITES / 2)) } else { None };
