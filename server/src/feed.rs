@@ -7,15 +7,18 @@
 pub(crate) mod events;
 mod follower;
 pub(crate) mod footprint;
+mod thread;
 pub mod unfollowed;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_origin::Feed;
 use forebay_tasks::Tasks;
+use tokio::runtime::Handle;
 use tracing::info;
 
 use crate::engine::Engine;
@@ -25,20 +28,27 @@ use crate::member::LocalMember;
 use events::EventHandler;
 use follower::Follower;
 
+pub use thread::FeedThread;
+
 /// Interval at which the node checks whether it leads, and which feeds the groups need.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the task that does the feed leader's work whenever this node is the feed leader.
-pub fn start(engine: &Arc<Engine>, tasks: &mut Tasks) {
-    let alone_since = engine.node().clock.unix_millis() as u64;
+///
+/// # Errors
+/// If the system cannot create a thread.
+pub fn start(engine: &Arc<Engine>, tasks: &mut Tasks) -> io::Result<FeedThread> {
+    let (alone_since, thread) = (engine.node().clock.unix_millis() as u64, FeedThread::start()?);
     // The feeds outlive a failure of this task, because no other node would follow them.
     let leader = Arc::new(tokio::sync::Mutex::new(None));
-    tasks.keep("feed-leader", &(Arc::clone(engine), alone_since, leader), |(engine, alone_since, leader)| async move {
-        lead(&engine, alone_since, &mut *leader.lock().await).await
+    let state = (Arc::clone(engine), thread.handle.clone(), alone_since, leader);
+    tasks.keep("feed-leader", &state, |(engine, thread, alone_since, leader)| async move {
+        lead(&engine, &thread, alone_since, &mut *leader.lock().await).await
     });
+    Ok(thread)
 }
 
-async fn lead(engine: &Arc<Engine>, alone_since: u64, leader: &mut Option<FeedLeader>) -> Infallible {
+async fn lead(engine: &Arc<Engine>, thread: &Handle, alone_since: u64, leader: &mut Option<FeedLeader>) -> Infallible {
     let mut checks = crate::system::beat::every(CHECK_INTERVAL);
     loop {
         let term = term(engine, alone_since);
@@ -50,7 +60,7 @@ async fn lead(engine: &Arc<Engine>, alone_since: u64, leader: &mut Option<FeedLe
             *leader = None;
         }
         if leader.is_none() && engine.node().member().is_none_or(LocalMember::is_ready) {
-            *leader = term.map(|term| FeedLeader::begin(engine, term));
+            *leader = term.map(|term| FeedLeader::begin(engine, thread, term));
         }
         if let Some(leader) = leader {
             leader.follow_needed_feeds().await;
@@ -75,17 +85,19 @@ fn term(engine: &Engine, alone_since: u64) -> Option<u64> {
 struct FeedLeader {
     handler: Arc<EventHandler>,
     term: u64,
+    /// These include the checks of the feeds, so they do not run on the [`FeedThread`].
     tasks: Tasks,
+    followers: Tasks,
     followed: BTreeSet<&'static str>,
 }
 
 impl FeedLeader {
-    fn begin(engine: &Arc<Engine>, term: u64) -> FeedLeader {
-        let (handler, mut tasks) = (Arc::new(EventHandler::new(engine)), Tasks::on(&tokio::runtime::Handle::current()));
+    fn begin(engine: &Arc<Engine>, thread: &Handle, term: u64) -> FeedLeader {
+        let (handler, mut tasks) = (Arc::new(EventHandler::new(engine)), Tasks::on(&Handle::current()));
         let leftovers = (Arc::clone(engine.node()), handler.memory(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(node, memory)| footprint::remove_unwanted(node, memory));
         tasks.keep("table-watch", engine.node(), |node| async move { groups::tables::watch(&node).await });
-        FeedLeader { handler, term, tasks, followed: BTreeSet::new() }
+        FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }
     }
 
     async fn follow_needed_feeds(&mut self) {
@@ -112,12 +124,12 @@ impl FeedLeader {
                 "this node is the feed leader, and follows the changes of the database"
             );
             let follower = Follower::new(&self.handler, feed, self.term);
-            self.tasks.keep_with("feed", &Arc::new(follower), Follower::run, |follower| follower.note_failure());
+            self.followers.keep_with("feed", &Arc::new(follower), Follower::run, |follower| follower.note_failure());
         }
     }
 
     async fn end(&mut self) {
-        self.tasks.shutdown().await;
+        tokio::join!(self.tasks.shutdown(), self.followers.shutdown());
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             self.handler.engine.node().freshness.follows(feed, None);
         }

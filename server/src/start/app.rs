@@ -65,6 +65,7 @@ pub struct App {
     pub(crate) http: http::Thread,
     pub(crate) tasks: Tasks,
     pub(crate) threads: resp::Threads,
+    _feed_thread: Option<feed::FeedThread>,
     bind: IpAddr,
     ports: Ports,
 }
@@ -170,9 +171,7 @@ impl App {
         }
         follow_as_frontend(&node, &mut tasks);
         snapshot::schedule::start(&node, &mut tasks);
-        if node.origin.is_some() {
-            start_origin_tasks(&engine, &mut tasks);
-        }
+        let _feed_thread = node.origin.is_some().then(|| start_origin_tasks(&engine, &mut tasks)).transpose()?;
         let (mut accepting, closing) = (JoinSet::new(), CancellationToken::new());
         let direct = listeners.direct.map(|listener| (listener, EntryPort::Direct));
         for (listener, entry_port) in std::iter::once((listeners.open, EntryPort::Open)).chain(direct) {
@@ -180,7 +179,7 @@ impl App {
             accepting.spawn_on(resp::accept(listener, entry_port, engine, workers, closing.clone()), background);
         }
         let http = http::Thread::start(&engine, listeners.http, listeners.metrics, tls)?;
-        Ok(App { engine, accepting, closing, http, tasks, threads, bind, ports })
+        Ok(App { engine, accepting, closing, http, tasks, threads, _feed_thread, bind, ports })
     }
 
     /// The engine, which runs the requests.
@@ -240,7 +239,7 @@ async fn start_origin(config: &Config) -> Result<Option<Arc<Origin>>, Vec<Fault>
 }
 
 /// Starts the permanent tasks of a node with a database.
-fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) {
+fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) -> std::io::Result<feed::FeedThread> {
     let node = engine.node();
     tasks.keep("warm-restart", engine, warm::load_restored);
     match node.cluster {
@@ -253,7 +252,7 @@ fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) {
     tasks.keep("refresh", engine, warm::refresh);
     tasks.keep("tables", node, |node| async move { groups::tables::follow(&node).await });
     behind::start(node, tasks);
-    feed::start(engine, tasks);
+    feed::start(engine, tasks)
 }
 
 fn build(

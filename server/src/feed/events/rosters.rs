@@ -26,6 +26,10 @@ const FILLED_FOR: Duration = Duration::from_secs(10);
 /// A reverse query needs only the owners of its keys, so it does not wait longer for the other nodes.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
+/// A pass gathers changes for at most this many turns of the thread, so that a steady stream of
+/// commits cannot hold it back.
+const GATHERING_TURNS: usize = 32;
+
 /// Idle groups are forgotten at this number, because groups come and go.
 const MAX_GROUPS: usize = 2 * forebay_origin::MAX_GROUPS;
 
@@ -62,6 +66,22 @@ impl Rosters {
     }
 }
 
+impl Passes {
+    /// Lets the changes that have already arrived join the next pass, and returns the latest number.
+    async fn gather(&self) -> u64 {
+        for _ in 0..GATHERING_TURNS / 2 {
+            let before = self.requested.load(SeqCst);
+            // One turn for the feed's reader, and one for the handlers of its events.
+            tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
+            if self.requested.load(SeqCst) == before {
+                break;
+            }
+        }
+        self.requested.load(SeqCst)
+    }
+}
+
 impl EventHandler {
     /// Removes all keys of a group. False if the group needs a new generation instead.
     pub(super) async fn empty_roster(&self, group: &Arc<str>, commit: &Commit) -> bool {
@@ -71,7 +91,7 @@ impl EventHandler {
         let (passes, number) = self.rosters.request(group);
         let mut last = passes.last.lock().await;
         if last.covers.max(last.refuses) < number {
-            let (latest, part) = (passes.requested.load(SeqCst), [Bytes::from(roster(group))]);
+            let (latest, part) = (passes.gather().await, [Bytes::from(roster(group))]);
             let commit = commit.shared_by(latest - last.covers);
             let Listed::Keys(keys) = until_done(|| self.list(&commit, &part)).await else {
                 last.refuses = latest;
