@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::FutureExt;
 use sqlx::postgres::{PgConnection, PgListener};
 use tokio::time::MissedTickBehavior;
 
@@ -34,6 +35,10 @@ use crate::snapshot::{Snapshot, Xid};
 /// The largest size of [`PayloadMapper::tables`]. There is a limit because every user of the database may
 /// send notifications with any names.
 const MAX_KINDS: usize = 10_000;
+
+/// After this many notifications in a row, the feed sends their keys, and turns to its checks and
+/// barriers.
+const MAX_MERGED: usize = 256;
 
 /// The task of the feed.
 struct Listener {
@@ -226,6 +231,7 @@ impl Listener {
         let mut watching = tokio::time::interval(self.outlet.config.watch_every);
         watching.set_missed_tick_behavior(MissedTickBehavior::Delay);
         watching.reset();
+        let mut merged = 0;
         loop {
             // This future must run to its end. If it were dropped, a part of a notification could
             // be lost.
@@ -233,6 +239,17 @@ impl Listener {
                 let receiving = listener.try_recv();
                 tokio::pin!(receiving);
                 loop {
+                    // The rows of a transaction that have arrived together become one event.
+                    if !listening.collected.gathered.is_empty() {
+                        if merged < MAX_MERGED
+                            && let Some(received) = (&mut receiving).now_or_never()
+                        {
+                            merged += 1;
+                            break received.map_err(session_error)?;
+                        }
+                        self.send(&mut listening.collected).await?;
+                        (merged, listening.last_received) = (0, Instant::now());
+                    }
                     tokio::select! {
                         biased;
                         changed = self.outlet.confirmed.changed() => {
@@ -272,7 +289,6 @@ impl Listener {
                 }
                 notifications = listener.next_buffered();
             }
-            self.send(&mut listening.collected).await?;
             listening.last_received = Instant::now();
         }
     }
