@@ -100,6 +100,8 @@ pub(super) struct CatalogWatch {
 pub(super) struct Glance {
     pub(super) snapshot: Snapshot,
     analysed_at: Vec<u8>,
+    /// The result of [`CatalogWatch::others_query`], if a later statement has included it.
+    pub(super) others: Option<String>,
 }
 
 /// The results of the last check.
@@ -135,7 +137,7 @@ impl CatalogWatch {
     pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {
         let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.glance_query)));
         let row = query.fetch_one(control).await.map_err(session_error)?;
-        Ok(Glance { snapshot: snapshot_of(&row)?, analysed_at: row.try_get(1).map_err(session_error)? })
+        Ok(Glance { snapshot: snapshot_of(&row)?, analysed_at: row.try_get(1).map_err(session_error)?, others: None })
     }
 
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
@@ -151,8 +153,9 @@ impl CatalogWatch {
     pub(super) async fn is_due_at(&mut self, control: &mut PgConnection, glance: Glance) -> Result<bool, SessionError> {
         let before = self.checked.take();
         let has_commits = before.as_ref().is_none_or(|before| before.glance.snapshot != glance.snapshot);
-        let others = match &before {
-            Some(before) if !has_commits => before.others.clone(),
+        let others = match (&glance.others, &before) {
+            (Some(others), _) => others.clone(),
+            (None, Some(before)) if !has_commits => before.others.clone(),
             _ => self.others(control).await?,
         };
         let is_same =
@@ -213,6 +216,15 @@ impl CatalogWatch {
         self.next_if_busy = Instant::now() + if may_wait { wait * WAITS_IF_BUSY } else { wait };
     }
 
+    /// The query that must follow a glance with new commits.
+    pub(super) async fn others_query(&mut self, control: &mut PgConnection) -> Result<Arc<str>, SessionError> {
+        let query = match self.others_query.take() {
+            Some(query) => query,
+            None => self.ask(control, OTHERS).await?.into(),
+        };
+        Ok(Arc::clone(self.others_query.insert(query)))
+    }
+
     fn begins_survey(&mut self, is_altered: bool) -> bool {
         let is_busy = self.last_commit.is_some_and(|at| at.elapsed() < self.usual_wait / 2);
         let is_due =
@@ -222,11 +234,7 @@ impl CatalogWatch {
     }
 
     async fn others(&mut self, control: &mut PgConnection) -> Result<String, SessionError> {
-        let query = match self.others_query.take() {
-            Some(query) => query,
-            None => self.ask(control, OTHERS).await?.into(),
-        };
-        self.others_query = Some(Arc::clone(&query));
+        let query = self.others_query(control).await?;
         sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(control).await.map_err(session_error)
     }
 

@@ -8,8 +8,8 @@
 //! 4. New snapshots see each acknowledged commit. If they see no further transaction, the barrier has
 //!    the same position as the last one.
 
-use sqlx::Row;
 use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Row};
 
 use super::follow::Follower;
 use super::pump::Stream;
@@ -23,7 +23,7 @@ use crate::snapshot::Snapshot;
 
 /// With `local`, the commit is flushed whatever the role's setting, and waits for no standby.
 const END_OF_LOG: &str = "
-    SELECT pg_catalog.pg_current_snapshot()::text, inserted::text,
+    SELECT pg_catalog.pg_current_snapshot()::text, inserted::text, ({others}),
            CASE WHEN inserted > pg_catalog.pg_current_wal_flush_lsn() THEN
                CASE WHEN pg_catalog.set_config('synchronous_commit', 'local', true)
                    || pg_catalog.pg_logical_emit_message(true, 'forebay', '')::text IS NOT NULL
@@ -43,11 +43,14 @@ impl Follower {
     /// Finds the barrier's position, and reports the gaps of commits before it.
     pub(super) async fn begin_barrier(&mut self, stream: &mut Stream, number: u64) -> Result<(), End> {
         let timeout = self.outlet.config.timeout;
-        let glance = self.outlet.within(timeout, stream.checks.catalog.glance(&mut stream.control)).await?;
+        let mut glance = self.outlet.within(timeout, stream.checks.catalog.glance(&mut stream.control)).await?;
         let mut barrier = AwaitedBarrier { number, behind: FeedPosition::default(), refusal: None };
         if !stream.synced.as_ref().is_some_and(|synced| synced.covers(&glance.snapshot)) {
-            match self.outlet.within(timeout, ask(&mut stream.control)).await {
-                Ok((snapshot, behind)) => (stream.synced, barrier.behind) = (Some(snapshot), behind),
+            let others = self.outlet.within(timeout, stream.checks.catalog.others_query(&mut stream.control)).await?;
+            match self.outlet.within(timeout, ask(&mut stream.control, &others)).await {
+                Ok((snapshot, behind, others)) => {
+                    (stream.synced, barrier.behind, glance.others) = (Some(snapshot), behind, Some(others))
+                }
                 // For example, the role may not call a function. The feed itself still works.
                 Err(refusal @ SessionError::Statement { .. }) => barrier.refusal = Some(refusal),
                 Err(error) => return Err(error.into()),
@@ -65,9 +68,11 @@ impl Follower {
     }
 }
 
-async fn ask(control: &mut PgConnection) -> Result<(Snapshot, FeedPosition), SessionError> {
-    let row = sqlx::query(END_OF_LOG).fetch_one(control).await.map_err(session_error)?;
+/// Also runs the catalog's query `others`, which saves a round trip.
+async fn ask(control: &mut PgConnection, others: &str) -> Result<(Snapshot, FeedPosition, String), SessionError> {
+    let query = sqlx::query(AssertSqlSafe(END_OF_LOG.replace("{others}", others)));
+    let row = query.fetch_one(control).await.map_err(session_error)?;
     let position: &str = row.try_get(1).map_err(session_error)?;
     let no_position = |_| SessionError::unfit(format!("`{position}` is no position in the log"), "");
-    Ok((snapshot_with_own(&row)?, position.parse().map_err(no_position)?))
+    Ok((snapshot_with_own(&row)?, position.parse().map_err(no_position)?, row.try_get(2).map_err(session_error)?))
 }
