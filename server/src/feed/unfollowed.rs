@@ -57,7 +57,8 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
     let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
     let mut next_error = Instant::now();
     loop {
-        let _elapsed = tokio::time::timeout(CHECK_INTERVAL, handler.failure.notified()).await;
+        let next_check = crate::system::beat::next(CHECK_INTERVAL, Instant::now());
+        let _elapsed = tokio::time::timeout_at(next_check.into(), handler.failure.notified()).await;
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);

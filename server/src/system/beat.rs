@@ -2,14 +2,21 @@
 //! count from one moment, and the checks that are due share one wake-up.
 
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::{Interval, MissedTickBehavior};
+
+static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Ticks at once, and then at the multiples of `period`. Late ticks are left out.
 pub fn every(period: Duration) -> Interval {
-    static FIRST: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
-    let mut ticks = tokio::time::interval_at(Instant::from_std(*FIRST), period);
+    let mut ticks = tokio::time::interval_at((*FIRST).into(), period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks
+}
+
+/// The first multiple of `period` after `time`.
+pub fn next(period: Duration, time: Instant) -> Instant {
+    let past = time.saturating_duration_since(*FIRST).as_nanos() % period.as_nanos();
+    time + period - Duration::from_nanos(past as u64)
 }

@@ -10,6 +10,7 @@ use crate::guards::Guard;
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
 use crate::replication::slot_log::ReplicaState;
 use crate::replication::{Host, Replication};
+use crate::system::beat;
 
 /// After this many renewals without a read, the lease is left to end, so that idle nodes stay idle.
 const IDLE_RENEWALS: u32 = 10;
@@ -78,7 +79,7 @@ impl<'r> LeaseHolder<'r> {
     #[inline]
     pub(in crate::replication) fn next_renewal(&self) -> Option<Instant> {
         let is_needed = self.is_active() || self.slots().wanted_at() != self.wanted_at;
-        (is_needed && !self.is_unanswered).then(|| self.renewed_at + RENEWAL)
+        (is_needed && !self.is_unanswered).then(|| beat::next(RENEWAL, self.renewed_at))
     }
 
     /// Returns the requests for the owner, if there are any.
