@@ -172,6 +172,7 @@ impl Examined {
         self.advice.extend(slots.iter().filter(|slot| !slot.is_active && !slot.is_of(&name)).map(unread_slot));
         if !survey.to_alter.is_empty() {
             self.comment("the feed \"wal\" needs the old rows of these tables, and alters them itself");
+            self.comment("while a table is too busy for that, its updates can invalidate every key of its groups");
             self.comment(
                 "a cluster that was formed before version 0.10 does so only with --feed-replica-identity full",
             );

@@ -262,15 +262,17 @@ impl Found {
 
     fn identity_hint(&self) -> String {
         let partitions = if self.kind == "p" { " and the same for each of its partitions" } else { "" };
-        let run = format!("run: ALTER TABLE {} REPLICA IDENTITY FULL;{partitions}", self.full_name());
+        let alter = format!("ALTER TABLE {} REPLICA IDENTITY FULL;{partitions}", self.full_name());
         match self.plan.as_ref().and_then(|plan| Some((plan.reason.as_ref()?, plan.is_harmful))) {
             Some((reason, true)) => {
                 format!("write feed = \"notify\". REPLICA IDENTITY FULL is not an option, because {reason}")
             }
             Some((reason, false)) => {
-                format!("Forebay has not altered the table, because {reason}. To do it yourself, {run}")
+                format!(
+                    "Forebay has not altered the table, because {reason}. To do it yourself, run: SET lock_timeout = '1s'; {alter}"
+                )
             }
-            None => run,
+            None => format!("run: {alter}"),
         }
     }
 
