@@ -36,7 +36,7 @@ mod term;
 mod tree;
 mod walk;
 
-pub use keying::{Derived, DerivedGroups, Keying, is_plain_part, roster, roster_of};
+pub use keying::{Derived, DerivedGroups, Keying, is_plain_part, is_wide_part, roster, roster_of};
 pub use kinds::RuleKind;
 
 pub(crate) use deriver::{Deriver, is_blind_spot, is_passing};

@@ -52,7 +52,7 @@ pub use config::fault::{Fault, nearest};
 pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_text_file};
-pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, roster, roster_of};
+pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, is_wide_part, roster, roster_of};
 pub use feed::{
     Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
     FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,

@@ -21,18 +21,19 @@
 use std::convert::Infallible;
 use std::hash::BuildHasher;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, roster_of};
+use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, is_wide_part, roster_of};
 use forebay_resp::Reply;
 use forebay_store::Key;
 
 use crate::error::CommandError;
 use crate::node::Node;
 use crate::node::freshness::memory::LoadFacts;
-use crate::node::freshness::parts::{Member, Parts, parts_of};
+use crate::node::freshness::parts::{Member, Parts};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses};
 
 /// The time for which a missing key stays in the index. Meanwhile, a replica may still have its entry,
@@ -63,8 +64,12 @@ pub(crate) enum Listed {
 /// Enters the key of a load, and returns true if the load has seen the changes of the key's parts.
 /// Call it under the lock of the key's shard.
 pub fn admits(node: &Node, rules: &Rules, key: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
-    node.freshness.parts.enter(rules, key);
-    parts_of(rules, key).all(|part| node.freshness.memory.admits_part(slot_of(&part), &part, load, now))
+    enter(node, rules, key).iter().all(|part| node.freshness.memory.admits_part(slot_of(part), part, load, now))
+}
+
+/// See [`Parts::enter`].
+pub(super) fn enter(node: &Node, rules: &Rules, key: &[u8]) -> Vec<Vec<u8>> {
+    node.freshness.parts.enter(rules, key, node.settings.maxmemory.load(Relaxed))
 }
 
 /// Enters the keys of a client's write. Call it with their shards locked.
@@ -73,7 +78,7 @@ pub fn enter_written(node: &Node, keys: &[Key<'_>]) {
     let Some(groups) = node.origin.as_ref().map(|origin| origin.groups()) else { return };
     for key in keys.iter().filter(|key| key.db() == 0) {
         if let Some(rules) = groups.rules_of(key.bytes()) {
-            node.freshness.parts.enter(rules, key.bytes());
+            enter(node, rules, key.bytes());
         }
     }
 }
@@ -91,8 +96,15 @@ pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -
         }
     }
     let Parts { hasher, index, .. } = &node.freshness.parts;
-    let is_complete =
-        parts.iter().all(|part| roster_of(part).is_none_or(|group| tidy_roster(node, group, hasher.hash_one(*part))));
+    // Otherwise each change would list the keys of all earlier ones.
+    for part in parts.iter().filter(|part| is_wide_part(part)) {
+        let members: Vec<Member> =
+            index.lock().of_part(hasher.hash_one(*part)).take(MAX_KEYS_OF_TRANSACTION).cloned().collect();
+        purge_members(node, &members);
+    }
+    let is_complete = parts
+        .iter()
+        .all(|part| roster_of(part).is_none_or(|group| has_whole_roster(node, group, hasher.hash_one(*part))));
     let index = index.lock();
     let mut covered = vec![0; usize::from(SLOT_COUNT / 8)];
     for slot in (0..SLOT_COUNT).filter(|slot| node.roles.get(*slot).serves()) {
@@ -117,12 +129,9 @@ pub fn list(node: &Node, xid: Option<Xid>, parts: &[&[u8]], reply: &mut Reply) -
     Ok(())
 }
 
-/// Purges a roster, so that each pass does not list the keys of all earlier ones. Returns true if it has
-/// each key of the group.
-fn tidy_roster(node: &Node, group: &[u8], hash: u64) -> bool {
+/// True if the roster has each key of the group.
+fn has_whole_roster(node: &Node, group: &[u8], hash: u64) -> bool {
     let (index, Some(origin)) = (&node.freshness.parts.index, &node.origin) else { return true };
-    let members: Vec<Member> = index.lock().of_part(hash).cloned().collect();
-    purge_members(node, &members);
     origin.groups().with_roster(group).is_some_and(|rules| index.lock().is_complete(hash, rules.definition))
 }
 

@@ -221,7 +221,7 @@ fn check_some(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16, cursor: SlotC
             && stored.db() == 0
             && let Some(rules) = groups.rules_of(stored.key())
         {
-            node.freshness.parts.enter(rules, stored.key());
+            super::parts::enter(node, rules, stored.key());
         }
         seen < STEP
     });

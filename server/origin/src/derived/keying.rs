@@ -88,6 +88,14 @@ impl Keying {
         plain.chain(folded).chain(self.has_roster.then(|| roster(&group.name)))
     }
 
+    /// Fewer parts that can stand for those of a key with a list, because each change of an element
+    /// names one of them, too. `None` for other keys.
+    pub fn coarser(&self, group: &GroupConfig, parts: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+        let others = || parts.iter().filter(|part| part.first() != Some(&FOLDED));
+        let has_list = parts.len() - others().count() > self.folded.len();
+        has_list.then(|| others().cloned().chain([uncertain_part(&group.name)]).collect())
+    }
+
     /// True if a change would name this key in another spelling, so that it must not be cached.
     pub fn is_other_spelling(&self, group: &GroupConfig, key: &[u8]) -> bool {
         let capture = |index| group.key.matches(key)?.of(key).nth(index);
@@ -124,6 +132,11 @@ pub fn roster(group: &str) -> Vec<u8> {
 /// The name of the group, if `part` is a [`roster`].
 pub fn roster_of(part: &[u8]) -> Option<&[u8]> {
     part.strip_prefix(&[ROSTER])
+}
+
+/// True if most changes of the group name this part.
+pub fn is_wide_part(part: &[u8]) -> bool {
+    matches!(part.first(), Some(&(ROSTER | UNCERTAIN)))
 }
 
 /// True if nodes before version 0.10 know the part.

@@ -13,6 +13,13 @@ use tokio::sync::Notify;
 /// The most keys in a roster. For a larger group, a new generation costs about as much.
 const MAX_KEYS_OF_ROSTER: usize = 10_000;
 
+/// The approximate memory of a [`Member`], without its key.
+const BYTES_OF_MEMBER: u64 = 100;
+
+/// Lists get a member for each element until the index has one part in this many of `maxmemory`.
+/// An eviction does not free the members at once, so they would displace clients' keys.
+const SHARE_FOR_LISTS: u64 = 10;
+
 /// The index of the keys that this node stores, by their parts.
 #[derive(Default)]
 pub struct Parts {
@@ -59,6 +66,10 @@ impl Index {
         }
     }
 
+    fn is_crowded(&self, maxmemory: u64) -> bool {
+        maxmemory > 0 && self.members.len() as u64 * BYTES_OF_MEMBER > maxmemory / SHARE_FOR_LISTS
+    }
+
     /// Counts a new member of a roster. False if it does not fit.
     fn admits(&mut self, member: &Member, definition: u16) -> bool {
         let roster = self.rosters.entry(member.0).or_default();
@@ -76,19 +87,31 @@ impl Index {
 }
 
 impl Parts {
-    /// Enters a key of a group. Call it under the lock of the key's shard.
-    pub fn enter(&self, rules: &Rules, key: &[u8]) {
-        let mut shared: Option<Arc<[u8]>> = None;
-        for part in parts_of(rules, key) {
-            let member = (self.hasher.hash_one(&*part), Arc::clone(shared.get_or_insert_with(|| key.into())));
-            let mut index = self.index.lock();
-            if roster_of(&part).is_none() || index.admits(&member, rules.definition) {
+    /// Enters a key of a group, and returns the parts that now list it. Call it under the lock of the
+    /// key's shard.
+    pub fn enter(&self, rules: &Rules, key: &[u8], maxmemory: u64) -> Vec<Vec<u8>> {
+        let Some(keying) = rules.keying().filter(|keying| keying.has_parts()) else { return Vec::new() };
+        let (mut parts, key) = (Vec::from_iter(keying.parts_of(&rules.group, key)), Arc::from(key));
+        let member = |part: &[u8]| (self.hasher.hash_one(part), Arc::clone(&key));
+        let mut index = self.index.lock();
+        if index.is_crowded(maxmemory)
+            && let Some(coarser) = keying.coarser(&rules.group, &parts)
+            && !parts.iter().all(|part| index.members.contains_key(&member(part)))
+        {
+            // The omitted members count as growth, so that a purge makes room.
+            index.limit = index.limit.saturating_sub(parts.len());
+            parts = coarser;
+        }
+        for part in &parts {
+            let member = member(part);
+            if roster_of(part).is_none() || index.admits(&member, rules.definition) {
                 index.members.insert(member, None);
             }
-            if index.members.len() > index.limit {
-                self.has_grown.notify_one();
-            }
         }
+        if index.members.len() > index.limit {
+            self.has_grown.notify_one();
+        }
+        parts
     }
 
     pub fn has_keys_in(&self, part: &[u8]) -> bool {
@@ -99,8 +122,4 @@ impl Parts {
     pub fn size(&self) -> usize {
         self.index.lock().members.len()
     }
-}
-
-pub(crate) fn parts_of<'r>(rules: &'r Rules, key: &'r [u8]) -> impl Iterator<Item = Vec<u8>> {
-    rules.keying().into_iter().flat_map(|keying| keying.parts_of(&rules.group, key))
 }
