@@ -1,6 +1,7 @@
 //! The work that a feed causes in the database and in the node, by counts.
 
 use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::films::{FILMS, films, group};
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::loopback;
@@ -26,17 +27,29 @@ fn keys(group: &str, count: usize) -> Vec<String> {
     (1..=count).map(|id| format!("{group}:{id}")).collect()
 }
 
+/// An unoptimized node needs longer for thousands of rows than a client usually waits.
+fn patient(mut store: Store) -> Store {
+    store.client =
+        Connection::open_within(store.server.address(), 2 * Store::TIMEOUT).expect("the node accepts clients");
+    store
+}
+
 /// Commits while the node is paused, so that all changes wait for it.
 fn pile_up(store: &mut Store, commits: usize, statement: &str) {
     store.server.process().pause();
     store.database.sql(&format!("DO $$ BEGIN FOR n IN 1..{commits} LOOP {statement}; COMMIT; END LOOP; END $$"));
+    let end = store.database.sql("SELECT pg_current_wal_flush_lsn()");
+    let is_sent = format!(
+        "SELECT sent_lsn >= '{end}' OR wait_event = 'WalSenderWriteData' FROM pg_stat_replication JOIN pg_stat_activity USING (pid)"
+    );
+    store.database.await_sql(&is_sent, "t");
     store.server.process().resume();
     store.commit("SELECT");
 }
 
 #[test]
 fn waiting_commits_and_groups_with_the_same_join_share_reverse_queries() {
-    let mut store = Store::start(&(films("wal") + &cast()));
+    let mut store = patient(Store::start(&(films("wal") + &cast())));
     let both = ["film:1", "cast:1"].map(str::to_owned);
     assert_eq!(store.effect(&both, "UPDATE actor SET name = 'z' WHERE actor_id = 38"), (2, 2));
     assert_eq!([store.database.statement_count(REVERSE), store.figure("reverse_queries")], [1, 1]);
@@ -106,7 +119,7 @@ fn a_slow_reverse_query_delays_only_its_group() {
 
 #[test]
 fn a_small_group_is_emptied_without_a_search_and_waiting_commits_merge() {
-    let mut store = Store::start(&actors());
+    let mut store = patient(Store::start(&actors()));
     let epoch = |store: &mut Store| {
         store.client.command("CLUSTER INFO").words().lines().find(|it| it.contains("current_epoch")).map(str::to_owned)
     };
@@ -116,6 +129,7 @@ fn a_small_group_is_emptied_without_a_search_and_waiting_commits_merge() {
     assert_eq!((store.figure("changed_keys"), epoch(&mut store)), (3, before.clone()));
     pile_up(&mut store, 1000, rename);
     let reports = store.figure("changed_keys");
+    println!("1,000 waiting commits have needed {} passes", reports / 3 - 1);
     assert!(reports <= 3 * 100 && epoch(&mut store) == before, "{reports} keys were reported");
     assert_eq!(store.get("actors:1").words().len(), 1001 + "actor 0".len());
 
@@ -203,7 +217,7 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
     for feed in ["wal", "notify"] {
         let groups =
             group("g", "g:{x}", "SELECT sum(v) FROM events WHERE kind = $1", &format!("{AUTO}\nfeed = '{feed}'"));
-        let mut store = Store::on(schema, &groups, &[]);
+        let mut store = patient(Store::on(schema, &groups, &[]));
         for (sql, effect) in [
             ("CREATE TABLE tomorrow PARTITION OF events FOR VALUES FROM (-9) TO (0)", (0, 0)),
             ("ALTER TABLE events ALTER v SET STATISTICS 500", (0, 0)),
@@ -222,6 +236,8 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
         ] {
             assert_eq!(store.effect(&keys("g", 3), sql), effect, "{feed}: {sql}");
         }
+        let events = store.figure(&format!("feed_{feed}_transactions"));
+        assert!(events < 7000, "{feed}: {events} events");
     }
 }
 
@@ -241,4 +257,16 @@ fn a_group_that_commits_keep_emptying_is_reported_with_its_table_and_the_fix() {
     assert!(spent >= 50 && overview.contains(&format!("\"feed_queries\":{spent},")), "{overview}");
     let metrics = http::request(loopback(store.server.ports().metrics), "GET", "/metrics", "").expect("metrics").body;
     assert!(metrics.contains("forebay_group_emptied_total{group=\"actors\",table=\"public.actor\"} 25"), "{metrics}");
+}
+
+#[test]
+fn the_index_of_lists_stays_within_its_share_of_memory() {
+    let load = "SELECT max(name) FROM actor WHERE actor_id = ANY (string_to_array($1, ',')::int[])";
+    let mut store = patient(Store::on(FILMS, &group("g", "g:{ids}", load, AUTO), &["--maxmemory", "64mb"]));
+    let ids: String = (1..100).map(|id| format!(",{id}")).collect();
+    let lists = Vec::from_iter((1000..2000).map(|id| format!("g:{id}{ids}")));
+    let (changed, loaded) = store.effect(&lists, "UPDATE actor SET name = 'z' WHERE actor_id = 150");
+    // A tenth of the limit holds the elements of 672 lists.
+    assert_eq!((changed, loaded, store.figure("keys_indexed_by_part")), (0, 328, 672 * 100 + 328));
+    assert_eq!(store.effect(&lists, "UPDATE actor SET name = 'z' WHERE actor_id = 99"), (1000, 1000));
 }

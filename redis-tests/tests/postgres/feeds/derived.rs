@@ -31,7 +31,8 @@ impl Store {
     }
 
     pub(super) fn on(schema: &str, groups: &str, args: &[&str]) -> Store {
-        let database = Database::start(schema);
+        // A gap is reported twice if autovacuum has a transaction open, which would change the counts.
+        let database = Database::start_with(schema, &[("autovacuum", "off")]);
         let url = database.url();
         Store::at(database, &url, groups, args)
     }
@@ -40,16 +41,14 @@ impl Store {
         let mut options = ForebayOptions::in_front_of(url, groups);
         options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
         let server = Forebay::start(options).expect("the node starts");
-        let mut client =
-            Connection::open_within(server.address(), 5 * Store::TIMEOUT).expect("the node accepts clients");
+        let mut client = server.connect();
         assert_eq!(client.command(SYNC), Reply::ok());
         Store { server, client, database }
     }
 
-    /// An unoptimized node can take a minute for the notifications of a large commit.
     pub(super) fn commit(&mut self, sql: &str) {
         self.database.sql(sql);
-        assert_eq!(self.client.command("FOREBAY.SYNC 0"), Reply::ok());
+        assert_eq!(self.client.command(SYNC), Reply::ok());
     }
 
     pub(super) fn get(&mut self, key: &str) -> Reply {
