@@ -35,7 +35,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// The most changes that report the results of reverse queries at a time.
-const MAX_REPORTS: usize = 64;
+const MAX_REPORTS: usize = 512;
 
 /// Reports changes to the owners of keys, and invalidations of groups to the cluster.
 pub(crate) struct EventHandler {

@@ -29,8 +29,9 @@ use crate::node::groups::one_line;
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// The most events that wait for their commit to become visible, or for the owners of their keys. At this
-/// limit the feed waits, and the database keeps the later changes.
-const MAX_EVENTS_AT_ONCE: usize = 64;
+/// limit the feed waits, and the database keeps the later changes. Events share one check of visibility,
+/// so a feed catches up by at most this many for each round trip.
+const MAX_EVENTS_AT_ONCE: usize = 256;
 
 /// The most memory of unconfirmed events, in bytes. They are confirmed in order, so those of several
 /// seconds gather behind a slow reverse query.
