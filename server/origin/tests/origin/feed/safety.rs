@@ -74,9 +74,11 @@ async fn writes_succeed_after_any_alteration_of_the_table() {
         // This feed does not check its tables during the test, so it keeps its triggers.
         let unaware = FeedConfig { watch_every: Duration::from_secs(3600), ..config(1, None) };
         let (postgres, origin, mut feed) = listening_with(schema, &group("user", "users(id)", "notify"), unaware).await;
-        // The first update makes the session cache the trigger function before the alteration.
+        // The first update makes the session cache the trigger function before the alteration. It
+        // commits by itself, because the feed may merge the rows of one transaction into one event.
         let sql = format!(
-            "UPDATE users SET name = 'x' WHERE name = 'ann'; BEGIN; {alteration}; UPDATE {table} SET name = 'y' WHERE name = 'bob'; COMMIT"
+            "BEGIN; UPDATE users SET name = 'x' WHERE name = 'ann'; COMMIT; \
+             BEGIN; {alteration}; UPDATE {table} SET name = 'y' WHERE name = 'bob'; COMMIT"
         );
         postgres.sql("postgres", &sql).await;
         assert_eq!(postgres.sql("postgres", &format!("SELECT count(*) FROM {table} WHERE name = 'y'")).await, "1");
