@@ -27,7 +27,8 @@ pub(super) struct Analyst {
     schema: Schema,
 }
 
-/// The type of a parameter: its name in SQL, its name in `pg_type`, and true for an enum.
+/// The type of a parameter: its name in SQL, its name in `pg_type`, and true for an enum or
+/// a domain over one.
 type ParameterType = (String, String, bool);
 
 impl Analyst {
@@ -84,7 +85,7 @@ impl Analyst {
         let name = format!("forebay_{:016x}", rand::random::<u64>());
         let sql = format!(
             "PREPARE {name} AS {numbered}\n; \
-             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), t.typname, t.typtype = 'e') \
+             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), t.typname, t.typcategory = 'E') \
              FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid ORDER BY n)) \
              FROM pg_catalog.pg_prepared_statements WHERE name = '{name}'; DEALLOCATE {name}"
         );

@@ -83,15 +83,25 @@ const RELATIONS: &str = "
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace WHERE c.oid = ANY ($1)";
 
 /// The functions whose oids are in `$1`.
+///
+/// - Postgres calls each aggregate immutable, so a user's aggregate counts as volatile if one of its
+///   own functions can read tables.
+/// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
+///   function gets no `source`.
 const FUNCTIONS: &str = "
     SELECT coalesce(json_object_agg(p.oid, json_build_object(
         'oid', p.oid::int8, 'name', p.proname, 'sql_name', concat(p.pronamespace::regnamespace, '.', quote_ident(p.proname)),
-        'volatility', p.provolatile, 'is_strict', p.proisstrict AND NOT p.proretset, 'arguments', p.pronargs,
+        'volatility', CASE WHEN p.oid >= 16384 AND EXISTS (SELECT FROM pg_catalog.pg_aggregate a
+            JOIN pg_catalog.pg_proc s ON s.oid IN (aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn)
+            JOIN pg_catalog.pg_language sl ON sl.oid = s.prolang
+            WHERE aggfnoid = p.oid AND s.provolatile <> 'i' AND (s.provolatile = 'v' OR sl.lanname NOT IN ('internal', 'c'))
+        ) THEN 'v' ELSE p.provolatile END,
+        'is_strict', p.proisstrict AND NOT p.proretset, 'arguments', p.pronargs,
         'is_compiled', l.lanname IN ('internal', 'c'),
-        'defaults', CASE WHEN is_plain THEN p.proargdefaults::text END,
+        'defaults', CASE WHEN p.oid >= 16384 THEN p.proargdefaults::text END,
         'body', CASE WHEN is_plain THEN to_jsonb(p) ->> 'prosqlbody' END,
-        'source', CASE WHEN is_plain THEN json_build_array(format('%I(%s) RETURNS %s', p.proname,
-            pg_catalog.pg_get_function_arguments(p.oid), pg_catalog.pg_get_function_result(p.oid)), p.prosrc) END
+        'source', CASE WHEN is_plain AND concat(p.proargmodes) !~ 'o.*[ibv]' THEN json_build_array(format('%I(%s) RETURNS %s',
+            p.proname, pg_catalog.pg_get_function_arguments(p.oid), pg_catalog.pg_get_function_result(p.oid)), p.prosrc) END
     )), '{}')
     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang,
         LATERAL (SELECT l.lanname = 'sql' AND p.provolatile = 's' AND NOT p.prosecdef AND p.proconfig IS NULL AND p.oid >= 16384) f(is_plain)
@@ -166,14 +176,15 @@ pub(super) struct Function {
     volatility: char,
     /// True if it returns one value, which is NULL for an argument that is NULL.
     is_strict: bool,
-    arguments: usize,
+    pub(super) arguments: usize,
     /// True if it is written in C.
     pub(super) is_compiled: bool,
     /// The statements of a stable function in SQL, if it has the caller's role and settings.
     pub(super) body: Option<Tree>,
-    pub(super) defaults: Option<Tree>,
     /// The signature and the text of such a function.
     source: Option<(String, String)>,
+    /// The defaults of the last arguments, for a user's function.
+    pub(super) defaults: Option<Tree>,
 }
 
 impl Schema {

@@ -161,12 +161,13 @@ impl Term {
             (Some("btrim" | "ltrim" | "rtrim"), Spelling::Printed, Term::Capture(it)) => it.with(Form::Trimmed, result),
             // Casts between integers were dropped, but they choose among functions of one name.
             (_, Spelling::Integer, _) => Term::Unknown,
-            // The cast from `char(n)` removes the spaces that its equality ignores.
-            (name, from, Term::Column(value))
-                if (from.is_exact() || (name, from) == (Some("text"), Spelling::Loose(Fold::Spaces)))
-                    && function.is_computable()
-                    && result.is_exact()
-                    && value.collation == collation =>
+            // The cast from `char(n)` removes the spaces that its equality ignores. The column may be a
+            // `varchar` that was cast to `char(n)`, and only `rtrim` has this effect on both types.
+            (Some("text"), Spelling::Loose(Fold::Spaces), Term::Column(value)) if value.collation == collation => {
+                value.with(Step::Call("pg_catalog.rtrim".to_owned()), result)
+            }
+            (_, from, Term::Column(value))
+                if from.is_exact() && function.is_computable() && result.is_exact() && value.collation == collation =>
             {
                 value.with(Step::Call(function.sql_name.clone()), result)
             }

@@ -29,6 +29,13 @@ impl<'t> Walk<'t> {
         }
         self.note_functions(call);
         let (function, result) = (function?, schema.spelling(call.number("funcresulttype")));
+        // The planner adds the omitted arguments, and even those of an immutable function can read tables.
+        // Defaults that call their own function fail the walk by their depth.
+        if let Some(defaults) = function.defaults.as_ref().filter(|_| arguments.len() < function.arguments)
+            && self.found.failure.is_none()
+        {
+            self.term(defaults);
+        }
         match (function.builtin(), &arguments[..]) {
             (Some("string_to_array"), [text, separator]) => text.split(separator),
             (Some("unnest"), [list]) => Some(list.clone().element()),
