@@ -267,6 +267,13 @@ impl Session {
         }
     }
 
+    /// Lets the database analyse the plan's statements again, unless it has done so since `time`.
+    pub(crate) fn prepare_again(&mut self, plan: &Plan, time: std::time::Instant) {
+        if let (Session::Postgres(session), Plan::Postgres(plan)) = (self, plan) {
+            session.prepare_again(plan, time);
+        }
+    }
+
     /// Decides how the plan loads batches, unless that is known.
     pub(crate) async fn weigh_batch(&mut self, plan: &Plan, keys: &[&MatchedKey]) -> Result<(), SessionError> {
         match (self, plan) {

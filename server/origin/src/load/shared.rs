@@ -38,6 +38,9 @@ pub(crate) struct GroupLoad {
     pub(crate) name: Arc<str>,
     load: LoadQuery,
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
+    /// The time of the group's last invalidation, whose cause may be a migration. At first, the time
+    /// of its creation, because a former group may have prepared the same statements.
+    pub(crate) invalidated_at: Mutex<Instant>,
     /// True if the log already has the warning that each key needs a query of its own.
     warned_of_single_queries: AtomicBool,
     pub(crate) memory: Arc<LoadMemory>,
@@ -62,6 +65,7 @@ impl GroupLoad {
             name: group.name.as_str().into(),
             load: load_query(group)?,
             plan: Mutex::new(None),
+            invalidated_at: Mutex::new(Instant::now()),
             warned_of_single_queries: AtomicBool::new(false),
             memory,
             bytes_per_key: AtomicUsize::new(0),

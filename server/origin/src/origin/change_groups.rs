@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -191,6 +192,7 @@ impl Origin {
             after.push(match is_same(&batchers, served.name()) {
                 true => Arc::clone(served),
                 false => {
+                    *served.load.invalidated_at.lock() = Instant::now();
                     let rules = self.rules_of(&batchers, (*served.rules.group).clone());
                     Arc::new(served.with(batchers.new_id(), rules))
                 }

@@ -3,7 +3,7 @@
 //! <https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-EXT-QUERY>
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
@@ -81,8 +81,8 @@ pub(super) enum ExchangeError {
 }
 
 /// The state of an exchange whose replies are being read.
-#[derive(Default)]
 pub(super) struct Progress {
+    began: Instant,
     /// True until the prelude has ended.
     in_prelude: bool,
     /// The ids of the named statements.
@@ -225,7 +225,7 @@ impl PostgresSession {
     fn end(&mut self) {
         if let (Some(progress), Some(prepared)) = (self.progress.take(), &mut self.prepared) {
             for id in progress.named {
-                prepared.add(id);
+                prepared.add(id, progress.began);
             }
         }
     }
@@ -252,6 +252,13 @@ impl PostgresSession {
             _ => return ExchangeError::Reported(reported),
         }
         ExchangeError::Unprepared(reported)
+    }
+}
+
+impl Default for Progress {
+    fn default() -> Progress {
+        let (named, parameters) = Default::default();
+        Progress { began: Instant::now(), in_prelude: false, named, reuses: false, parameters }
     }
 }
 

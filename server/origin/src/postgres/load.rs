@@ -10,6 +10,8 @@
 //!    returns the time of its analysis.
 //! 3. If this time is new, the queries are described after the load. If it is that of a load which
 //!    has passed a check, nothing has changed since.
+//! 4. A renamed label of an enum, or a new function that fits a call better, changes no table. The
+//!    feed invalidates the group then, and each session prepares the group's statements again.
 
 use std::sync::LazyLock;
 use std::time::Instant;
@@ -74,6 +76,14 @@ impl PostgresSession {
             }
         }
         Ok(())
+    }
+
+    /// Step 4 of the invariant, for a group that was invalidated at `time`.
+    pub(crate) fn prepare_again(&mut self, plan: &PostgresPlan, time: Instant) {
+        let Some(prepared) = &mut self.prepared else { return };
+        for wrapped in [&plan.single].into_iter().chain(&plan.batched).chain(&plan.many) {
+            prepared.remove_unless_newer(wrapped.statement.id, time);
+        }
     }
 
     async fn query(

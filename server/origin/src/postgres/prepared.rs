@@ -3,6 +3,7 @@
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::LazyLock;
+use std::time::Instant;
 
 use foldhash::HashMap;
 
@@ -27,10 +28,17 @@ pub(super) struct Statement {
     pub(super) formats: Vec<i16>,
 }
 
-/// The statements that a session has prepared, by their ids. Each statement for loads has the time
-/// of its last checked analysis, as Postgres prints it ([`super::load`]).
+/// The statements that a session has prepared, by their ids.
 #[derive(Debug, Default)]
-pub(super) struct Prepared(HashMap<u64, Option<Box<[u8]>>>);
+pub(super) struct Prepared(HashMap<u64, Preparation>);
+
+#[derive(Debug)]
+struct Preparation {
+    /// A time before the session sent the statement's SQL.
+    sent_at: Instant,
+    /// For a load, the time of its last checked analysis, as Postgres prints it ([`super::load`]).
+    checked: Option<Box<[u8]>>,
+}
 
 impl Statement {
     pub(super) fn new(sql: String) -> Self {
@@ -53,8 +61,15 @@ impl Prepared {
         self.0.len() < MOST_STATEMENTS
     }
 
-    pub(super) fn add(&mut self, id: u64) {
-        self.0.entry(id).or_default();
+    pub(super) fn add(&mut self, id: u64, sent_at: Instant) {
+        self.0.entry(id).or_insert(Preparation { sent_at, checked: None });
+    }
+
+    /// Forgets a statement unless it was prepared after `time`. Its next run prepares it again.
+    pub(super) fn remove_unless_newer(&mut self, id: u64, time: Instant) {
+        if self.0.get(&id).is_some_and(|preparation| preparation.sent_at <= time) {
+            self.remove(id);
+        }
     }
 
     pub(super) fn remove(&mut self, id: u64) {
@@ -63,12 +78,12 @@ impl Prepared {
 
     /// The time of the statement's last checked analysis.
     pub(super) fn checked(&self, id: u64) -> Option<&[u8]> {
-        self.0.get(&id)?.as_deref()
+        self.0.get(&id)?.checked.as_deref()
     }
 
     pub(super) fn set_checked(&mut self, id: u64, analysed_at: &[u8]) {
-        if let Some(checked) = self.0.get_mut(&id) {
-            *checked = Some(analysed_at.into());
+        if let Some(preparation) = self.0.get_mut(&id) {
+            preparation.checked = Some(analysed_at.into());
         }
     }
 }

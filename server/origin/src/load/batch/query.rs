@@ -162,6 +162,7 @@ impl Loader {
         if keys.is_empty() {
             return Ok((results, Duration::ZERO));
         }
+        session.prepare_again(plan, *self.group.invalidated_at.lock());
         session.weigh_batch(plan, &keys).await?;
         let statements = plan.statements_for(keys.len());
         self.group.counters.count_query(keys.len(), statements);
