@@ -69,19 +69,22 @@ pub(super) struct Wrapped {
 pub(super) struct Parameter {
     pub(super) number: usize,
     pub(super) kind: ParameterType,
+    /// True if the first use of the capture makes it a smaller integer than a later use needs, as in
+    /// `$1 = 0 OR id = $1` for a `bigint`.
+    pub(super) is_too_narrow: bool,
 }
 
 impl PostgresPlan {
     pub(crate) fn accepts(&self, matched: &MatchedKey) -> bool {
-        self.captures(matched).all(|(kind, text)| kind.accepts(text) || kind.is_other_spelling(text))
+        self.captures(matched).all(|(parameter, text)| parameter.accepts(text))
     }
 
     pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {
-        self.captures(matched).any(|(kind, text)| kind.is_other_spelling(text))
+        self.captures(matched).any(|(parameter, text)| parameter.kind.is_other_spelling(text))
     }
 
-    fn captures<'p>(&'p self, matched: &'p MatchedKey) -> impl Iterator<Item = (&'p ParameterType, &'p [u8])> {
-        self.load.parameters.iter().map(|parameter| (&parameter.kind, matched.parameter(parameter.number)))
+    fn captures<'p>(&'p self, matched: &'p MatchedKey) -> impl Iterator<Item = (&'p Parameter, &'p [u8])> {
+        self.load.parameters.iter().map(|parameter| (parameter, matched.parameter(parameter.number)))
     }
 
     pub(crate) fn is_batched(&self) -> bool {
@@ -175,6 +178,15 @@ impl Load {
     }
 }
 
+impl Parameter {
+    /// A row can have a number that is too large for a narrow parameter. Such a key is not absent,
+    /// so it gets Postgres' error.
+    fn accepts(&self, text: &[u8]) -> bool {
+        let kind = if self.is_too_narrow { &ParameterType::Int8 } else { &self.kind };
+        kind.accepts(text) || kind.is_other_spelling(text)
+    }
+}
+
 impl Wrapped {
     pub(super) fn new(sql: String, of_arrays: bool, signatures: Vec<Signature>, trial: String) -> Self {
         let descriptions: Vec<_> = signatures.iter().map(|signature| &signature.description).collect();
@@ -185,7 +197,7 @@ impl Wrapped {
 /// The captures that `query` uses.
 pub(super) fn parameters(query: &Query, signature: &Signature) -> Result<Vec<Parameter>, SessionError> {
     let parameters = query.used().into_iter().zip(&signature.types).map(|(number, of)| match ParameterType::of(of) {
-        Some(kind) => Ok(Parameter { number, kind }),
+        Some(kind) => Ok(Parameter { number, kind, is_too_narrow: false }),
         None => Err(SessionError::unfit(
             format!("${number} is of the type {}, which a capture cannot have", of.name),
             ACCEPTED,

@@ -1,17 +1,21 @@
 //! Asks the database about a group's queries, and makes their [`PostgresPlan`].
 
 use super::columns::{self, refuse_unfit_columns};
-use super::describe::Signature;
+use super::describe::{Signature, place_among};
 use super::many;
-use super::plan::{self, Load, PostgresPlan, Wrapped};
+use super::plan::{self, Load, Parameter, PostgresPlan, Wrapped};
 use super::session::PostgresSession;
 use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError};
+use crate::sql::placeholder::Query;
 
 /// The most attempts to make a plan while migrations change its tables.
 const ATTEMPTS: usize = 3;
 
 /// The errors of a subquery that changes rows: "syntax error" and "feature not supported".
 const NO_SUBQUERY: [&str; 2] = ["42601", "0A000"];
+
+/// The oids of `smallint`, `integer` and `bigint`.
+const INTEGERS: [u32; 3] = [21, 23, 20];
 
 /// An error, with the name of the setting that has caused it.
 type SettingError = (&'static str, SessionError);
@@ -63,7 +67,10 @@ impl PostgresSession {
 
     async fn plan_load(&mut self, queries: &LoadQuery, signature: Signature) -> Result<PostgresPlan, SessionError> {
         let LoadQuery { query, shape, .. } = queries;
-        let parameters = plan::parameters(query, &signature)?;
+        let mut parameters = plan::parameters(query, &signature)?;
+        for (parameter, of) in parameters.iter_mut().zip(&signature.types) {
+            parameter.is_too_narrow = self.has_wider_use(query, parameter, of.oid).await?;
+        }
         let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
         let columns = self.columns(&described).await?;
         refuse_unfit_columns(*shape, &columns)?;
@@ -79,6 +86,27 @@ impl PostgresSession {
             least_joined: Default::default(),
             many: None,
         })
+    }
+
+    /// True if the parameter is an integer, and a later use of it alone would get a larger type.
+    async fn has_wider_use(&mut self, query: &Query, parameter: &Parameter, oid: i64) -> Result<bool, SessionError> {
+        let wider: Vec<u32> = INTEGERS.into_iter().skip_while(|it| i64::from(*it) != oid).skip(1).collect();
+        let (used, uses) = (query.used(), query.occurrences().enumerate());
+        let later = uses.filter(|(_, number)| *number == parameter.number && !wider.is_empty()).skip(1);
+        for (separate, _) in later.collect::<Vec<_>>() {
+            let mut places = 0..;
+            let sql = query.replace(|number| {
+                let is_separate = places.next() == Some(separate);
+                format!("${}", if is_separate { used.len() + 1 } else { place_among(&used, number) })
+            });
+            match self.describe(&sql).await {
+                Ok(described) if described.parameters.last().is_some_and(|it| wider.contains(it)) => return Ok(true),
+                // Some uses, such as `$2 IS NULL`, imply no type.
+                Ok(_) | Err(SessionError::Statement { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
     }
 
     async fn plan_many(&mut self, load: &Load, many: &ManyQuery) -> Result<Wrapped, SessionError> {
