@@ -25,7 +25,9 @@ pub enum FeedCommandError {
          hint: stop all nodes first, or take invalidated_by out of their groups"
     )]
     InUse,
-    #[error("error: some objects stay in the database\n  hint: let their owner, or a superuser, run: {0}")]
+    #[error(
+        "error: some objects stay in the database\n  hint: if a table was in use, try again. Otherwise let their owner, or a superuser, run: {0}"
+    )]
     Refused(String),
 }
 

@@ -128,6 +128,21 @@ fn tables_that_could_suffer_are_left_alone_with_the_reason() {
 }
 
 #[test]
+fn removing_the_feed_undoes_an_identity_that_makes_updates_fail() {
+    let mut store = Store::on(&tables("listed"), &groups("listed", "parent"), &[]);
+    store.server.process().terminate();
+    assert!(store.server.process().ends());
+    let database = store.database;
+    assert_eq!(database.sql(FULL), "listed");
+    if database.sql("SHOW server_version_num").parse::<u32>().expect("a number") < 150_000 {
+        return println!("skipped on this release of PostgreSQL, which has no column lists");
+    }
+    database.sql("CREATE PUBLICATION other FOR TABLE listed (id, v)");
+    assert!(forebay(&["feed", "remove"], &database).contains("removed: REPLICA IDENTITY FULL of public.listed"));
+    database.sql("UPDATE listed SET v = 'new'");
+}
+
+#[test]
 fn an_identity_that_makes_updates_fail_is_undone() {
     let mut store = Store::on(&tables("listed computed"), &groups("listed computed", "parent"), &[]);
     let version: u32 = store.database.sql("SHOW server_version_num").parse().expect("a number");

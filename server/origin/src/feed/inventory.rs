@@ -117,14 +117,14 @@ impl Footprint {
         Ok(inventory)
     }
 
-    /// Lists the altered tables and their record. With `restores`, each unpublished table gets its former
-    /// identity. The record is dropped when no table needs it.
+    /// Lists the altered tables and their record. With `restores`, each table gets its former identity,
+    /// unless a publication may rely on `FULL`. The record is dropped when no table needs it.
     async fn add_identities(&mut self, inventory: &mut Inventory, restores: bool) -> Result<(), SessionError> {
         let Some(altered) = record::read(&mut self.connection, &self.name).await? else { return Ok(()) };
         let mut needs_record = false;
         for Altered { member, restoration: removal } in altered {
             let description = format!("REPLICA IDENTITY FULL of {}", member.name);
-            if let Some(publication) = member.publication().filter(|_| restores) {
+            if let Some(publication) = member.publication().filter(|_| restores && member.harm().is_none()) {
                 inventory.kept.push(format!("{description}, because the publication {publication} may rely on it"));
                 continue;
             }

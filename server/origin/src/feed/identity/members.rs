@@ -108,7 +108,7 @@ impl Member {
     }
 
     /// The reason why Postgres refuses updates of the table with `FULL`.
-    pub(super) fn harm(&self) -> Option<String> {
+    pub(in crate::feed) fn harm(&self) -> Option<String> {
         let omits_generated = self.publications.iter().any(|it| it.omits_generated);
         let unpublished = self.generated.iter().find(|(_, is_virtual)| *is_virtual || omits_generated);
         let cause = match self.publications.iter().find(|it| it.has_list) {

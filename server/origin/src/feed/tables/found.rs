@@ -269,7 +269,7 @@ impl Found {
             }
             Some((reason, false)) => {
                 format!(
-                    "Forebay has not altered the table, because {reason}. To do it yourself, run: SET lock_timeout = '1s'; {alter}"
+                    "alter the table yourself (Forebay has not, because {reason}): SET lock_timeout = '1s'; {alter}"
                 )
             }
             None => format!("run: {alter}"),
