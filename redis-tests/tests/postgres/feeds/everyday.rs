@@ -1,6 +1,7 @@
 //! Everyday SQL gets precise rules, on tables as a framework creates them.
 
 use forebay_redis_tests::films::group;
+use forebay_redis_tests::reply::Reply;
 
 use super::derived::Store;
 use crate::postgres::check::check;
@@ -15,7 +16,11 @@ const SCHEMA: &str = "
     INSERT INTO users SELECT n, 'U' || n, 'u' || n, 'U' || n, n, 0 FROM generate_series(1, 9) n;
     INSERT INTO posts SELECT n, n, 'p' || n, (enum_range(NULL::state))[n % 2 + 1], n % 2 = 1, CASE n % 2 WHEN 0 THEN now() END, 0
     FROM generate_series(1, 9) n;
+    UPDATE posts SET slug = 'p7 ' WHERE id = 7;
     CREATE FUNCTION score(of_user int) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(v) FROM posts WHERE user_id = of_user;';
+    CREATE FUNCTION total() RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(v) FROM posts';
+    CREATE FUNCTION plus(a int, b bigint DEFAULT total()) RETURNS bigint IMMUTABLE LANGUAGE sql AS 'SELECT a + b';
+    CREATE DOMAIN known_state AS state;
 ";
 
 const USER: &str = "UPDATE users SET v = v + 1 WHERE id = 1";
@@ -27,7 +32,7 @@ const RELATED: &str =
     "(SELECT p.v FROM posts p LEFT JOIN users u ON u.id = p.user_id WHERE u.mail = $1 AND u.id IS NOT NULL) q";
 
 /// The rows whose `v` a group sums up, its keys, a commit, and the number of keys that this changes.
-const CASES: [(&str, &str, &str, usize); 27] = [
+const CASES: [(&str, &str, &str, usize); 31] = [
     ("users WHERE $1 = 0 OR id = $1", "0 1 2 3", USER, 2),
     ("users WHERE $1::int IS NULL OR id = $1", "1 2 3", USER, 1),
     ("users WHERE nullif($1, 'all') IS NULL OR id = nullif($1, 'all')::int", "all 1 2 3", USER, 2),
@@ -58,6 +63,10 @@ const CASES: [(&str, &str, &str, usize); 27] = [
     ("posts WHERE (is_pinned OR deleted_at IS NULL OR slug IN ('a', 'b')) AND id > $1", "0", DRAFT, 0),
     ("posts WHERE user_id = NULL AND id > $1", "0", POST, 0),
     ("posts WHERE $1::state IS NULL OR state = $1", "published unknown", POST, 2),
+    ("posts WHERE $1::known_state IS NULL OR id = $2", "unknown:2", POST, 1),
+    ("(SELECT plus(v) AS v FROM users WHERE id = $1) q", "1 2", POST, 2),
+    ("(SELECT plus(v, 1) AS v FROM users WHERE id = $1) q", "1 2", POST, 0),
+    ("posts WHERE slug::bpchar = $1::text", "p7 p8", "UPDATE posts SET v = v + 1 WHERE id = 7", 1),
     ("(SELECT score(id) AS v FROM users WHERE id = $1) q", "1 2 3", POST, 1),
     ("posts WHERE state = 'published' AND user_id = $1", "3 5", "UPDATE posts SET state = 'draft' WHERE id = 3", 1),
     (
@@ -102,6 +111,55 @@ fn a_rule_for_the_whole_group_names_its_cause() {
     for (_, cause) in cases {
         assert!(checked.sql.contains(&format!("every key of the group, because {cause}")), "{cause}: {}", checked.sql);
     }
+}
+
+#[test]
+fn functions_whose_tables_are_hidden_are_blind_spots() {
+    let database = forebay_redis_tests::database::Database::start(&format!(
+        "{SCHEMA} CREATE FUNCTION shifted(OUT v int, a int, b int) STABLE LANGUAGE sql AS 'SELECT v FROM users WHERE id = a';
+         CREATE FUNCTION step(bigint, int) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT score($2)';
+         CREATE AGGREGATE last_score(int) (sfunc = step, stype = bigint);
+         CREATE AGGREGATE product(int) (sfunc = int4mul, stype = int)"
+    ));
+    let checked = |rows| check(&database.url(), &summing(0, rows, "wal"));
+    for (rows, function) in [
+        ("shifted($1, $2)", "the function shifted()"),
+        ("(SELECT last_score(id) AS v FROM users WHERE id = $1) q", "the function last_score()"),
+    ] {
+        let checked = checked(rows);
+        assert!(!checked.is_right && checked.complaints.contains(function), "{rows}: {}", checked.complaints);
+    }
+    assert!(checked("(SELECT product(v) AS v FROM users WHERE id = $1) q").is_right);
+}
+
+/// Postgres does not analyse a prepared statement again after these migrations.
+#[test]
+fn loads_follow_a_renamed_label_and_a_function_that_fits_better() {
+    let schema =
+        format!("{SCHEMA} CREATE FUNCTION pick(bigint) RETURNS int STABLE LANGUAGE sql AS 'SELECT min(id) FROM users'");
+    for feed in ["wal", "notify"] {
+        let rows = ["posts WHERE state = 'draft' AND id = $1", "pick($1::int) v"];
+        let mut store = Store::on(&schema, &(summing(0, rows[0], feed) + &summing(1, rows[1], feed)), &[]);
+        let values = |store: &mut Store| ["g0:1", "g0:2", "g1:1"].map(|key| store.get(key));
+        assert_eq!(values(&mut store), [Reply::NilBulk, Reply::bulk("0"), Reply::bulk("1")], "{feed}");
+        store.commit(
+            "ALTER TYPE state RENAME VALUE 'draft' TO 'old'; ALTER TYPE state RENAME VALUE 'published' TO 'draft'",
+        );
+        assert_eq!(values(&mut store), [Reply::bulk("0"), Reply::NilBulk, Reply::bulk("1")], "{feed}");
+        store.commit("CREATE FUNCTION pick(int) RETURNS int STABLE LANGUAGE sql AS 'SELECT max(id) FROM users'");
+        assert_eq!(store.get("g1:1"), Reply::bulk("9"), "{feed}");
+    }
+}
+
+#[test]
+fn an_id_that_is_too_large_for_its_capture_is_an_error_unless_no_row_can_have_it() {
+    let rows = ["posts WHERE $1 = 0 OR id = $1", "posts WHERE id = $1 OR $1 = 0", "users WHERE $1 = 0 OR id = $1"];
+    let groups: String = rows.iter().enumerate().map(|(number, rows)| summing(number, rows, "wal")).collect();
+    let mut store = Store::on(&format!("{SCHEMA} INSERT INTO posts (id, v) VALUES (5000000000, 5)"), &groups, &[]);
+    let refusal = store.get("g0:5000000000").to_string();
+    assert!(refusal.contains("out of range for type integer"), "{refusal}");
+    let replies = ["g0:1", "g1:5000000000", "g2:5000000000"].map(|key| store.get(key));
+    assert_eq!(replies, [Reply::bulk("0"), Reply::bulk("5"), Reply::NilBulk]);
 }
 
 /// The triggers send `id`, and only tell whether `user_id` has changed.
