@@ -101,7 +101,7 @@ fn value(tokens: &mut Peekable<Tokens<'_>>, depth: usize) -> Result<Tree, TreeEr
                     fields.push(("bytes".into(), Tree::Word(bytes.join(" ").into())));
                 }
             }
-            tokens.next().ok_or(TreeError::Format).map(|_| Tree::Node(kind.into(), fields))
+            tokens.next().ok_or(TreeError::Format).map(|_| Tree::Node(present_name(kind).into(), fields))
         }
         ")" | "}" => Err(TreeError::Format),
         word => Ok(Tree::Word(word.into())),
@@ -125,6 +125,16 @@ impl<'t> Iterator for Tokens<'t> {
         let token;
         (token, self.0) = text.split_at_checked(end.unwrap_or(text.len()).max(1))?;
         Some(token)
+    }
+}
+
+/// PostgreSQL 14 and earlier have shorter names for some kinds of nodes.
+fn present_name(kind: &str) -> &str {
+    match kind {
+        "ARRAY" => "ARRAYEXPR",
+        "CASE" => "CASEEXPR",
+        "COLLATE" => "COLLATEEXPR",
+        other => other,
     }
 }
 
