@@ -442,6 +442,7 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
         min_acks: config.min_acks,
         succession: config.succession,
         recovery_requested: Default::default(),
+        heartbeat: Default::default(),
         channels: Arc::new(Channels::new(config.access)),
         book: Arc::new(AddressBook::default()),
         lease: Arc::new(Lease::none()),

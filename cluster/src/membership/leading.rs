@@ -45,6 +45,7 @@ impl LocalNode {
             if leadership.term.is_some() {
                 // Fails only if Raft has stopped, which the renewal of the lease reports.
                 let _stopped = raft_node.raft.trigger().heartbeat().await;
+                self.heartbeat.notify_waiters();
             }
             let state = self.state();
             raft_node.grants.lock().update(leadership, &state, now);

@@ -365,9 +365,20 @@ impl LocalNode {
                 // If another node asks to join, this lease gets an end, and Raft's log changes.
                 let _either = tokio::time::timeout(self.timing.lease / 2, metrics.changed()).await;
             } else {
-                tokio::time::sleep(self.timing.renewal.saturating_sub(sent.elapsed())).await;
+                self.wait_for_renewal(sent).await;
             }
         }
+    }
+
+    /// Waits until the next renewal is due. The last one was `sent` at that time.
+    async fn wait_for_renewal(&self, sent: Instant) {
+        let window = self.timing.renewal_window();
+        let heartbeat = async {
+            while sent.elapsed() < window.start {
+                self.heartbeat.notified().await;
+            }
+        };
+        let _either = tokio::time::timeout_at((sent + window.end).into(), heartbeat).await;
     }
 
     /// Renews the lease of this node, which is the leader. The only member of a cluster has a lease

@@ -35,6 +35,8 @@ pub(super) struct LocalNode {
     pub(super) min_acks: u8,
     pub(super) succession: Option<super::Succession>,
     pub(super) recovery_requested: tokio::sync::Notify,
+    /// Notified when this node sends or receives a heartbeat or log entries.
+    pub(super) heartbeat: tokio::sync::Notify,
     pub(super) channels: Arc<Channels>,
     pub(super) book: Arc<AddressBook>,
     pub(super) lease: Arc<Lease>,

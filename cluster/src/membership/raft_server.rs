@@ -61,7 +61,9 @@ impl RaftHandler {
 #[tonic::async_trait]
 impl RaftService for RaftHandler {
     async fn append(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {
-        self.answer(call, |raft_node, question| raft_node.raft.append_entries(question)).await
+        let answer = self.answer(call, |raft_node, question| raft_node.raft.append_entries(question)).await?;
+        self.0.heartbeat.notify_waiters();
+        Ok(answer)
     }
 
     async fn pre_vote(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {

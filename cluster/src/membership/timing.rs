@@ -1,14 +1,15 @@
 //! All time limits of the membership. [`Timing::check`] checks that a lease has ended before its
 //! node is declared down.
 
+use std::ops::Range;
 use std::time::Duration;
 
 /// The time limits of a cluster. All its nodes should use the same.
 ///
-/// The leader sends a heartbeat every 50 ms. openraft sends heartbeats from tasks
+/// The leader sends a heartbeat every 100 ms. openraft sends heartbeats from tasks
 /// of their own, so log entries do not delay them. A follower that receives none waits for
 /// `election_max`, and then for a random time between `election_min` and `election_max` (openraft).
-/// That is 450 to 600 ms, so on a busy machine nine heartbeats in a row may be late before the
+/// That is 450 to 600 ms, so on a busy machine a heartbeat may be 350 ms late before the
 /// follower acts. Before an election it asks the other nodes whether they would vote for it
 /// (pre-vote). Usually a new leader is elected before the leases that the old leader granted have
 /// ended. Then the other nodes serve without a break.
@@ -20,7 +21,7 @@ pub struct Timing {
     /// How long a lease lasts. The node counts from the time at which it sent the request for the
     /// lease, not from the reply.
     pub lease: Duration,
-    /// How often a lease is renewed.
+    /// How often a lease is renewed, give or take a quarter: see [`Self::renewal_window`].
     pub renewal: Duration,
     /// A leader grants leases only if a quorum has confirmed a heartbeat that is younger than this.
     pub quorum_fresh: Duration,
@@ -49,7 +50,7 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Timing {
         Timing {
-            heartbeat: Duration::from_millis(50),
+            heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(150),
             election_max: Duration::from_millis(300),
             lease: Duration::from_millis(700),
@@ -87,6 +88,12 @@ impl Timing {
         Ok(())
     }
 
+    /// The times after a renewal at which the next one may be sent. A heartbeat within them starts
+    /// it, because waking an idle thread costs more than the call.
+    pub(super) fn renewal_window(&self) -> Range<Duration> {
+        self.renewal * 3 / 4..self.renewal * 5 / 4
+    }
+
     /// How long a renewal waits for its answer. Two attempts fit into a lease.
     pub(super) fn renewal_timeout(&self) -> Duration {
         self.lease * 2 / 5
@@ -107,6 +114,12 @@ mod tests {
     #[test]
     fn a_follower_notices_a_silent_leader_before_its_election_is_due() {
         let timing = Timing::default();
-        assert!(timing.renewal + timing.renewal_timeout() < timing.election_max + timing.election_min);
+        assert!(timing.renewal_window().end + timing.renewal_timeout() < timing.election_max + timing.election_min);
+    }
+
+    #[test]
+    fn each_heartbeat_starts_a_renewal() {
+        let timing = Timing::default();
+        assert!(timing.renewal_window().contains(&timing.heartbeat));
     }
 }
