@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::state::SlotSet;
 use forebay_cluster::{NodeNumber, SLOT_COUNT, Topology};
@@ -28,7 +28,7 @@ use crate::member::level::READ_LEASES;
 use crate::member::reads::{ReadRoutes, Uses};
 use crate::node::Node;
 use crate::node::roles::Role;
-use crate::system::{memory, stall};
+use crate::system::{beat, memory, stall};
 use message::ReadReport;
 use nearest::Nearest;
 
@@ -44,6 +44,11 @@ const TIMEOUT: Duration = Duration::from_millis(300);
 /// them, from half of the memory limit on.
 const USES: usize = 1024;
 const USES_FOR_EVICTION: usize = 8 * USES;
+
+/// While memory is plentiful, a few uses wait this long for more, because a call costs more than
+/// its keys. From this many bytes on, they are sent at once.
+const USES_WAIT: Duration = Duration::from_millis(500);
+const FEW_USES_BYTES: usize = 16 << 10;
 
 /// A node gets a report about forwarded reads only after this many, so that a large cluster does
 /// not spend more on reports than on the reads.
@@ -63,17 +68,22 @@ struct Reporter<'n> {
     offers: HashMap<NodeNumber, SlotSet>,
     /// The slots that were hot in the last round.
     hot: SlotSet,
+    /// The last time at which all uses were sent.
+    uses_sent_at: Instant,
 }
 
 /// Reports this process's reads, for ever.
 pub async fn report(node: Arc<Node>) -> Infallible {
     let Some(cluster) = &node.cluster else { return std::future::pending().await };
     let (reports, offers, hot) = Default::default();
-    let mut reporter = Reporter { node: &node, cluster, nearest: Nearest::new(), reports, offers, hot };
+    let mut reporter =
+        Reporter { node: &node, cluster, nearest: Nearest::new(), reports, offers, hot, uses_sent_at: Instant::now() };
     let _none_yet = cluster.reads.take(USES);
     loop {
-        cluster.reads.wait_for_reads().await;
-        tokio::time::sleep(INTERVAL).await;
+        if reporter.reports.values().all(|report| report.bytes_of_uses() == 0) {
+            cluster.reads.wait_for_reads().await;
+        }
+        tokio::time::sleep_until(beat::next(INTERVAL, Instant::now()).into()).await;
         reporter.round().await;
     }
 }
@@ -112,8 +122,7 @@ impl Reporter<'_> {
         let mut has_changed = self.nearest.update(&topology, self.node.identity.zone.as_deref());
         has_changed |= self.add_counts(&counts);
         self.add_uses(&topology, &uses);
-        let due: Vec<_> =
-            self.reports.extract_if(.., |_, report| report.has_uses() || report.reads >= LEAST_READS).collect();
+        let due = self.take_due(is_tight);
         let answers = join_all(due.iter().map(|(number, report)| self.send(&topology, *number, report))).await;
         for ((number, _), offer) in due.iter().zip(answers).filter(|((_, report), _)| report.reads > 0) {
             has_changed |= self.offers.insert(*number, offer.clone()) != Some(offer);
@@ -123,6 +132,14 @@ impl Reporter<'_> {
         if has_changed {
             self.cluster.reads.set_routes(self.routes());
         }
+    }
+
+    fn take_due(&mut self, is_tight: bool) -> Vec<(NodeNumber, ReadReport)> {
+        let mut least_bytes = FEW_USES_BYTES;
+        if is_tight || self.uses_sent_at.elapsed() + INTERVAL / 2 >= USES_WAIT {
+            (least_bytes, self.uses_sent_at) = (1, Instant::now());
+        }
+        self.reports.extract_if(.., |_, it| it.bytes_of_uses() >= least_bytes || it.reads >= LEAST_READS).collect()
     }
 
     /// Returns true if other slots are hot than before.

@@ -39,8 +39,8 @@ impl ReadReport {
         self.uses.put_slice(name);
     }
 
-    pub(super) fn has_uses(&self) -> bool {
-        !self.uses.is_empty()
+    pub(super) fn bytes_of_uses(&self) -> usize {
+        self.uses.len()
     }
 
     /// The slots with their counts.
