@@ -63,9 +63,11 @@ impl ClusterOptions {
 
     /// Adds an origin and the groups that read through to it. The load timeout is long, because the
     /// database shares the machine with all nodes and clients. So a load that only waits for a
-    /// processor does not count as an outage.
+    /// processor does not count as an outage. With write-behind it is shorter, because each new owner
+    /// holds its writes back for twice that time.
     pub fn in_front_of(mut self, url: &str, groups: &str) -> Self {
-        self.args.extend(["--origin", url, "--origin-load-timeout", "10s"].map(str::to_owned));
+        let timeout = if groups.contains("behind") { "3s" } else { "10s" };
+        self.args.extend(["--origin", url, "--origin-load-timeout", timeout].map(str::to_owned));
         self.config = Some(groups.to_owned());
         self
     }

@@ -165,21 +165,24 @@ fn every_key_of_random_queries_equals_its_result_in_psql() {
 
 #[test]
 fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
-    let (mut bench, mut numbers, seed) = (Bench::start(), 0..130, sizes::seed());
-    for guard in [
-        "drop",
-        "parts",
-        "reverse-queries",
-        "spellings",
-        "whole-groups",
-        "optional-filters",
-        "outer-joins",
-        "lists",
-        "loose-texts",
-        "filters",
-        "functions",
-    ] {
+    // Each guard has the world at which its search begins. The default seed needs no further one.
+    const GUARDS: [(&str, usize); 11] = [
+        ("drop", 0),
+        ("parts", 1),
+        ("reverse-queries", 3),
+        ("spellings", 6),
+        ("whole-groups", 7),
+        ("optional-filters", 9),
+        ("outer-joins", 11),
+        ("lists", 14),
+        ("loose-texts", 25),
+        ("filters", 36),
+        ("functions", 39),
+    ];
+    let (mut bench, mut numbers, seed) = (Bench::start(), 0..150, sizes::seed());
+    for (guard, first) in GUARDS {
         bench.set_guard(guard, 0);
+        numbers.start = numbers.start.max(first);
         let difference = numbers.find_map(|number| bench.run(World::new(seed, number, 20), "wal").err());
         let difference = difference.unwrap_or_else(|| panic!("no old value without the guard {guard}"));
         assert!(!difference.contains(" is (error)") && !difference.contains(" is -"), "{difference}");
