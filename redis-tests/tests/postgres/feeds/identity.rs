@@ -4,7 +4,7 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::films::group;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::forebay_command;
+use forebay_redis_tests::server::{Forebay, forebay_command};
 
 use super::derived::Store;
 use crate::postgres::check::check;
@@ -125,6 +125,25 @@ fn tables_that_could_suffer_are_left_alone_with_the_reason() {
     }
     let mut store = Store::at(database, &url, &groups, &[]);
     assert_eq!((effect(&mut store, "shared"), store.database.sql(FULL)), ((1, 3), String::new()));
+}
+
+/// If the table were published, the update would fail, because no feed runs to alter the partition.
+#[test]
+fn a_new_partition_of_a_table_without_a_primary_key_accepts_updates() {
+    let database = Database::start(&format!(
+        "{} CREATE TABLE parted (LIKE plain) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF parted FOR VALUES IN (1)",
+        tables("plain")
+    ));
+    let (url, groups) = (database.url(), groups("plain parted", "parent"));
+    let complaints = check(&url, &groups).complaints;
+    assert!(complaints.contains("each new partition would refuse updates"), "{complaints}");
+    let mut server = Forebay::with_database(&database, &groups, &[]);
+    database.await_sql("SELECT tablename FROM pg_publication_tables", "plain");
+    server.process().terminate();
+    assert!(server.process().ends());
+    database.sql("CREATE TABLE others PARTITION OF parted DEFAULT; INSERT INTO parted TABLE plain");
+    assert_eq!(database.sql("WITH done AS (UPDATE parted SET v = 'new' RETURNING 1) SELECT count(*) FROM done"), "3");
+    assert_eq!(database.sql(FULL), "plain");
 }
 
 #[test]

@@ -33,6 +33,8 @@ const MEMBERS: &str = "
     SELECT jsonb_build_object(
         'table', root::int8, 'oid', c.oid::int8, 'name', format('%s.%I', c.relnamespace::regnamespace, c.relname),
         'is_full', c.relreplident = 'f', 'is_owned', pg_has_role(c.relowner, 'USAGE'), 'is_foreign', c.relkind = 'f',
+        'is_keyless_parent', depth = 0 AND c.relkind = 'p'
+            AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary),
         'may_record', coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_catalog.pg_namespace WHERE nspname = $4),
             has_database_privilege(current_database(), 'CREATE')),
         'rows', greatest(c.reltuples, pg_stat_get_live_tuples(c.oid), 1),
@@ -62,6 +64,9 @@ pub(crate) struct Member {
     pub(super) is_full: bool,
     is_owned: bool,
     is_foreign: bool,
+    /// True for a partitioned table without a primary key. Partitions do not inherit `FULL`, and
+    /// Postgres refuses updates of a published one that has no identity.
+    is_keyless_parent: bool,
     may_record: bool,
     rows: f64,
     toast_bytes: f64,
@@ -127,6 +132,9 @@ impl Member {
             }
             None if *toast_bytes > TOAST_BYTES_OF_TABLE.max(rows * TOAST_BYTES_OF_ROW) => {
                 format!("each update of {name} would log about {:.0} kB of TOASTed values", toast_bytes / rows / 1024.0)
+            }
+            None if self.is_keyless_parent => {
+                format!("{name} has no primary key, so each new partition would refuse updates until it has FULL")
             }
             None if self.is_foreign => format!("{name} is a foreign table"),
             None if !self.is_owned => format!("its role does not own {name}"),
