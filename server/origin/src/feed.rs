@@ -42,6 +42,7 @@ mod mapping;
 mod notify;
 mod outlet;
 mod pace;
+mod parents;
 mod server_state;
 mod settling;
 mod spelling;

@@ -125,6 +125,29 @@ fn aliases_and_branches_over_an_outer_row_hide_no_change() {
 }
 
 #[test]
+fn a_partition_that_comes_and_goes_between_two_checks_leaves_no_old_value() {
+    const ATTACH: &str = "ALTER TABLE events ATTACH PARTITION brief DEFAULT";
+    const DETACH: &str = "ALTER TABLE events DETACH PARTITION brief";
+    let schema = "CREATE TABLE events (id int PRIMARY KEY, v int) PARTITION BY RANGE (id); CREATE TABLE plain (LIKE events INCLUDING ALL);
+                  CREATE TABLE later PARTITION OF events FOR VALUES FROM (100) TO (200);
+                  CREATE TABLE brief (LIKE events INCLUDING ALL); INSERT INTO brief VALUES (1, 7)";
+    for feed in ["wal", "notify"] {
+        let rules = format!("invalidated_by = 'auto'\nfeed = '{feed}'");
+        let of =
+            |table| group(table, &format!("{table}:{{id}}"), &format!("SELECT v FROM {table} WHERE id = $1"), &rules);
+        let mut store = Store::on(schema, &(of("events") + &of("plain")), &[]);
+        store.commit("SELECT pg_current_xact_id()");
+        // No check can see the partition within one transaction.
+        let keys = ["events:2", "plain:2"].map(str::to_owned);
+        assert_eq!(store.effect(&keys, &format!("{ATTACH}; {DETACH}")), (0, 1), "{feed}");
+        store.database.sql(ATTACH);
+        assert_eq!(store.get("events:1"), Reply::bulk("7"), "{feed}");
+        store.commit(DETACH);
+        assert_eq!(store.get("events:1"), Reply::NilBulk, "{feed}");
+    }
+}
+
+#[test]
 fn other_spellings_are_answered_and_not_cached() {
     let by_hand =
         group("title", "title:{id}", "SELECT title FROM film WHERE film_id = $1", "invalidated_by = ['film(film_id)']");

@@ -7,6 +7,7 @@
 //!    reads no block.
 //! 2. After a commit, [`OTHERS`] compares the few catalog rows that the glance does not cover.
 //! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the glance.
+//! 4. If no row is new, but a partitioned table has changed, its groups are in doubt ([`Parents`]).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use sqlx::{AssertSqlSafe, Row};
 
 use super::change::FeedMemory;
 use super::definitions::Definitions;
+use super::parents::Parents;
 use super::server_state::snapshot_of;
 use super::tables::Survey;
 use crate::postgres::session_error;
@@ -80,6 +82,10 @@ pub(super) struct CatalogWatch {
     /// The result of [`OTHERS`] for these definitions.
     others_query: Option<Arc<str>>,
     checked: Option<Checked>,
+    /// As they were before the last query of [`VERSIONS`].
+    parents: Option<Parents>,
+    /// True until the next survey if a partition may have come and gone.
+    doubts_partitions: bool,
     /// The start of the survey that is under way.
     began: Option<Instant>,
     /// The time of the next survey, if there is a reason for one besides an alteration.
@@ -122,6 +128,8 @@ impl CatalogWatch {
             glance_query: Arc::default(),
             others_query: None,
             checked: None,
+            parents: None,
+            doubts_partitions: false,
             began: None,
             next: Instant::now(),
             next_if_busy: Instant::now(),
@@ -162,9 +170,9 @@ impl CatalogWatch {
             |before: &&Checked| (&before.glance.analysed_at, &before.others) == (&glance.analysed_at, &others);
         let versions = match before.as_ref().filter(is_same) {
             Some(before) if !(has_commits && self.has_faults) => before.versions.clone(),
-            _ => self.ask(control, VERSIONS).await?,
+            _ => self.versions(control, before.as_ref()).await?,
         };
-        let is_altered = before.is_none_or(|before| before.versions != versions);
+        let is_altered = self.doubts_partitions || before.is_none_or(|before| before.versions != versions);
         self.checked = Some(Checked { glance, others, versions, has_commits });
         self.last_commit = has_commits.then(Instant::now).or(self.last_commit);
         Ok(self.begins_survey(is_altered))
@@ -176,7 +184,8 @@ impl CatalogWatch {
     }
 
     /// Updates the checkpoint for the groups whose new definitions change no value, so that they get no
-    /// gap. Returns true if there are any. Call it before [`Self::surveyed`].
+    /// gap. Returns true if there are any. The groups whose partitions are in doubt get one. Call it before
+    /// [`Self::surveyed`].
     pub(super) async fn carry_over(
         &self,
         control: &mut PgConnection,
@@ -184,6 +193,11 @@ impl CatalogWatch {
         memory: &mut FeedMemory,
     ) -> bool {
         let harmless = survey.definitions.harmless_since(&self.definitions, control).await;
+        for (group, uses) in survey.uses.iter().filter(|_| self.doubts_partitions) {
+            if survey.definitions.has_parent(uses) {
+                memory.uncover(|other| other == group);
+            }
+        }
         let mut has_changed = false;
         for (group, uses) in survey.uses.iter().filter(|_| !harmless.is_empty()) {
             let [old, new] = [survey.definitions.sum_before(uses, &harmless), survey.definitions.sum(uses)];
@@ -197,7 +211,7 @@ impl CatalogWatch {
 
     /// Notes that the feed has looked up its tables.
     pub(super) fn surveyed(&mut self, survey: &Survey) {
-        (self.definitions, self.others_query) = (Arc::clone(&survey.definitions), None);
+        (self.definitions, self.others_query, self.doubts_partitions) = (Arc::clone(&survey.definitions), None, false);
         let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
         self.glance_query = Arc::from(format!(
             "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now') \
@@ -231,6 +245,16 @@ impl CatalogWatch {
             is_altered || self.is_waiting() && Instant::now() >= if is_busy { self.next_if_busy } else { self.next };
         self.began = is_due.then(Instant::now);
         is_due
+    }
+
+    async fn versions(&mut self, control: &mut PgConnection, before: Option<&Checked>) -> Result<String, SessionError> {
+        let parents = Parents::ask(control, &self.definitions.parents()).await.map_err(session_error)?;
+        let versions = self.ask(control, VERSIONS).await?;
+        let is_touched =
+            parents.as_ref().zip(self.parents.as_ref()).is_some_and(|(new, old)| new.are_touched_since(old));
+        self.doubts_partitions |= is_touched && before.is_some_and(|before| before.versions == versions);
+        self.parents = parents;
+        Ok(versions)
     }
 
     async fn others(&mut self, control: &mut PgConnection) -> Result<String, SessionError> {

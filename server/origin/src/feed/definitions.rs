@@ -57,7 +57,7 @@ const DESCRIBED: &str = "
                 UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_policy WHERE polrelid = c.oid) part
             JOIN pg_catalog.pg_depend d ON d.classid = part.catalog AND d.objid = part.oid WHERE d.refobjid >= 16384),
         NULL::bytea,
-        jsonb_build_object('file', c.relfilenode::text,
+        jsonb_build_object('file', c.relfilenode::text, 'is_partitioned', c.relkind = 'p',
             'is_untouched_partition', c.relispartition AND c.relpersistence = 'p' AND (c.relkind = 'p' OR c.relfilenode = c.oid),
             'columns', ARRAY(SELECT jsonb_build_object('xmin', a.xmin::text,
                     'meaning', convert_to(ROW(attname, atttypid, atttypmod, attcollation, attacl,
@@ -140,15 +140,8 @@ impl Definitions {
 
     /// The sum without the harmless changes.
     pub(super) fn sum_before(&self, root: &Uses, harmless: &Harmless) -> u64 {
-        let (mut reached, mut next) = (BTreeMap::new(), self.resolve(root).collect::<Vec<_>>());
-        while let Some(object) = next.pop() {
-            let Some((stamp, uses)) = self.described.get(&object) else { continue };
-            if reached.insert(object, stamp).is_none() {
-                next.extend(self.resolve(uses));
-            }
-        }
         let mut sum = SUM.digest();
-        for (object, stamp) in reached {
+        for (object, stamp) in self.reached_from(root) {
             let Some(stamp) = harmless.get(&object).map_or(Some(stamp), Option::as_ref) else { continue };
             sum.update(&object.0.to_be_bytes());
             sum.update(stamp.as_bytes());
@@ -179,6 +172,16 @@ impl Definitions {
         self.storages.keys().map(|object| object.oid())
     }
 
+    /// The oids of the partitioned tables.
+    pub(super) fn parents(&self) -> Vec<i64> {
+        self.storages.iter().filter(|(_, it)| it.is_partitioned).map(|(object, _)| object.oid()).collect()
+    }
+
+    /// True if `root` uses a partitioned table.
+    pub(super) fn has_parent(&self, root: &Uses) -> bool {
+        self.reached_from(root).keys().any(|object| self.storages.get(object).is_some_and(|it| it.is_partitioned))
+    }
+
     /// The oids of all objects, without their catalogs.
     pub(crate) fn oids(&self) -> Vec<i64> {
         self.described.keys().map(|object| object.oid()).collect()
@@ -187,6 +190,18 @@ impl Definitions {
     /// All words that were looked up.
     pub(crate) fn words(&self) -> Vec<String> {
         self.named.keys().cloned().collect()
+    }
+
+    /// The objects that `root` uses, directly or through other objects, with their stamps.
+    fn reached_from(&self, root: &Uses) -> BTreeMap<Object, &String> {
+        let (mut reached, mut next) = (BTreeMap::new(), self.resolve(root).collect::<Vec<_>>());
+        while let Some(object) = next.pop() {
+            let Some((stamp, uses)) = self.described.get(&object) else { continue };
+            if reached.insert(object, stamp).is_none() {
+                next.extend(self.resolve(uses));
+            }
+        }
+        reached
     }
 
     fn uses<'d>(&'d self, roots: &'d [&Uses], objects: &'d [Object]) -> impl Iterator<Item = &'d Uses> {

@@ -12,6 +12,7 @@ pub(super) struct Storage {
     file: String,
     /// True for a logged partition that was never truncated or rewritten.
     pub(super) is_untouched_partition: bool,
+    pub(super) is_partitioned: bool,
     columns: Vec<StoredColumn>,
 }
 
