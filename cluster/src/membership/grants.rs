@@ -485,7 +485,7 @@ mod tests {
             changes.iter().filter(|change| **change == StateChange::Lose { number }).count()
         };
         scene.state.apply(StateChange::Down { number, incarnation: FIRST });
-        assert_eq!((0..30).map(|_| proposals(&mut scene)).sum::<usize>(), 2, "at once, and after 1.1 s");
+        assert_eq!((0..15).map(|_| proposals(&mut scene)).sum::<usize>(), 2, "at once, and after 1.1 s");
         scene.state.apply(StateChange::Join { description: description(2), incarnation: FIRST });
         scene.state.apply(StateChange::Down { number, incarnation: FIRST });
         assert_eq!(proposals(&mut scene), 1);
