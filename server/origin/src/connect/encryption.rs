@@ -1,8 +1,9 @@
-//! The meaning of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+//! The meaning of `ssl`, `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
 //!
 //! <https://www.postgresql.org/docs/current/libpq-ssl.html>
 
 use std::path::Path;
+use std::sync::Once;
 
 use sqlx::postgres::PgSslMode;
 
@@ -19,6 +20,8 @@ pub(super) struct Encryption {
     pub(super) attempts: (Tls, Option<Tls>),
     pub(super) verify: Verify,
     pub(super) files: TlsFiles,
+    /// The warning that a failed handshake has led to a connection without TLS.
+    pub(super) fallback_warning: Once,
 }
 
 /// Whether an attempt to connect uses TLS.
@@ -39,6 +42,15 @@ impl Encryption {
             Some(mode) => mode.parse().map_err(|_| unknown_mode(&mode))?,
             None if trusts_system => PgSslMode::VerifyFull,
             None => PgSslMode::Prefer,
+        };
+        let is_on = |text: &str| match text.to_ascii_lowercase().as_str() {
+            "true" | "1" | "require" => Some(true),
+            "false" | "0" => Some(false),
+            _ => None,
+        };
+        let mode = match (given.parsed("ssl", "true or false", is_on), mode) {
+            (Some(true), PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer) => PgSslMode::Require,
+            _ => mode,
         };
         let default_root = default_root(environment).filter(|_| root.is_none() && !trusts_system);
         let verify = match mode {
@@ -62,7 +74,7 @@ impl Encryption {
             PgSslMode::Require | PgSslMode::VerifyCa | PgSslMode::VerifyFull => (Tls::Required, None),
         };
         let files = TlsFiles { authority: root.or(default_root), trusts_system, certificate, key };
-        Ok(Encryption { attempts, verify, files })
+        Ok(Encryption { attempts, verify, files, fallback_warning: Once::new() })
     }
 }
 

@@ -48,6 +48,8 @@ struct Refusal {
     error: SessionError,
     /// True if the server may accept an attempt with the other kind of encryption.
     may_be_encryption: bool,
+    /// True if the server has offered TLS, and the handshake has failed.
+    is_of_handshake: bool,
 }
 
 impl Login {
@@ -59,7 +61,17 @@ impl Login {
             Err(refusal) => refusal,
         };
         let Some(second) = second.filter(|_| refusal.may_be_encryption) else { return Err(refusal.error) };
-        attempt(host, second, parameters, purpose).await.map_err(|again| match again.error {
+        let second = attempt(host, second, parameters, purpose).await;
+        if second.is_ok() && refusal.is_of_handshake {
+            parameters.encryption.fallback_warning.call_once(|| {
+                tracing::warn!(
+                    "connections to the database at {host} are not encrypted, although it offers TLS; \
+                     sslmode=require refuses them: {}",
+                    refusal.error
+                );
+            });
+        }
+        second.map_err(|again| match again.error {
             SessionError::Statement { code, message, hint } => {
                 SessionError::Statement { code, message: format!("{}; then {message}", refusal.error), hint }
             }
@@ -121,8 +133,8 @@ impl Login {
 
 async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Login, Refusal> {
     let mut wire = Wire::dial(host, tls, &parameters.encryption).await.map_err(|error| match error {
-        DialError::Socket(error) => Refusal { error, may_be_encryption: false },
-        DialError::Handshake(error) => Refusal { error, may_be_encryption: true },
+        DialError::Socket(error) => Refusal { error, may_be_encryption: false, is_of_handshake: false },
+        DialError::Handshake(error) => Refusal { error, may_be_encryption: true, is_of_handshake: true },
     })?;
     let has_alternative = host.socket().is_none() && (wire.is_encrypted || tls == Tls::Off);
     let announced = start(&mut wire, host, parameters, purpose).await.map_err(|mut error| {
@@ -132,9 +144,13 @@ async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpo
         // Postgres refuses by pg_hba.conf. PgBouncer says "SSL required" with another SQLSTATE.
         let is_refused = matches!(&error, SessionError::Statement { code, message, .. }
             if code == NOT_AUTHORIZED || message.contains("SSL"));
-        Refusal { error, may_be_encryption: has_alternative && is_refused }
+        Refusal { error, may_be_encryption: has_alternative && is_refused, is_of_handshake: false }
     })?;
-    Login::examine(wire, announced, parameters).await.map_err(|error| Refusal { error, may_be_encryption: false })
+    Login::examine(wire, announced, parameters).await.map_err(|error| Refusal {
+        error,
+        may_be_encryption: false,
+        is_of_handshake: false,
+    })
 }
 
 /// Sends the startup message, and authenticates. Returns the process id that the server announces.

@@ -19,7 +19,7 @@ use crate::config::fault::nearest;
 const DEFAULT_PORT: u16 = 5432;
 
 /// The parameters that have an effect, each with libpq's environment variable for its default.
-const KNOWN: [(&str, Option<&str>); 20] = [
+const KNOWN: [(&str, Option<&str>); 21] = [
     ("host", Some("PGHOST")),
     ("hostaddr", Some("PGHOSTADDR")),
     ("port", Some("PGPORT")),
@@ -32,6 +32,7 @@ const KNOWN: [(&str, Option<&str>); 20] = [
     ("timezone", Some("PGTZ")),
     ("connect_timeout", Some("PGCONNECT_TIMEOUT")),
     ("target_session_attrs", Some("PGTARGETSESSIONATTRS")),
+    ("ssl", None),
     ("sslmode", Some("PGSSLMODE")),
     ("sslrootcert", Some("PGSSLROOTCERT")),
     ("sslcert", Some("PGSSLCERT")),
@@ -201,7 +202,7 @@ impl Given {
     }
 
     /// An invalid value counts as missing, and causes a warning.
-    fn parsed<T>(&mut self, name: &str, valid: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+    pub(super) fn parsed<T>(&mut self, name: &str, valid: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
         let text = self.take(name)?;
         let value = parse(&text);
         if value.is_none() {
@@ -275,7 +276,7 @@ fn replacement(name: &str) -> String {
         ("pool_timeout" | "socket_timeout" | "statement_timeout", _) => "use --origin-load-timeout".to_owned(),
         ("max_connection_lifetime", _) => "use --origin-max-lifetime".to_owned(),
         ("max_idle_connection_lifetime", _) => "use --origin-idle-timeout".to_owned(),
-        ("channel_binding" | "sslaccept" | "ssl", _) => "sslmode=verify-full checks the server's identity".to_owned(),
+        ("channel_binding" | "sslaccept", _) => "sslmode=verify-full checks the server's identity".to_owned(),
         ("sslidentity" | "sslpassword", _) => "give unencrypted PEM files as sslcert and sslkey".to_owned(),
         ("search_path" | "currentSchema", _) => "write schema=NAME".to_owned(),
         (_, Some(meant)) => format!("did you mean `{meant}`?"),

@@ -1,9 +1,9 @@
 //! TLS for connections to Postgres and to Kafka's brokers.
 
 use std::fmt::{Debug, Display, Formatter};
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -11,7 +11,9 @@ use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -60,7 +62,24 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         .map_err(|_| format!("`{host}` is neither a host name nor an IP address"))?;
     let config = client_config(verify, files)?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    connected.map_err(|error| format!("TLS: {error}"))
+    connected.map_err(|error| format!("TLS: {error}{}", hint(&error, verify)))
+}
+
+/// The likely cause of an error whose own text does not name it.
+fn hint(error: &io::Error, verify: Verify) -> &'static str {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        // rustls does not export the type of this error.
+        Some(Error::InvalidCertificate(cause)) if format!("{cause:?}").contains("UnsupportedCertVersion") => {
+            "; the server's certificate has X.509 version 1, which cannot be verified: issue it again with a subjectAltName"
+        }
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) if verify != Verify::Nothing => {
+            "; the server's key may be P-521 or Ed448, which cannot be verified: use RSA, P-256, P-384 or Ed25519"
+        }
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
+            "; the server may allow none of the offered ciphers, or have a P-521 key without TLS 1.3"
+        }
+        _ => "",
+    }
 }
 
 fn client_config(verify: Verify, files: &TlsFiles) -> Result<ClientConfig, String> {
@@ -116,8 +135,8 @@ impl Debug for Pem {
     }
 }
 
-/// Verifies as much of the certificate as `verify` requires. It always verifies that the server has
-/// the certificate's key.
+/// Verifies as much of the certificate as `verify` requires. If any certificate is accepted, the
+/// server's signature proves nothing. So it is not checked then, and rustls need not understand the key.
 #[derive(Debug)]
 struct Verifier {
     verify: Verify,
@@ -191,6 +210,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.verify == Verify::Nothing {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
     }
 
@@ -200,10 +222,17 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if self.verify == Verify::Nothing {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        let mut schemes = self.provider.signature_verification_algorithms.supported_schemes();
+        if self.verify == Verify::Nothing {
+            schemes.extend([SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448]);
+        }
+        schemes
     }
 }

@@ -143,6 +143,54 @@ async fn each_sslmode_connects_if_psql_does() {
 }
 
 #[tokio::test]
+async fn ssl_true_requires_tls() {
+    let postgres = server_with_tls(&[]).await;
+    for (parameters, is_accepted) in [("ssl=true", false), ("ssl=1&sslmode=prefer", false), ("ssl=false", true)] {
+        assert_eq!(
+            loaded(&url(&postgres, "plain", parameters), IS_ENCRYPTED).await.is_ok(),
+            is_accepted,
+            "{parameters}"
+        );
+    }
+    assert_eq!(loaded(&url(&postgres, "secret", "ssl=true"), IS_ENCRYPTED).await.unwrap(), "true");
+}
+
+#[tokio::test]
+async fn certificates_that_cannot_be_verified_still_encrypt() {
+    let mut postgres = server_with_tls(&[]).await;
+    let data = postgres.data_directory();
+    let version_1 = "req -new -nodes -newkey rsa:2048 -subj /CN=db -keyout new.key -out new.csr; \
+                     x509 -req -in new.csr -signkey new.key -out new.crt";
+    let p521 = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-521 -subj /CN=db -keyout new.key -out new.crt";
+    for (commands, cause) in [(version_1, "X.509 version 1"), (p521, "P-521")] {
+        for command in commands.split(';') {
+            openssl(Command::new("openssl").current_dir(&data).args(command.split_whitespace()));
+        }
+        // Writing keeps the files' owner and mode.
+        for kind in ["key", "crt"] {
+            std::fs::write(
+                data.join(format!("server.{kind}")),
+                std::fs::read(data.join(format!("new.{kind}"))).unwrap(),
+            )
+            .unwrap();
+        }
+        postgres.stop().await;
+        postgres.start_again().await;
+        for parameters in ["sslmode=prefer", "sslmode=require"] {
+            let is_encrypted = loaded(&url(&postgres, "postgres", parameters), IS_ENCRYPTED).await;
+            assert_eq!(is_encrypted.unwrap(), "true", "{cause}, {parameters}");
+        }
+        // OpenSSL 3.2 and later write version 3 in any case.
+        let text = openssl(Command::new("openssl").current_dir(&data).args(["x509", "-text", "-in", "new.crt"]));
+        if text.contains("Version: 1") || text.contains("P-521") {
+            let verified = url(&postgres, "postgres", "sslmode=verify-ca&sslrootcert=~/server.crt");
+            let error = loaded(&verified, IS_ENCRYPTED).await.unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn loads_and_the_feed_work_with_forced_tls_and_with_a_client_certificate() {
     let postgres = server_with_tls(&["subjectAltName=DNS:db.example", "basicConstraints=critical,CA:FALSE"]).await;
     let certified = "sslmode=verify-ca&sslrootcert=~/server.crt&sslcert=~/client.crt&sslkey=~/client.key";
@@ -160,19 +208,25 @@ fn make_certificate(directory: &Path, name: &str) {
 fn make_certificate_with(directory: &Path, name: &str, extensions: &[&str]) {
     let key = directory.join(format!("{name}.key"));
     let certificate = directory.join(format!("{name}.crt"));
-    let output = Command::new("openssl")
-        .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=forebay test"])
-        .args(extensions.iter().flat_map(|extension| ["-addext", extension]))
-        .arg("-keyout")
-        .arg(&key)
-        .arg("-out")
-        .arg(&certificate)
-        .output()
-        .expect("openssl can be run");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    openssl(
+        Command::new("openssl")
+            .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=forebay test"])
+            .args(extensions.iter().flat_map(|extension| ["-addext", extension]))
+            .arg("-keyout")
+            .arg(&key)
+            .arg("-out")
+            .arg(&certificate),
+    );
     // PostgreSQL accepts a key of its own user only if no other user can read it.
     let owner = std::fs::metadata(directory).unwrap();
     std::os::unix::fs::chown(&key, Some(std::os::unix::fs::MetadataExt::uid(&owner)), None).unwrap();
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     std::fs::set_permissions(&certificate, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+}
+
+/// Runs the command, and returns its output.
+fn openssl(command: &mut Command) -> String {
+    let output = command.output().expect("openssl can be run");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
