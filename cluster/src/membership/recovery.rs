@@ -7,11 +7,12 @@
 //!    A log that has lost its latest commits counts as damaged too ([`disk`]).
 //! 2. A node with an empty log could form a second cluster. So if the [`Summary`] lists other
 //!    members, the node only joins their cluster. It forms a cluster only if it was the only
-//!    member, and then applies the summary's groups again.
+//!    member, and then applies the summary's groups, users and functions again.
 //! 3. The summary notes the loss before the log is moved. So both rules hold after a crash, too.
 //! 4. Without a summary, the node cannot know which rule applies. It then refuses to start.
 //!
-//! A missing log is not damage: an operator removes the log to start the node as a new one.
+//! A missing log is not damage: an operator removes the log to start the node as a new one. If that
+//! node forms a cluster, it still keeps the users, because its snapshot and journal need their protection.
 //!
 //! An operator can also let a node give up its cluster ([`Succession`]). The node then forms a new
 //! cluster, as an only member does after its log was damaged. The new cluster has another id, so it
@@ -76,13 +77,17 @@ pub(super) fn open(directory: Option<&Path>, id: &NodeId, abandoned: Option<Summ
     let mut summary = read_summary(directory)?;
     let of_summary = summary.as_ref().map(|summary| summary.cluster);
     if !path.try_exists().map_err(failure(&path))? {
-        if let Some(summary) = summary.take_if(|summary| !summary.is_log_lost) {
-            forget(directory, &summary)?;
+        if let Some(former) = summary.take_if(|summary| !summary.is_log_lost) {
+            summary = forget(directory, former)?;
         }
         remove_watermark(&path)?;
     }
     let (disk, contents) = match (open_log(directory, summary.as_ref()), &mut summary) {
-        (Err(DiskError::Damaged { problem, .. }), Some(summary)) if summary.id == *id => {
+        (Err(DiskError::Damaged { path, problem }), Some(summary)) if summary.id == *id => {
+            if summary.others.is_empty() && summary.versioned.is_none() {
+                let problem = format!("{problem}; the summary of an earlier version lacks the users");
+                return Err(DiskError::Damaged { path, problem });
+            }
             keep_aside(directory, summary, &problem)?;
             Disk::open(Some(directory))?
         }
@@ -122,7 +127,9 @@ fn keep_aside(directory: &Path, summary: &mut Summary, problem: &str) -> Result<
     let aside = files::move_aside(&path).map_err(failure(&path))?;
     remove_watermark(&path)?;
     let next = match summary.others.is_empty() {
-        true => "This node was the only member of its cluster, so it forms the cluster again, with the same groups",
+        true => {
+            "This node was the only member of its cluster, so it forms the cluster again, with the same groups and users"
+        }
         false => "This node joins its cluster under a new number, and receives the log from the other members",
     };
     error!(
@@ -133,16 +140,21 @@ fn keep_aside(directory: &Path, summary: &mut Summary, problem: &str) -> Result<
     Ok(())
 }
 
-/// Removes the summary of a log that is missing, and reports the loss.
-fn forget(directory: &Path, summary: &Summary) -> Result<(), DiskError> {
+/// Reports the loss of a log that is missing. Reduces its summary to the users and functions, or
+/// removes it if there are none.
+fn forget(directory: &Path, summary: Summary) -> Result<Option<Summary>, DiskError> {
     let (path, summary_path) = (directory.join(disk::FILE), Summary::path(directory));
-    let groups = save_groups(&path, summary)?;
+    let groups = save_groups(&path, &summary)?;
     warn!(
         "{} is missing, so this node starts as a new one, without the members and groups of cluster {}{groups}",
         path.display(),
         summary.cluster
     );
-    fs::remove_file(&summary_path).and_then(|()| files::sync_directory_of(&path)).map_err(failure(&summary_path))
+    if summary.versioned.as_ref().is_none_or(|versioned| versioned.all_versioned().next().is_none()) {
+        return remove(&summary_path).map(|()| None);
+    }
+    let reduced = Summary { others: Vec::new(), groups: None, is_log_lost: true, ..summary };
+    reduced.store(directory).map(|()| Some(reduced)).map_err(failure(&summary_path))
 }
 
 /// Saves the groups as a file for `forebay groups apply`, and returns a sentence that says so.

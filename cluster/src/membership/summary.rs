@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::disk::{self, seal, unseal};
 use crate::files;
-use crate::state::{ClusterId, ClusterState, GroupsText};
+use crate::state::{ClusterId, ClusterState, GroupsText, Invalidations};
 use crate::topology::NodeId;
 
 /// The content of the file.
@@ -19,12 +19,16 @@ pub(super) struct Summary {
     pub(super) id: NodeId,
     pub(super) cluster: ClusterId,
     /// The epoch of the state that this summary describes.
-    epoch: u64,
+    pub(super) epoch: u64,
     /// The peer addresses of the other members.
     pub(super) others: Vec<String>,
     pub(super) groups: Option<GroupsText>,
     /// True from the moment at which the log was found damaged until the node is a member again.
     pub(super) is_log_lost: bool,
+    /// The users and the functions. They follow the other fields in the file, where earlier versions
+    /// ignore them. `None` if such a version has written the file.
+    #[serde(skip)]
+    pub(super) versioned: Option<Invalidations>,
 }
 
 impl Summary {
@@ -32,7 +36,8 @@ impl Summary {
     /// not wait for them.
     pub(super) fn abandoned(id: &NodeId, state: &ClusterState) -> Summary {
         let (cluster, epoch, groups) = (state.cluster(), state.epoch(), state.groups().cloned());
-        Summary { id: id.clone(), cluster, epoch, others: Vec::new(), groups, is_log_lost: true }
+        let versioned = Some(state.invalidations().only_versioned());
+        Summary { id: id.clone(), cluster, epoch, others: Vec::new(), groups, is_log_lost: true, versioned }
     }
 
     pub(super) fn path(directory: &Path) -> PathBuf {
@@ -44,16 +49,17 @@ impl Summary {
     /// # Errors
     /// When the file cannot be read. If it is damaged, the kind is [`ErrorKind::InvalidData`].
     pub(super) fn read(directory: &Path) -> io::Result<Option<Summary>> {
-        match fs::read(Summary::path(directory)) {
-            Ok(content) => unseal(&content).map(Some).map_err(|fault| io::Error::new(ErrorKind::InvalidData, fault)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let content = match fs::read(Summary::path(directory)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        let whole = unseal(&content).map(|(summary, versioned)| Summary { versioned, ..summary });
+        whole.or_else(|_| unseal(&content)).map(Some).map_err(|fault| io::Error::new(ErrorKind::InvalidData, fault))
     }
 
     /// Returns when the file is on disk. Blocks.
     pub(super) fn store(&self, directory: &Path) -> io::Result<()> {
-        files::store(&Summary::path(directory), &seal(self))
+        files::store(&Summary::path(directory), &seal(&(self, &self.versioned)))
     }
 
     /// True if the summary must be written again for this state.
@@ -63,8 +69,10 @@ impl Summary {
         }
         let version = |groups: Option<&GroupsText>| groups.map(|groups| groups.version);
         // After a restart, the node applies earlier states again.
+        let Some(versioned) = &self.versioned else { return state.epoch() >= self.epoch };
         state.epoch() > self.epoch
             && (self.is_log_lost
+                || !versioned.all_versioned().eq(state.invalidations().all_versioned())
                 || version(self.groups.as_ref()) != version(state.groups())
                 || self.others != others(state, &self.id))
     }
@@ -95,6 +103,7 @@ impl SummaryWriter {
             others: others(state, &self.id),
             groups: state.groups().cloned(),
             is_log_lost: false,
+            versioned: Some(state.invalidations().only_versioned()),
         };
         self.written = Some(summary.clone());
         let directory = self.directory.clone();

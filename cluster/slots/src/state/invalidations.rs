@@ -56,6 +56,17 @@ impl Invalidations {
         self.checkpoints.iter().map(|(name, checkpoint)| (name.as_str(), checkpoint.as_str()))
     }
 
+    /// The checkpoints of [`Self::versioned`], such as the users.
+    pub fn all_versioned(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.checkpoints().filter(|(name, _)| name.starts_with(VERSIONED))
+    }
+
+    /// A copy that has only [`Self::all_versioned`].
+    pub fn only_versioned(&self) -> Invalidations {
+        let checkpoints = self.all_versioned().map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
+        Invalidations { checkpoints, ..Invalidations::default() }
+    }
+
     /// The checkpoints for a cluster that succeeds this one. Versions begin again there, and no
     /// snapshot of this cluster is awaited.
     pub fn for_successor(&self) -> impl Iterator<Item = (String, String)> {
