@@ -476,8 +476,8 @@ impl Spec {
     pub fn acl_categories(&self) -> Categories {
         let mut all = self.categories;
         all.set(Categories::WRITE, self.public_flags().contains(Flags::WRITE));
-        let script = self.categories.contains(Categories::SCRIPTING);
-        all.set(Categories::READ, self.flags.contains(Flags::READONLY) && !script);
+        let is_special = self.categories.intersects(Categories::SCRIPTING | Categories::ADMIN);
+        all.set(Categories::READ, self.flags.contains(Flags::READONLY) && !is_special);
         if self.flags.contains(Flags::ADMIN) {
             all |= Categories::ADMIN | Categories::DANGEROUS;
         }

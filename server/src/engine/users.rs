@@ -82,8 +82,17 @@ impl Engine {
         let (path, context) = (self.users_file()?, edit::context(&self.node));
         let users = off_thread(move || file::read(&path, &context)).await;
         let users = users.map_err(|problem| format!("ERR {problem}. No user was changed"))?;
-        self.change_users(session, Some(args), |known| Ok(edit::replace_users(known, &users))).await?;
-        self.node.users.end_override();
+        let replace = |known: &Directory| match users.is_empty() {
+            true if known.users == Directory::default().users => Ok(edit::replace_users(known, &known.users)),
+            true => Err(CommandError::text(
+                "ERR the file has no users, so no user was changed. To remove users, use ACL DELUSER",
+            )),
+            false => Ok(edit::replace_users(known, &users)),
+        };
+        self.change_users(session, Some(args), replace).await?;
+        if !users.is_empty() {
+            self.node.users.end_override();
+        }
         Ok(())
     }
 

@@ -1,8 +1,10 @@
 //! Reads `--aclfile` at the start.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Release;
 
 use forebay_origin::Fault;
+use tracing::warn;
 
 use super::error::StartError;
 use crate::command::acl::file::{self, FileUsers};
@@ -20,6 +22,11 @@ pub(super) fn read_file(node: &Node) -> Result<Option<FileUsers>, StartError> {
     let Some(path) = &node.users.file else { return Ok(None) };
     let users = file::read(path, &edit::context(node));
     let users = users.map_err(|problem| StartError::Faults(vec![Fault::unplaced("--aclfile", problem, "")]))?;
+    if users.is_empty() {
+        warn!("--aclfile has no users, so it changes none: check {}", path.display());
+        node.users.awaits_file.store(false, Release);
+        return Ok(None);
+    }
     let mut provisional = Directory::default();
     provisional.users.insert(DEFAULT.to_owned(), Arc::clone(&users[DEFAULT]));
     agreed::install(node, provisional, 0, |_| true);

@@ -3,8 +3,10 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
 use forebay_redis_tests::cluster::node::TIMEOUT;
+use forebay_redis_tests::disk_node::{DiskNode, DiskNodeOptions};
 use forebay_redis_tests::http;
 use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
@@ -43,6 +45,65 @@ fn users_are_loaded_from_their_file_and_saved_to_it_with_and_without_a_cluster()
         assert_eq!(admin.command("ACL LOAD"), Reply::ok());
         assert!(app.is_closed() && node.connect().command("GET k").is_nil());
         assert!(!node.process().output().contains("hunter2"));
+    }
+}
+
+/// A node with a snapshot, whose users come from [`FILE`] or from its cluster's state.
+fn start_in(data: &Path, args: &[&str]) -> DiskNode {
+    let args = ["--save", "1h"].iter().chain(args).map(ToString::to_string).collect();
+    DiskNode::start(data, &DiskNodeOptions { args, ..DiskNodeOptions::default() })
+}
+
+fn assert_guarded(node: &DiskNode, case: &str) {
+    assert!(node.connect().command("GET app:1").is_error("NOAUTH"), "{case}");
+    assert_eq!(node.connect().logged_in("app hunter2").command("GET app:1"), Reply::bulk("secret"), "{case}");
+}
+
+/// Leaves the users of [`FILE`] and one key in a data directory.
+fn prepare(file: &Path) -> tempfile::TempDir {
+    let data = tempfile::tempdir().expect("a directory");
+    fs::write(file, FILE).expect("it is written");
+    let node = start_in(data.path(), &["--aclfile", file.to_str().expect("a path")]);
+    let mut admin = node.connect().logged_in("admin hunter2");
+    assert_eq!([admin.command("SET app:1 secret"), admin.command("SAVE")], [Reply::ok(), Reply::ok()]);
+    data
+}
+
+#[test]
+fn an_empty_file_or_other_line_ends_remove_no_user() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let data = prepare(file.path());
+    for (text, has_users) in [(FILE.replace('\n', "\r"), true), (String::new(), false), ("# none\n".to_owned(), false)]
+    {
+        fs::write(&file, &text).expect("it is written");
+        let node = start_in(data.path(), &["--aclfile", file.path().to_str().expect("a path")]);
+        let loaded = node.connect().logged_in("admin hunter2").command("ACL LOAD");
+        assert_eq!(loaded.is_error("ERR the file has no users"), !has_users, "{text:?}: {loaded}");
+        assert_eq!(node.output().contains("--aclfile has no users"), !has_users, "{text:?}");
+        assert_guarded(&node, &text);
+    }
+}
+
+#[test]
+fn users_survive_the_loss_of_the_raft_log() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let data = prepare(file.path());
+    let log = data.path().join("raft.redb");
+    for case in ["truncated", "removed", "truncated again"] {
+        if case == "removed" { fs::remove_file(&log) } else { fs::write(&log, "") }.expect("the log is ours");
+        assert_guarded(&start_in(data.path(), &[]), case);
+    }
+}
+
+#[test]
+fn a_user_who_may_read_some_keys_learns_nothing_about_the_others() {
+    let node = start("");
+    for user in ["reader on >p ~cart:* +@read", "all on >p ~cart:* +@all", "admin on >p %R~* +@admin"] {
+        assert_eq!(node.connect().command(&format!("ACL SETUSER {user}")), Reply::ok());
+    }
+    for (login, digest, groups) in [("reader p", false, false), ("all p", false, true), ("admin p", true, true)] {
+        let may_run = |line| !node.connect().logged_in(login).command(line).is_error("NOPERM");
+        assert_eq!(["FOREBAY.DIGEST", "FOREBAY.GROUPS"].map(may_run), [digest, groups], "{login}");
     }
 }
 

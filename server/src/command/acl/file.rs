@@ -12,7 +12,11 @@ use crate::users::user::{DEFAULT, User, hash};
 /// Leaves room for comments around the largest users that a cluster stores.
 const MAX_FILE: u64 = 4 << 20;
 
-/// The users of a file by their names, always with the default user.
+/// Windows editors begin a file with these bytes.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The users of a file by their names, with the default user. Empty if the file names no user. It may
+/// have been truncated, so it must not stand for a default user who may do everything.
 pub(crate) type FileUsers = BTreeMap<String, Arc<User>>;
 
 /// Reads all users, or none.
@@ -35,7 +39,7 @@ pub(crate) fn read(path: &Path, context: &RuleContext) -> Result<FileUsers, Stri
 pub(crate) fn write(users: &FileUsers) -> Result<Vec<u8>, &'static str> {
     let text = text_of(users);
     let read = parse(&text, &RuleContext { is_agreed: true, ..RuleContext::default() });
-    let is_same = |read: FileUsers| read.values().map(rules_of).eq(users.values().map(rules_of));
+    let is_same = |read: FileUsers| text.is_empty() || read.values().map(rules_of).eq(users.values().map(rules_of));
     if read.is_ok_and(is_same) { Ok(text) } else { Err("a pattern in a selector ends with `)`: write `[)]` instead") }
 }
 
@@ -56,7 +60,7 @@ fn text_of(users: &FileUsers) -> Vec<u8> {
 
 fn parse(text: &[u8], context: &RuleContext) -> Result<FileUsers, (usize, String)> {
     let mut users = FileUsers::new();
-    for (line, number) in text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).zip(1..) {
+    for (line, number) in lines(text).map(<[u8]>::trim_ascii).zip(1..) {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
@@ -68,8 +72,16 @@ fn parse(text: &[u8], context: &RuleContext) -> Result<FileUsers, (usize, String
             return Err((number, format!("there may be at most {MAX_USERS} users")));
         }
     }
-    users.entry(DEFAULT.to_owned()).or_insert_with(|| Arc::new(User::built_in()));
+    if !users.is_empty() {
+        users.entry(DEFAULT.to_owned()).or_insert_with(|| Arc::new(User::built_in()));
+    }
     Ok(users)
+}
+
+/// Lines end with LF, CR LF or CR.
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let by_feeds = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).split(|byte| *byte == b'\n');
+    by_feeds.flat_map(|line| line.trim_ascii_end().split(|byte| *byte == b'\r'))
 }
 
 fn parse_line(line: &[u8], context: &RuleContext) -> Result<User, String> {
@@ -100,9 +112,19 @@ mod tests {
             ("user ann (>secret)", 1, "rule 1: Syntax error"),
             ("user ann +gett", 1, "rule '+gett': Unknown command or category name in ACL"),
             ("user ann\r\nuser ann", 2, "Duplicate user 'ann' found"),
+            ("# users\r\ruser ann\ruser ann", 4, "Duplicate user 'ann' found"),
             ("requirepass secret", 1, "a line must begin with `user` and a name"),
         ] {
             assert_eq!(parse(text.as_bytes(), &RuleContext::default()).err(), Some((line, problem.to_owned())));
+        }
+    }
+
+    #[test]
+    fn line_ends_and_a_byte_order_mark_change_no_user() {
+        let read = |text: &str| parse(text.as_bytes(), &RuleContext::default()).map(|users| digest(&users));
+        let text = "# users\nuser default off\nuser ann on >secret +get\n";
+        for variant in [text.replace('\n', "\r"), text.replace('\n', "\r\n"), format!("\u{feff}{text}")] {
+            assert_eq!(read(&variant), read(text), "{variant:?}");
         }
     }
 

@@ -1,19 +1,24 @@
 //! Commands about replicas.
 
 use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow, ReplicaWait};
+use crate::call::{Call, Flow, ReplicaWait, permission};
 use crate::error::CommandError;
 
 pub(crate) static TABLE: &[Spec] = &[
-    Spec::new("forebay.digest", 1, Flags::READONLY.union(Flags::LOADING).union(Flags::STALE), Categories::empty())
-        .on_node(digest)
-        .docs(
-            "cluster",
-            "7.2.0",
-            "O(N), N being the number of keys",
-            "Returns a digest of each slot on this node, to compare replicas: equal digests mean equal contents.",
-            "",
-        ),
+    Spec::new(
+        "forebay.digest",
+        1,
+        Flags::READONLY.union(Flags::LOADING).union(Flags::STALE),
+        Categories::ADMIN.union(Categories::DANGEROUS),
+    )
+    .on_node(digest)
+    .docs(
+        "cluster",
+        "7.2.0",
+        "O(N), N being the number of keys",
+        "Returns a digest of each slot on this node, to compare replicas: equal digests mean equal contents.",
+        "",
+    ),
     Spec::new("wait", 3, Flags::NOSCRIPT, Categories::CONNECTION.union(Categories::BLOCKING))
         .on_node(wait)
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
@@ -59,6 +64,10 @@ fn waitaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// Replies with an array for each slot that has entries here: its number, its digest, and the
 /// number of its entries.
 fn digest(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    // A digest confirms the guess of a value.
+    if !permission::reads_all_keys(call.node, call.session, call.command, call.args) {
+        return Err(CommandError::text("NOPERM FOREBAY.DIGEST needs the permission to read all keys"));
+    }
     let mut slots = Vec::new();
     for slot in 0..forebay_cluster::SLOT_COUNT {
         let role = call.node.roles.get(slot);
