@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::mpsc::{self, Receiver, TryRecvError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use forebay_tasks::Tasks;
 use tracing::warn;
@@ -22,6 +22,9 @@ use crate::upkeep::{eviction, expiry, history, resident};
 
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The fences' memory is tidied after this many checks, and after each change of `maxmemory`.
+const CHECKS_PER_TIDYING: u32 = 50;
 
 /// Starts the thread and the tasks. They end with `tasks`.
 ///
@@ -42,9 +45,14 @@ pub fn start(node: &Arc<Node>, tasks: &mut Tasks) -> io::Result<()> {
 fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
     let mut resident = resident::Check::default();
     let mut reading = history::Reading::of(node);
+    let (mut checks, mut known_limit) = ((0..CHECKS_PER_TIDYING).cycle(), 0);
     memory::keep_empty_pages();
     while stopped.try_recv() != Err(TryRecvError::Disconnected) {
         forebay_tasks::fail_point("housekeeping");
+        let limit = node.settings.maxmemory.load(Relaxed);
+        if std::mem::replace(&mut known_limit, limit) != limit || checks.next() == Some(0) {
+            node.freshness.memory.tidy(limit, Instant::now());
+        }
         if !node.is_upkeep_paused(node.clock.unix_millis()) {
             resident.run(node);
             expiry::notify_if_due(node, INTERVAL);

@@ -5,30 +5,26 @@
 //! [`Memory::forget`] may be called without it. No other lock is taken while a lock of this module
 //! is held.
 
-use std::collections::{HashMap, VecDeque};
+mod aged;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
 use forebay_cluster::SLOT_COUNT;
 use forebay_origin::{Loaded, Snapshot, TargetId, Xid};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::guards::{Guard, Guards};
+use aged::Aged;
 
 /// Slots that share one section of the memory, with one lock.
 const SLOTS_PER_SECTION: u16 = 64;
 
-/// In each section, the changes of at most this many keys are remembered. Loads and the node's own
-/// writes have the same limit. The oldest are forgotten first.
-const MAX_KEYS: usize = 1024;
-
-/// How long a change or a load is remembered. If a change is reported twice, the second report
-/// usually comes within this time. Replicas of the database are rarely further behind.
-const REMEMBERED: Duration = Duration::from_secs(60);
+/// The changes, the loads and the node's own writes may each take one part in this many of `maxmemory`.
+const SHARE: u64 = 48;
 
 /// The most transactions that are remembered for one key. Beyond that, the oldest is forgotten, and
 /// the slot gets a [`Floor`].
@@ -91,6 +87,8 @@ struct Section {
     own: Aged<Own>,
     /// The snapshots of the keys' loads.
     loaded: Aged<Loads>,
+    /// The most bytes of each of these three.
+    budget: usize,
 }
 
 /// The snapshots of one key's loads.
@@ -125,14 +123,6 @@ enum Floor {
     /// which all transactions up to `xid` had ended. If `xid` is `None`, the next load of the first
     /// kind sets it.
     Forgotten { since: Instant, xid: Option<Xid> },
-}
-
-/// Data that is remembered for keys for a limited time.
-struct Aged<T> {
-    by_key: HashMap<Bytes, (T, Instant), RandomState>,
-    /// The keys in the order in which they were remembered. A key that was remembered again is
-    /// listed twice.
-    order: VecDeque<(Bytes, Instant)>,
 }
 
 impl Memory {
@@ -290,10 +280,31 @@ impl Memory {
             let floors = [Floor::Forgotten { since: now, xid: None }; SLOTS_PER_SECTION as usize];
             // A request may be about to compare a finished load with the changes of its key
             // ([`Self::sees_changes`]). So they stay until a load shows that they were undone.
-            let changed = std::mem::take(&mut section.changed);
+            let (changed, budget) = (std::mem::take(&mut section.changed), section.budget);
             let (invalidated, since) = (section.invalidated, [Some(now); SLOTS_PER_SECTION as usize]);
-            *section = Section { floors, invalidated, since, changed, ..Section::new() };
+            *section = Section { floors, invalidated, since, changed, budget, ..Section::new() };
         }
+    }
+
+    /// Follows `maxmemory`, which is 0 for no limit, and frees the memory of all that is too old.
+    pub fn tidy(&self, maxmemory: u64, now: Instant) {
+        let share = maxmemory / SHARE / self.sections.len() as u64;
+        for section in &self.sections {
+            let section = &mut *section.lock();
+            section.budget = if maxmemory == 0 { usize::MAX } else { share as usize };
+            section.trim_changes(now);
+            section.trim_loads(now);
+            section.own.trim(section.budget, now, drop);
+            section.changed.shrink();
+            section.loaded.shrink();
+            section.own.shrink();
+        }
+    }
+
+    /// An upper estimate of the memory in use.
+    pub fn bytes(&self) -> usize {
+        let of = |section: &Section| section.changed.bytes() + section.loaded.bytes() + section.own.bytes();
+        self.sections.iter().map(|section| of(&section.lock())).sum()
     }
 
     /// Treats all changes of the slot so far as forgotten, because this node has just taken it
@@ -322,7 +333,7 @@ impl Section {
         let loads = [Xid(0); SLOTS_PER_SECTION as usize];
         let since = [None; SLOTS_PER_SECTION as usize];
         let (changed, own, loaded) = Default::default();
-        Section { floors, invalidated: floors, since, loads, changed, own, loaded }
+        Section { floors, invalidated: floors, since, loads, changed, own, loaded, budget: usize::MAX }
     }
 
     fn floor(&self, slot: u16) -> Floor {
@@ -358,7 +369,9 @@ impl Section {
         // If the feed has already reported this transaction, this node has treated it as if another
         // client of the database had made it. That does no harm.
         own.awaited.push(xid);
-        self.own.put(Bytes::copy_from_slice(key), own, now, drop);
+        let bytes = size_of_val(&own.awaited[..]);
+        self.own.put(Bytes::copy_from_slice(key), own, bytes, now);
+        self.own.trim(self.budget, now, drop);
         self.remember(slot, key, xid, now);
     }
 
@@ -371,12 +384,16 @@ impl Section {
             let oldest = xids.remove(0);
             self.floors[place(slot)].raise(oldest, now);
         }
-        let Section { floors, changed, .. } = self;
-        let forget = |(key, xids): (Bytes, SmallVec<[Xid; 2]>)| {
-            let floor = &mut floors[place(forebay_cluster::slot_of(&key))];
+        let bytes = size_of_val(&xids[..]);
+        self.changed.put(Bytes::copy_from_slice(key), xids, bytes, now);
+        self.trim_changes(now);
+    }
+
+    fn trim_changes(&mut self, now: Instant) {
+        self.changed.trim(self.budget, now, |(key, xids)| {
+            let floor = &mut self.floors[place(forebay_cluster::slot_of(&key))];
             xids.into_iter().for_each(|xid| floor.raise(xid, now));
-        };
-        changed.put(Bytes::copy_from_slice(key), xids, now, forget);
+        });
     }
 
     /// True if the load has seen the remembered changes of the key.
@@ -413,9 +430,14 @@ impl Section {
     }
 
     fn remember_load(&mut self, key: Bytes, value: Loads, now: Instant) {
-        let Section { loads, loaded, .. } = self;
-        loaded.put(key, value, now, |(key, forgotten)| {
-            let height = &mut loads[place(forebay_cluster::slot_of(&key))];
+        let bytes = size_of_val(value.last.in_progress());
+        self.loaded.put(key, value, bytes, now);
+        self.trim_loads(now);
+    }
+
+    fn trim_loads(&mut self, now: Instant) {
+        self.loaded.trim(self.budget, now, |(key, forgotten)| {
+            let height = &mut self.loads[place(forebay_cluster::slot_of(&key))];
             *height = (*height).max(forgotten.last.xmax());
         });
     }
@@ -449,40 +471,6 @@ impl Floor {
         match self {
             Floor::None => true,
             Floor::Forgotten { since, .. } => since <= at,
-        }
-    }
-}
-
-impl<T> Default for Aged<T> {
-    fn default() -> Self {
-        Aged { by_key: HashMap::default(), order: VecDeque::new() }
-    }
-}
-
-impl<T> Aged<T> {
-    fn get(&self, key: &[u8]) -> Option<&(T, Instant)> {
-        self.by_key.get(key)
-    }
-
-    fn get_mut(&mut self, key: &[u8]) -> Option<&mut T> {
-        self.by_key.get_mut(key).map(|(value, _)| value)
-    }
-
-    /// Replaces the remembered value of a key, and forgets entries that are too old or too many.
-    fn put(&mut self, key: Bytes, value: T, now: Instant, mut forget: impl FnMut((Bytes, T))) {
-        self.by_key.insert(key.clone(), (value, now));
-        self.order.push_back((key, now));
-        // Also limits the order, which grows when a key is remembered again and again.
-        while self.by_key.len() > MAX_KEYS
-            || self.order.len() > 4 * MAX_KEYS
-            || self.order.front().is_some_and(|(_, at)| now.duration_since(*at) > REMEMBERED)
-        {
-            let Some((key, at)) = self.order.pop_front() else { return };
-            if self.by_key.get(&key).is_some_and(|(_, known)| *known == at)
-                && let Some((key, (value, _))) = self.by_key.remove_entry(&key)
-            {
-                forget((key, value));
-            }
         }
     }
 }

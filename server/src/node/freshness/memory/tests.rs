@@ -93,3 +93,20 @@ fn a_change_that_the_database_has_undone_costs_one_more_load() {
     memory.changed(SLOT, KEY, Xid(900), at(70));
     assert!(!admits(60, 80));
 }
+
+#[test]
+fn changes_beyond_the_budget_and_old_ones_leave_a_floor_and_no_memory() {
+    const LIMIT: u64 = 64 << 20;
+    let (memory, began) = (Memory::default(), Instant::now());
+    memory.tidy(LIMIT, began);
+    let keys = Vec::from_iter((0..20_000).map(|number| format!("row:{number}").into_bytes()));
+    let history = |key: &[u8]| memory.history(forebay_cluster::slot_of(key), key, began);
+    for (key, xid) in keys.iter().zip(1..) {
+        memory.changed(forebay_cluster::slot_of(key), key, Xid(xid), began);
+    }
+    assert!((1..=LIMIT / SHARE).contains(&(memory.bytes() as u64)), "{} bytes", memory.bytes());
+    assert!(keys.iter().map(|key| history(key)).all(|history| history.changed.is_some() || history.has_floor));
+    memory.tidy(LIMIT, began + Duration::from_secs(61));
+    assert_eq!(memory.bytes(), 0);
+    assert!(keys.iter().all(|key| history(key).has_floor));
+}
