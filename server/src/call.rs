@@ -95,6 +95,8 @@ pub enum Flow {
     Scripts,
     /// Reply OK when a snapshot is on the disk (`SAVE`).
     Save,
+    /// Shut down when a snapshot is on the disk, or reply with the reason why it is not (`SHUTDOWN`).
+    SaveAndShutDown,
     /// Reply OK when all nodes publish these keyspace events (`CONFIG SET`).
     ShareClasses(Classes),
     /// Let the cluster agree on other users (`ACL SETUSER`).

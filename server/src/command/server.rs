@@ -12,10 +12,13 @@ pub(crate) mod replicas;
 pub(crate) mod slowlog;
 pub(crate) mod snapshots;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::cluster::Role;
 use crate::call::spec::{Categories, Flags, Spec};
 use crate::call::{Call, Flow};
 use crate::error::CommandError;
+use crate::node::Node;
 use crate::system::stall;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
@@ -45,8 +48,8 @@ pub(super) const TABLE: &[Spec] = &[
     )
     .on_node(shutdown)
     .differs(
-        "A node of a cluster first moves its slots to other nodes. `ABORT` cannot stop a shutdown, and neither does a \
-         failed save: the exit code is then 1.",
+        "A node of a cluster first moves its slots to other nodes. `ABORT` cannot stop a shutdown. A failed save \
+         prevents it on a single node, and with `SAVE` on any node.",
     )
     .docs(
         "server",
@@ -150,10 +153,20 @@ fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if options.saves && !options.force {
         snapshots::require_directory(call)?;
     }
+    if !options.force && !options.does_not_save && must_save_first(call.node, options.saves) {
+        return Ok(Flow::SaveAndShutDown);
+    }
     if options.saves || options.does_not_save {
         let saves = options.saves && call.node.snapshots.path.is_some();
-        call.node.snapshots.saves_at_the_end.store(saves, std::sync::atomic::Ordering::Relaxed);
+        call.node.snapshots.saves_at_the_end.store(saves, Relaxed);
     }
     call.node.gates.request_shutdown();
     Ok(Flow::Close)
+}
+
+/// True if the shutdown must prove that it can save, while it can still be refused. A node with peers
+/// needs no proof unless the client `is_explicit`, because it hands its keys over.
+fn must_save_first(node: &Node, is_explicit: bool) -> bool {
+    let is_only_copy = node.snapshots.saves_at_the_end.load(Relaxed) && node.topology.load().is_alone();
+    (is_explicit || is_only_copy) && !node.gates.is_draining() && !node.snapshots.is_loading.load(Relaxed)
 }

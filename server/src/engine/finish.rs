@@ -83,8 +83,8 @@ pub enum Wait {
     /// Replicas, because a write's slot has too few for `--min-acks`. Otherwise as
     /// [`Wait::Unsettled`].
     NoReplicas { epoch: u64 },
-    /// The end of a save (`SAVE`).
-    Save,
+    /// The end of a save (`SAVE`, `SHUTDOWN`).
+    Save { shuts_down: bool },
     /// A step of a save that has yet to read the keys of this write. The request then runs again.
     SaveStep,
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
@@ -286,7 +286,18 @@ impl Engine {
                 reply.error(CommandError::NoElement.line());
                 Step::Done
             }
-            Wait::Save => {
+            Wait::Save { shuts_down: true } => {
+                let Err(reason) = Box::pin(self.node.snapshots.save()).await else {
+                    self.node.snapshots.saves_at_the_end.store(true, std::sync::atomic::Ordering::Relaxed);
+                    self.node.gates.request_shutdown();
+                    return Step::Close;
+                };
+                let refusal = format!(
+                    "ERR Errors trying to SHUTDOWN. No snapshot was saved: {reason}. SHUTDOWN NOSAVE gives up the unsaved keys"
+                );
+                self.end(session, command, args, reply, Err(refusal.into()), &mut clock)
+            }
+            Wait::Save { shuts_down: false } => {
                 let saved = Box::pin(self.node.snapshots.save()).await.map(|()| reply.ok());
                 let done = saved.map_err(|reason| format!("ERR no snapshot was saved: {reason}").into());
                 self.end(session, command, args, reply, done, &mut clock)

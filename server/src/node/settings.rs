@@ -33,6 +33,8 @@ pub struct Settings {
     pub acllog_max_len: AtomicUsize,
     /// `acl-pubsub-default`: true if new users and selectors may use all channels.
     pub grants_all_channels: AtomicBool,
+    /// `stop-writes-on-bgsave-error`.
+    pub stops_writes_if_unsaved: AtomicBool,
     /// Connections are closed after this many seconds without a request. 0 for never.
     pub timeout: AtomicU64,
     /// Seconds between TCP keep-alive probes; 0 for none.
@@ -189,6 +191,7 @@ impl Default for Settings {
             requirepass: Arc::default(),
             acllog_max_len: AtomicUsize::new(defaults::DENIAL_ENTRIES),
             grants_all_channels: AtomicBool::new(false),
+            stops_writes_if_unsaved: AtomicBool::new(false),
             timeout: AtomicU64::new(0),
             tcp_keepalive: AtomicU64::new(defaults::TCP_KEEPALIVE_SECONDS),
             proto_max_bulk_len: AtomicUsize::new(defaults::BULK),

@@ -235,6 +235,32 @@ fn a_panic_in_a_save_keeps_the_former_file_and_later_saves_work() {
     let node = start(data.path(), "--save 1h");
     assert_eq!(node.connect().command("SET k third GET"), Reply::bulk("second"));
     node.connect().inject_panics("save", 1);
-    shut_down(node, &["SHUTDOWN"]);
+    shut_down(node, &["SHUTDOWN", "FORCE"]);
     assert_eq!(start(data.path(), "--save 1h").connect().command("GET k"), Reply::bulk("third"));
+}
+
+#[test]
+fn a_node_that_cannot_save_refuses_to_shut_down_and_stops_writes_only_on_request() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), "--save 1h");
+    let mut client = node.connect();
+    assert_eq!(client.command("SET k first"), Reply::ok());
+    // No file can take the place of a directory.
+    fs::create_dir(file(&data)).unwrap();
+    for line in ["SHUTDOWN SAVE", "SHUTDOWN"] {
+        assert!(client.command(line).is_error("ERR Errors trying to SHUTDOWN"), "{line}");
+    }
+    assert!(client.command("CONFIG GET stop-writes-on-bgsave-error").to_string().contains("\"no\""));
+    assert_eq!(client.command("SET k second"), Reply::ok());
+
+    assert_eq!(client.command("CONFIG SET stop-writes-on-bgsave-error yes"), Reply::ok());
+    for line in ["SET k lost", "DEL k", "EVAL \"return redis.call('del', KEYS[1])\" 1 k"] {
+        assert!(client.command(line).is_error("MISCONF"), "{line}");
+    }
+    assert_eq!([client.command("GET k"), client.command("PUBLISH c m")], [Reply::bulk("second"), Reply::Integer(0)]);
+
+    fs::remove_dir(file(&data)).unwrap();
+    assert_eq!([client.command("SAVE"), client.command("SET k third")], [Reply::ok(), Reply::ok()]);
+    shut_down(node, &["SHUTDOWN", "SAVE"]);
+    assert_eq!(start(data.path(), "").connect().command("GET k"), Reply::bulk("third"));
 }

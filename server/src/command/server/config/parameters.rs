@@ -118,6 +118,7 @@ static WITH_EFFECT: &[Parameter] = &[
     Parameter::new("freshness-samples", integer(0, MOST_SAMPLES as i64), Effect::Unsigned(|s| &s.freshness_samples)),
     Parameter::new("hot-key-reads", integer(0, LONG), Effect::Unsigned(|s| &s.hot_key_reads)),
     Parameter::new("latency-monitor-threshold", integer(0, LONG), Effect::Unsigned(|s| &s.latency_monitor_threshold)),
+    Parameter::new("stop-writes-on-bgsave-error", SWITCH, Effect::Switch(|s| &s.stops_writes_if_unsaved)),
     Parameter::new("latency-tracking", SWITCH, Effect::Switch(|s| &s.latency_tracking)),
     Parameter::new(
         "latency-tracking-info-percentiles",
@@ -358,7 +359,6 @@ static WITHOUT_EFFECT: &[Parameter] = &[
     no_effect("shutdown-on-sigterm", Kind::Checked(checks::shutdown_words), "default"),
     no_effect("shutdown-timeout", integer(0, INT), "10"),
     redis_only("socket-mark-id", integer(0, u32::MAX as i64), "0"),
-    no_effect("stop-writes-on-bgsave-error", SWITCH, "yes"),
     redis_only("supervised", Kind::Word(&["upstart", "systemd", "auto", "no"]), "no"),
     redis_only("syslog-enabled", SWITCH, "no"),
     redis_only("syslog-facility", TEXT, "local0"),
