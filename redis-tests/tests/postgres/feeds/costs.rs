@@ -225,6 +225,8 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
             ("ALTER TABLE events ALTER v SET DEFAULT 6, ALTER kind SET NOT NULL", (0, 0)),
             ("ANALYZE events", (0, 0)),
             ("VACUUM ANALYZE events", (0, 0)),
+            ("CREATE TABLE unrelated (); ANALYZE pg_class", (0, 0)),
+            ("INSERT INTO events VALUES (9, 9, 9); ANALYZE today", (0, 0)),
             ("CREATE SCHEMA other", (0, 0)),
             ("GRANT SELECT ON events TO PUBLIC; CREATE INDEX ON events (v)", (0, 0)),
             ("INSERT INTO tomorrow VALUES (-1, 1, 1)", (1, 1)),

@@ -8,6 +8,10 @@ use sqlx::postgres::PgConnection;
 /// Postgres analyses this statement again only together with all others, as after `CREATE SCHEMA`.
 const WITHOUT_TABLES: &str = "SELECT pg_catalog.timestamptz_send('now')";
 
+/// This is a statement of its own, because Postgres analyses it again whenever it vacuums `pg_class`.
+const ROWS: &str =
+    "SELECT string_agg(reltuples::text, ' ' ORDER BY oid) FROM pg_catalog.pg_class WHERE oid = ANY ($1::int8[]::oid[])";
+
 /// The signs of changes of the partitioned tables.
 #[derive(Debug)]
 pub(super) struct Parents {
@@ -24,11 +28,9 @@ impl Parents {
             return Ok(None);
         }
         let tables = oids.iter().map(|oid| format!("'{oid}'::regclass")).collect::<Vec<_>>().join(", ");
-        let sql = format!(
-            "SELECT pg_catalog.timestamptz_send('now'), string_agg(reltuples::text, ' ' ORDER BY oid) \
-             FROM pg_catalog.pg_class WHERE oid = ANY (ARRAY[{tables}]::oid[])"
-        );
-        let (analysed_at, rows) = sqlx::query_as(AssertSqlSafe(sql)).fetch_one(&mut *control).await?;
+        let sql = format!("{WITHOUT_TABLES} WHERE true OR ARRAY[{tables}] IS NULL");
+        let analysed_at = sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(&mut *control).await?;
+        let rows = sqlx::query_scalar(ROWS).bind(oids).fetch_one(&mut *control).await?;
         let all_analysed_at = sqlx::query_scalar(WITHOUT_TABLES).fetch_one(control).await?;
         Ok(Some(Parents { analysed_at, rows, all_analysed_at }))
     }
