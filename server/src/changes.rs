@@ -9,11 +9,16 @@
 //! A command that has changed only its one key needs no [`RunChanges`]. Its list is one [`KeyChange`]
 //! on the stack.
 
-use forebay_resp::Args;
-use forebay_store::{ChangedKeys, Key};
+use std::collections::HashMap;
 
-#[cfg(doc)]
-use forebay_store::Keyspace;
+use forebay_resp::Args;
+use forebay_store::{ChangedKeys, Key, Keyspace};
+
+/// A run's list is first shortened at this many commands. Each takes about 500 bytes.
+const LONG: usize = 2048;
+
+/// The elements from which the size of a collection is estimated.
+const SAMPLES: usize = 16;
 
 /// One command's change of one key.
 #[derive(Clone, Copy)]
@@ -43,6 +48,8 @@ pub struct RunChanges {
     ended: Vec<CommandChanges>,
     /// The replays that the running command has named so far.
     replays: Vec<KeyCommand>,
+    /// The commands that the last [`Self::shorten`] has left.
+    left: usize,
 }
 
 struct CommandChanges {
@@ -78,6 +85,36 @@ impl RunChanges {
         self.ended.push(CommandChanges { event, keys, replays: std::mem::take(&mut self.replays) });
     }
 
+    /// Keeps a long run's list in proportion to its keys. If a key's value is smaller than its replays,
+    /// replicas get the value anyway. One change then stands for all changes of the key.
+    #[inline]
+    pub fn shorten_if_long(&mut self, keyspace: &mut Keyspace<'_>) {
+        if self.ended.len() >= LONG.max(2 * self.left) {
+            self.shorten(keyspace);
+        }
+    }
+
+    #[cold]
+    fn shorten(&mut self, keyspace: &mut Keyspace<'_>) {
+        let mut replayed: HashMap<_, (Key<'_>, Option<usize>)> = HashMap::new();
+        for KeyChange { key, replay, .. } in self.list() {
+            let (_, bytes) = replayed.entry(name_of(&key)).or_insert((key, Some(0)));
+            *bytes = bytes.zip(replay.bytes()).map(|(earlier, own)| earlier + own);
+        }
+        replayed.retain(|_, (key, bytes)| {
+            bytes.is_none_or(|bytes| keyspace.peek(key).is_none_or(|entry| entry.memory_usage(Some(SAMPLES)) <= bytes))
+        });
+        // The keys whose value is sent, each with true once a command that stays lists it.
+        let mut whole: HashMap<_, bool> = replayed.into_keys().map(|name| (name, false)).collect();
+        self.ended.retain_mut(|CommandChanges { keys, replays, .. }| {
+            replays.retain(|command| !whole.contains_key(&(command.db, command.args[1].clone())));
+            let is_needed =
+                |key| whole.get_mut(&name_of(&key)).is_none_or(|is_listed| !std::mem::replace(is_listed, true));
+            keys.iter().map(is_needed).fold(false, |any, is_needed| any | is_needed)
+        });
+        self.left = self.ended.len();
+    }
+
     /// The changes of all commands that have ended, in the order of the commands.
     pub fn list(&self) -> Vec<KeyChange<'_>> {
         let mut list = Vec::new();
@@ -92,6 +129,21 @@ impl RunChanges {
         }
         list
     }
+}
+
+impl Replay<'_> {
+    /// The length of the command. `None` if there is none.
+    pub fn bytes(self) -> Option<usize> {
+        match self {
+            Replay::Value => None,
+            Replay::Request(args) => Some(args.iter().map(<[u8]>::len).sum()),
+            Replay::Command(args) => Some(args.iter().map(Vec::len).sum()),
+        }
+    }
+}
+
+fn name_of(key: &Key<'_>) -> (u16, Vec<u8>) {
+    (key.db(), key.bytes().to_vec())
 }
 
 impl KeyCommand {
@@ -138,6 +190,26 @@ mod tests {
         end(&mut changes, "lpop b", &[]);
         end(&mut changes, "rpush a 2", &["a"]);
         assert_eq!(described(&changes), ["rpush a: rpush a 1", "rpush a: rpush a 2"]);
+    }
+
+    #[test]
+    fn a_long_list_keeps_one_change_of_small_values_and_all_replays_of_large_ones() {
+        let (store, mut changes) = (Store::new(StoreConfig::default()), RunChanges::default());
+        let mut keyspace = store.lock(0, 0);
+        keyspace.set_string(&store.key(0, 0, b"small"), b"1", Expiry::None);
+        keyspace.set_string(&store.key(0, 0, b"large"), &[1; 10_000], Expiry::None);
+        for _ in 0..100 {
+            end(&mut changes, "incr small", &["small"]);
+            end(&mut changes, "append large x", &["large"]);
+            end(&mut changes, "odd small", &["small", "gone"]);
+        }
+        changes.shorten(&mut keyspace);
+        let (of_large, mut others): (Vec<_>, Vec<_>) =
+            described(&changes).into_iter().partition(|it| it.contains("large"));
+        others.dedup();
+        assert_eq!(of_large, ["append large: append large x"; 100]);
+        assert_eq!((others[0].as_str(), changes.left), ("incr small: value", 102));
+        assert!(others.contains(&"odd gone: value".to_owned()), "{others:?}");
     }
 
     #[test]

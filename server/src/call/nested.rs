@@ -54,6 +54,7 @@ impl Call<'_> {
             let repeatable = is_copied.then(|| (args, &keys[0]));
             let changes = self.session.changes.get_or_insert_default();
             changes.end_command(command.full_name, keyspace.take_changed_keys(None), repeatable);
+            changes.shorten_if_long(keyspace);
         }
         result.inspect_err(|_| self.reply.rewind(mark))
     }

@@ -273,7 +273,7 @@ fn write_as_run(
     record: &mut Vec<u8>,
 ) -> bool {
     let now = keyspace.now();
-    let bytes: Option<usize> = changes.iter().map(|change| bytes_of(change.replay)).sum();
+    let bytes: Option<usize> = changes.iter().map(|change| change.replay.bytes()).sum();
     let Some(bytes) = bytes.filter(|_| !changes.is_empty()) else { return false };
     let Some(entry) = keyspace.peek(key).filter(|entry| is_larger_than(entry.value(), LARGE.max(2 * bytes))) else {
         return false;
@@ -290,15 +290,6 @@ fn write_as_run(
     let effect = Effect::Run { db: key.db(), now, key_at: 1, size: entry.value().lasting_size() as u64, args };
     Record::Effect { slot: key.slot(), sequence, effect }.write(record);
     true
-}
-
-/// The length of a replay's command. `None` if it has none.
-fn bytes_of(replay: Replay<'_>) -> Option<usize> {
-    match replay {
-        Replay::Value => None,
-        Replay::Request(args) => Some(args.iter().map(<[u8]>::len).sum()),
-        Replay::Command(args) => Some(args.iter().map(Vec::len).sum()),
-    }
 }
 
 fn args_of(replay: Replay<'_>) -> SmallVec<[&[u8]; 8]> {

@@ -154,6 +154,19 @@ fn replicas_have_nothing_of_a_script_that_has_not_ended() {
     assert!(client.command("GET new").is_nil());
 }
 
+/// The list is larger than the commands that change it, so replicas repeat them. They get the counter's value.
+#[test]
+fn a_script_needs_no_memory_for_each_change_of_a_key() {
+    const SCRIPT: &str = "for n = 1, 500000 do redis.call('incr', KEYS[1]) \
+                          if n % 10000 == 0 then redis.call('rpush', KEYS[2], n) end end return redis.call('llen', KEYS[2])";
+    let cluster = Cluster::start(ClusterOptions::with(&format!("{TOGETHER} --maxmemory 64mb")));
+    let mut client = cluster.nodes[cluster.owner_of("counter")].connect();
+    assert_eq!(client.command(&format!("RPUSH list {}", "x".repeat(100_000))), Reply::Integer(1));
+    assert_eq!(client.command(&format!("EVAL \"{SCRIPT}\" 2 counter list")), Reply::Integer(51));
+    assert_eq!(client.command("GET counter"), Reply::bulk("500000"));
+    cluster.await_equal_replicas(&[], TIMEOUT);
+}
+
 fn await_busy(client: &mut Connection) {
     assert!(eventually(TIMEOUT, || client.command("PING").is_error("BUSY")));
 }
