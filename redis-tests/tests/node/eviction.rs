@@ -59,8 +59,8 @@ fn rows_displace_no_job_and_stay_cached() {
 
 #[test]
 fn the_eviction_of_persistent_keys_is_counted_and_logged_once() {
-    let database = Database::start("");
-    let mut server = Forebay::with_database(&database, GROUPS, &["--maxmemory", "32mb"]);
+    let args = ["--maxmemory", "32mb"].map(str::to_owned).into();
+    let mut server = Forebay::start(ForebayOptions { args, ..ForebayOptions::default() }).expect("the node starts");
     let (mut client, value) = (server.connect(), "x".repeat(100_000));
     for key in 0..500 {
         assert_eq!(client.command(&format!("SET key:{key} {value}")), Reply::ok());

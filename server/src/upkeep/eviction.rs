@@ -171,7 +171,7 @@ fn evict_from(
 ) -> EvictStep {
     let mut observer = Observer { may_evict, node, replication: node.member().map(|member| &*member.replication) };
     let step = node.store.evict_step_with(scope, now, entries, &mut rand::random::<u64>, &mut observer);
-    if step.persistent > 0 && node.reads_through() && node.evictions.losses.allows(Instant::now()) {
+    if step.persistent > 0 && node.evictions.losses.allows(Instant::now()) {
         warn!(
             policy = %node.store.settings().policy(),
             "memory is short, so keys are evicted that have no ttl and cannot be loaded again, such as jobs or counters. \
