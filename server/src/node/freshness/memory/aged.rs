@@ -49,6 +49,11 @@ impl<T> Aged<T> {
         self.bytes += bytes;
         self.by_key.insert(key.clone(), (value, now));
         self.order.push_back((key, now, bytes));
+        // Otherwise the former places of one hot key would push all other keys out.
+        if self.order.len() > 2 * self.by_key.len() {
+            self.order.retain(|(key, at, _)| self.by_key.get(key).is_some_and(|(_, known)| known == at));
+            self.bytes = self.order.iter().map(|(.., bytes)| bytes).sum();
+        }
     }
 
     /// Forgets entries that are too old or too many. The newest one stays even above the `budget`.

@@ -95,6 +95,17 @@ fn a_change_that_the_database_has_undone_costs_one_more_load() {
 }
 
 #[test]
+fn a_hot_key_does_not_use_up_the_budget() {
+    let (memory, began) = (Memory::default(), Instant::now());
+    memory.tidy(64 << 20, began);
+    memory.changed(SLOT, KEY, Xid(1), began);
+    for xid in 2..1000 {
+        memory.changed(SLOT, b"hot", Xid(xid), began + Duration::from_micros(xid));
+    }
+    assert!(memory.history(SLOT, KEY, began).changed.is_some());
+}
+
+#[test]
 fn changes_beyond_the_budget_and_old_ones_leave_a_floor_and_no_memory() {
     const LIMIT: u64 = 64 << 20;
     let (memory, began) = (Memory::default(), Instant::now());
