@@ -47,10 +47,10 @@ pub enum DiskError {
     #[error("{path} is in use by another Forebay process\n  hint: every node needs a --data-dir of its own")]
     InUse { path: String },
     #[error(
-        "{path} is damaged ({problem}), and no readable {FILE}.summary names this node's cluster\n  hint: nothing was \
+        "{path} is damaged ({problem}), and no readable {FILE}.summary names this node's cluster and users\n  hint: nothing was \
          removed. If the cluster has other nodes, move the file away and start with --join: this node then receives \
          everything from them. If this is the only node, move the file away, repeat your last `forebay groups apply`, \
-         and set the users again before clients can connect. \
+         and start with --aclfile if you had users, because they are lost. \
          Do not restore a backup of the file: it lacks later votes and entries that this node has confirmed"
     )]
     Damaged { path: String, problem: String },

@@ -85,7 +85,7 @@ pub(super) fn open(directory: Option<&Path>, id: &NodeId, abandoned: Option<Summ
     let (disk, contents) = match (open_log(directory, summary.as_ref()), &mut summary) {
         (Err(DiskError::Damaged { path, problem }), Some(summary)) if summary.id == *id => {
             if summary.others.is_empty() && summary.versioned.is_none() {
-                let problem = format!("{problem}; the summary of an earlier version lacks the users");
+                let problem = format!("{problem}; the summary is of an earlier version");
                 return Err(DiskError::Damaged { path, problem });
             }
             keep_aside(directory, summary, &problem)?;
@@ -145,8 +145,9 @@ fn keep_aside(directory: &Path, summary: &mut Summary, problem: &str) -> Result<
 fn forget(directory: &Path, summary: Summary) -> Result<Option<Summary>, DiskError> {
     let (path, summary_path) = (directory.join(disk::FILE), Summary::path(directory));
     let groups = save_groups(&path, &summary)?;
+    let lost = if summary.versioned.is_some() { "members and groups" } else { "members, groups and users" };
     warn!(
-        "{} is missing, so this node starts as a new one, without the members and groups of cluster {}{groups}",
+        "{} is missing, so this node starts as a new one, without the {lost} of cluster {}{groups}",
         path.display(),
         summary.cluster
     );

@@ -23,7 +23,8 @@ pub(super) fn read_file(node: &Node) -> Result<Option<FileUsers>, StartError> {
     let users = file::read(path, &edit::context(node));
     let users = users.map_err(|problem| StartError::Faults(vec![Fault::unplaced("--aclfile", problem, "")]))?;
     if users.is_empty() {
-        warn!("--aclfile has no users, so it changes none: check {}", path.display());
+        let effect = if node.cluster.is_some() { "it changes none" } else { "only --requirepass can demand a login" };
+        warn!("--aclfile has no users, so {effect}: check {}", path.display());
         node.users.awaits_file.store(false, Release);
         return Ok(None);
     }

@@ -43,13 +43,11 @@ impl Encryption {
             None if trusts_system => PgSslMode::VerifyFull,
             None => PgSslMode::Prefer,
         };
-        let is_on = |text: &str| match text.to_ascii_lowercase().as_str() {
-            "true" | "1" | "require" => Some(true),
-            "false" | "0" => Some(false),
-            _ => None,
-        };
-        let mode = match (given.parsed("ssl", "true or false", is_on), mode) {
-            (Some(true), PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer) => PgSslMode::Require,
+        let is_off = |text: &str| ["false", "0", "no", "off", "disable"].contains(&&*text.to_ascii_lowercase());
+        let mode = match (given.take("ssl"), mode) {
+            (Some(ssl), PgSslMode::Disable | PgSslMode::Allow | PgSslMode::Prefer) if !is_off(&ssl) => {
+                PgSslMode::Require
+            }
             _ => mode,
         };
         let default_root = default_root(environment).filter(|_| root.is_none() && !trusts_system);

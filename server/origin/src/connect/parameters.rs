@@ -202,7 +202,7 @@ impl Given {
     }
 
     /// An invalid value counts as missing, and causes a warning.
-    pub(super) fn parsed<T>(&mut self, name: &str, valid: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+    fn parsed<T>(&mut self, name: &str, valid: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
         let text = self.take(name)?;
         let value = parse(&text);
         if value.is_none() {
