@@ -115,6 +115,15 @@ impl Node {
         self.identity.damaged_files as u64 + self.snapshots.damaged.load(Relaxed)
     }
 
+    /// Checks that a command may add data. Removals may always run, because they can be invalidations.
+    ///
+    /// # Errors
+    /// The reply, if `stop-writes-on-bgsave-error` is set and the saves of `--save` fail.
+    #[inline]
+    pub fn check_last_save(&self) -> Result<(), String> {
+        if self.settings.stops_writes_if_unsaved.load(Relaxed) { self.snapshots.check_last_save() } else { Ok(()) }
+    }
+
     /// True if there is a group, so that missing keys may be loaded.
     #[inline]
     pub fn reads_through(&self) -> bool {

@@ -168,5 +168,6 @@ fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// needs no proof unless the client `is_explicit`, because it hands its keys over.
 fn must_save_first(node: &Node, is_explicit: bool) -> bool {
     let is_only_copy = node.snapshots.saves_at_the_end.load(Relaxed) && node.topology.load().is_alone();
-    (is_explicit || is_only_copy) && !node.gates.is_draining() && !node.snapshots.is_loading.load(Relaxed)
+    let is_serving = node.is_taking_part() && !node.gates.is_draining() && !node.snapshots.is_loading.load(Relaxed);
+    (is_explicit || is_only_copy) && is_serving
 }

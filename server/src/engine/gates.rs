@@ -44,23 +44,10 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     if !make_room(node, session.now) && flags.contains(Flags::DENYOOM) {
         return Err(CommandError::OutOfMemory);
     }
-    if writes(flags) && node.settings.stops_writes_if_unsaved.load(Relaxed) {
-        check_last_save(node, flags)?;
+    if flags.contains(Flags::DENYOOM) {
+        node.check_last_save()?;
     }
     Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
-}
-
-/// Refuses a change of keys while the saves of `--save` fail. Invalidations and messages need no snapshot.
-#[cold]
-fn check_last_save(node: &Node, flags: Flags) -> Result<(), CommandError> {
-    let is_affected = node.snapshots.interval.is_some() && !flags.intersects(Flags::CACHE_ONLY | Flags::PUBSUB);
-    match node.snapshots.status.borrow().error.as_ref().filter(|_| is_affected) {
-        Some(reason) => {
-            Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}")
-                .into())
-        }
-        None => Ok(()),
-    }
 }
 
 /// Admits only commands that take no lock of the store ([`stall`]).

@@ -145,6 +145,14 @@ impl Snapshots {
         ended.map_err(|closed| closed.to_string())?.map_or(Ok(()), Err)
     }
 
+    /// See [`Node::check_last_save`](super::Node::check_last_save).
+    #[cold]
+    pub(super) fn check_last_save(&self) -> Result<(), String> {
+        let status = self.status.borrow();
+        let Some(reason) = status.error.as_ref().filter(|_| self.interval.is_some()) else { return Ok(()) };
+        Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}"))
+    }
+
     /// True if a save is under way and makes progress, so that writes may have to wait for it.
     #[inline]
     pub fn may_delay_writes(&self, now: UnixMillis) -> bool {

@@ -16,6 +16,10 @@ use super::head::{self, FOREIGN, Unreadable};
 use super::{UNUSED, belongs_to_the_database, names};
 use crate::node::Node;
 use crate::scripting;
+use crate::system::memory;
+
+/// The file of a full node may exceed its memory limit by one part in this many.
+const TOLERATED_EXCESS: u64 = 32;
 
 /// Reads the head of the file, if there is one. Call it once, before the node takes part in its
 /// cluster.
@@ -96,6 +100,7 @@ fn load_here(node: &Node, mut slots: Vec<(u16, Position)>) -> bool {
     }
     info!(slots = slots.len(), "loading the snapshot {}", path.display());
     node.snapshots.is_loading.store(true, Relaxed);
+    let evicted = node.store.counters().evicted_persistent;
     let result = read(node, path, &slots.iter().map(|(slot, _)| *slot).collect());
     for (slot, saved) in slots {
         match replication {
@@ -110,6 +115,10 @@ fn load_here(node: &Node, mut slots: Vec<(u16, Position)>) -> bool {
         return false;
     };
     info!(keys, expired, names = names.len(), took = ?began.elapsed(), "loaded the snapshot");
+    let is_exceeded = |budget| memory::used() > budget + budget / TOLERATED_EXCESS;
+    if node.settings.memory_budget().is_some_and(is_exceeded) || node.store.counters().evicted_persistent > evicted {
+        keep_oversized(path);
+    }
     node.snapshots.loaded_keys.fetch_add(keys, Relaxed);
     node.snapshots.expired_keys.fetch_add(expired, Relaxed);
     node.snapshots.names.lock().extend(names);
@@ -166,6 +175,18 @@ fn read(node: &Node, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadab
         }
     }
     Ok(contents)
+}
+
+/// Gives the file a second name, because the next save lacks the keys that are evicted.
+fn keep_oversized(path: &Path) {
+    let aside = files::with_suffix(path, UNUSED);
+    let _missing = fs::remove_file(&aside);
+    let linked = fs::hard_link(path, &aside).or_else(|_| fs::copy(path, &aside).map(drop));
+    let kept = match linked.and_then(|()| files::sync_directory_of(path)) {
+        Ok(()) => format!("The whole file is kept as {}, which `forebay import` can read", aside.display()),
+        Err(error) => format!("The file could not be kept ({error}), so copy it before the next save"),
+    };
+    error!("the snapshot has more data than --maxmemory allows, so keys are evicted or writes refused. {kept}");
 }
 
 fn set_aside_damaged(node: &Node, path: &Path, problem: &Unreadable) {

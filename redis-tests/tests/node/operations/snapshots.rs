@@ -240,6 +240,21 @@ fn a_panic_in_a_save_keeps_the_former_file_and_later_saves_work() {
 }
 
 #[test]
+fn a_snapshot_that_exceeds_a_smaller_memory_limit_is_kept() {
+    let data = TempDir::new().unwrap();
+    let node = start(data.path(), "--save 1h");
+    assert_eq!(node.connect().command("DEBUG POPULATE 500 key 100000"), Reply::ok());
+    shut_down(node, &["SHUTDOWN"]);
+    let node = start(data.path(), "--save 1h --maxmemory 32mb");
+    let mut client = node.connect();
+    assert!(eventually(TIMEOUT, || client.figure("stats", "evicted_keys") > 0));
+    assert!(node.output().contains("the snapshot has more data than --maxmemory allows"), "{}", node.output());
+    shut_down(node, &["SHUTDOWN"]);
+    fs::rename(data.path().join("snapshot.rdb.unused"), file(&data)).unwrap();
+    assert_eq!(start(data.path(), "").connect().command("DBSIZE"), Reply::Integer(500));
+}
+
+#[test]
 fn a_node_that_cannot_save_refuses_to_shut_down_and_stops_writes_only_on_request() {
     let data = TempDir::new().unwrap();
     let node = start(data.path(), "--save 1h");
@@ -254,10 +269,10 @@ fn a_node_that_cannot_save_refuses_to_shut_down_and_stops_writes_only_on_request
     assert_eq!(client.command("SET k second"), Reply::ok());
 
     assert_eq!(client.command("CONFIG SET stop-writes-on-bgsave-error yes"), Reply::ok());
-    for line in ["SET k lost", "DEL k", "EVAL \"return redis.call('del', KEYS[1])\" 1 k"] {
+    for line in ["SET k lost", "RPUSH list lost", "EVAL \"return redis.call('set', KEYS[1], 'lost')\" 1 k"] {
         assert!(client.command(line).is_error("MISCONF"), "{line}");
     }
-    assert_eq!([client.command("GET k"), client.command("PUBLISH c m")], [Reply::bulk("second"), Reply::Integer(0)]);
+    assert_eq!([client.command("GET k"), client.command("DEL other")], [Reply::bulk("second"), Reply::Integer(0)]);
 
     fs::remove_dir(file(&data)).unwrap();
     assert_eq!([client.command("SAVE"), client.command("SET k third")], [Reply::ok(), Reply::ok()]);

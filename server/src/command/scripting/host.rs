@@ -203,6 +203,9 @@ impl<'h, 's> ScriptHost<'h, 's> {
 
     /// Called before each command that adds to the run's changes or messages.
     fn before_effect(&mut self, flags: Flags) -> Result<(), Stop> {
+        if flags.contains(Flags::DENYOOM) && !self.has_written {
+            self.node.check_last_save().map_err(Stop)?;
+        }
         if flags.contains(Flags::WRITE) && !std::mem::replace(&mut self.has_written, true) {
             self.overtime.begin_writing()?;
         }
