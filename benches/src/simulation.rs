@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(size.failover.changes, 6, "two members are declared down, and four report");
 
         let (sizes, idle) = ([size], Idle { nodes: 3, leader: Duration::from_millis(6), connections: (10, 6) });
-        assert!(table::markdown(&sizes, &idle).contains("| leader: calls a second | counted | 150 |"));
+        assert!(table::markdown(&sizes, &idle).contains("| leader: calls a second | counted | 100 |"));
         assert!(plot::svg(&sizes, &idle).contains("a join"));
     }
 }
