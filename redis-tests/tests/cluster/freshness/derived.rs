@@ -40,18 +40,30 @@ struct Bench {
     compared: usize,
     /// The queries that were compared in all steps.
     queries: usize,
+    /// True if keys are invalidated and loaded again during the writes.
+    has_races: bool,
     _database: Database,
 }
 
 impl Bench {
-    fn start() -> Bench {
+    fn start(nodes: usize, has_races: bool) -> Bench {
         let database = Database::start_with(ROLE, &[("jit", "off")]);
         let url = database.url().replace("postgres@", "app@");
         let options = ClusterOptions::with(&format!("--origin {url} --origin-load-timeout 30s"));
-        let cluster = Cluster::start(options);
+        let cluster = Cluster::start(ClusterOptions { nodes, ..options });
         let clients = cluster.nodes.iter().map(|node| node.connect()).collect();
         let (admin, app) = (Psql::open(&database.url()), Psql::open(&url));
-        Bench { cluster, clients, admin, app, kinds: BTreeMap::new(), compared: 0, queries: 0, _database: database }
+        Bench {
+            cluster,
+            clients,
+            admin,
+            app,
+            kinds: BTreeMap::new(),
+            compared: 0,
+            queries: 0,
+            has_races,
+            _database: database,
+        }
     }
 
     /// Returns the first difference between the cache and psql.
@@ -69,7 +81,7 @@ impl Bench {
         for step in 0..=STEPS {
             let migration = if step == STEPS / 2 { world.migration() } else { String::new() };
             history.push(if step == 0 { String::new() } else { world.writes() + &migration });
-            self.write_beside_reads(&history[step + 1], &keys);
+            self.write_beside_reads(&history[step + 1], if self.has_races { &keys } else { &[] });
             let rows = self.admin.run(&world.largest_view()).expect("the database answers");
             is_complete = rows[0].parse::<usize>().expect("a number") <= MAX_VIEW_ROWS;
             if !is_complete {
@@ -91,7 +103,7 @@ impl Bench {
     /// Loads are under way while the changes arrive.
     fn write_beside_reads(&mut self, sql: &str, keys: &[String]) {
         let (is_done, mut reader) = (AtomicBool::new(false), self.cluster.nodes[0].connect());
-        let began = Instant::now();
+        let (began, last) = (Instant::now(), self.clients.len() - 1);
         let synced = thread::scope(|scope| {
             scope.spawn(|| {
                 for key in keys
@@ -105,16 +117,16 @@ impl Bench {
             });
             self.admin.run(sql);
             // The feed may still wait to try again, after the last world has lost its tables.
-            let is_synced = eventually(TIMEOUT, || self.clients[1].command(SYNC) == Reply::ok());
+            let is_synced = eventually(TIMEOUT, || self.clients[last].command(SYNC) == Reply::ok());
             is_done.store(true, Relaxed);
             is_synced
         });
-        assert!(synced, "{}", self.clients[1].command(SYNC));
+        assert!(synced, "{}", self.clients[last].command(SYNC));
     }
 
     fn compare(&mut self, groups: &[Group], step: usize) -> Result<(), String> {
         for (place, group) in groups.iter().enumerate() {
-            let (keys, client) = (group.keys(), &mut self.clients[(place + step) % 3]);
+            let (keys, client) = (group.keys(), &mut self.clients[(place + step) % self.cluster.nodes.len()]);
             let cached =
                 client.pipeline(&keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect::<Vec<_>>());
             let truth = self.app.run(&format!("EXECUTE {}", group.name)).expect("the database answers");
@@ -150,7 +162,7 @@ impl Bench {
 
 #[test]
 fn every_key_of_random_queries_equals_its_result_in_psql() {
-    let (mut bench, seed, queries) = (Bench::start(), sizes::seed(), sizes::queries());
+    let (mut bench, seed, queries) = (Bench::start(3, true), sizes::seed(), sizes::queries());
     let (per_world, mut number) = ((queries / 4).min(50), 0);
     while bench.queries < queries {
         let outcome = bench.run(World::new(seed, number, per_world), ["wal", "notify"][number % 2]);
@@ -179,7 +191,8 @@ fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
         ("filters", 36),
         ("functions", 39),
     ];
-    let (mut bench, mut numbers, seed) = (Bench::start(), 0..150, sizes::seed());
+    // The invalidations of races would hide old values by chance. Rules are the same for any number of nodes.
+    let (mut bench, mut numbers, seed) = (Bench::start(1, false), 0..150, sizes::seed());
     for (guard, first) in GUARDS {
         bench.set_guard(guard, 0);
         numbers.start = numbers.start.max(first);
