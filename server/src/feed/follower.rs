@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
+use crate::node::Node;
 use crate::node::groups::one_line;
 
 /// Pause before another attempt to follow a feed whose configuration does not work, or whose
@@ -36,6 +37,10 @@ const MAX_EVENTS_AT_ONCE: usize = 256;
 /// The most memory of unconfirmed events, in bytes. They are confirmed in order, so those of several
 /// seconds gather behind a slow reverse query.
 const MAX_UNCONFIRMED: usize = 32 << 20;
+
+/// Waiting events and unconfirmed ones may each take one part in this many of `maxmemory`, so that a
+/// burst of commits evicts no key. The database keeps the later changes meanwhile.
+const SHARE: u64 = 16;
 
 /// The approximate memory of an event under way, besides its keys.
 const BYTES_OF_EVENT: usize = 4096;
@@ -73,7 +78,9 @@ impl Follower {
             origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
         }
         loop {
-            match origin.follow(feed, origin.feed_config(self.term, self.checkpoint())) {
+            let mut config = origin.feed_config(self.term, self.checkpoint());
+            config.max_bytes = within_share(node, config.max_bytes);
+            match origin.follow(feed, config) {
                 Ok(followed) => {
                     node.freshness.follows(feed, Some(followed.view()));
                     handle_all(&self.handler, feed, followed).await;
@@ -115,6 +122,13 @@ impl Follower {
     }
 }
 
+fn within_share(node: &Node, bytes: usize) -> usize {
+    match node.settings.maxmemory.load(Relaxed) {
+        0 => bytes,
+        limit => limit.div_ceil(SHARE).min(bytes as u64) as usize,
+    }
+}
+
 /// Applies the events of a feed, several at a time, and confirms them in order.
 async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
     let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
@@ -132,7 +146,7 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
                 }
             }
             Ok(()) = rules.changed() => handling.push_back(agree(rules.clone())),
-            next = next, if unconfirmed < MAX_UNCONFIRMED => {
+            next = next, if unconfirmed < within_share(handler.engine.node(), MAX_UNCONFIRMED) => {
                 let Some((place, event)) = next else { return };
                 // New rules come before the events that follow them, so that a barrier waits for them.
                 if rules.has_changed().unwrap_or_default() {

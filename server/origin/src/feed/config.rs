@@ -19,6 +19,8 @@ pub struct FeedConfig {
     pub memory: Option<FeedMemory>,
     /// The largest number of events that wait to be taken. At this limit the feed stops reading.
     pub max_events: usize,
+    /// The same limit for their memory, in bytes. A larger event waits until it is the only one.
+    pub max_bytes: usize,
     /// The largest size of the write-ahead log that the feed has not confirmed, in bytes.
     /// Above it, the feed replaces its slot. Changes that it had not read yet are lost, so it
     /// reports a [`Gap`](super::Gap).
@@ -47,6 +49,7 @@ impl FeedConfig {
             term,
             memory,
             max_events: 1024,
+            max_bytes: 64 << 20,
             max_retained: 4 << 30,
             replica_identity: ReplicaIdentity::Keep,
             kafka: KafkaConfig::default(),

@@ -32,10 +32,6 @@ pub(crate) type GroupsWatch = watch::Receiver<Arc<Vec<GroupConfig>>>;
 /// How long a statement on a table may wait for a lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The largest memory for events that wait to be taken, in bytes. At this limit the feed stops
-/// reading.
-const MAX_WAITING: usize = 64 << 20;
-
 /// The reason for a gap when the feed covers new or altered tables.
 pub(super) const FURTHER_TABLES: &str = "the feed covers new tables, or an object that the groups use was altered";
 
@@ -94,6 +90,8 @@ pub(super) struct Waiting {
 pub(super) struct Queue {
     events: mpsc::Sender<Waiting>,
     memory: Arc<Semaphore>,
+    /// All permits of `memory`.
+    units: usize,
 }
 
 /// A reserved place in the queue.
@@ -103,12 +101,17 @@ pub(super) struct Room {
 }
 
 impl Queue {
+    fn new(events: mpsc::Sender<Waiting>, max_bytes: usize) -> Queue {
+        let units = max_bytes.div_ceil(MEMORY_UNIT);
+        Queue { events, memory: Arc::new(Semaphore::new(units)), units }
+    }
+
     /// Waits for room for an event that needs `weight` bytes. Dropping the future loses nothing.
     ///
     /// # Errors
     /// When the feed is closed.
     pub(super) async fn room_for(&self, weight: usize) -> Result<Room, End> {
-        let units = weight.div_ceil(MEMORY_UNIT).min(MAX_WAITING / MEMORY_UNIT);
+        let units = weight.div_ceil(MEMORY_UNIT).min(self.units);
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         let place = self.events.clone().reserve_owned().await.map_err(|_| End::Closed)?;
         let memory = Arc::clone(&self.memory).acquire_many_owned(units).await.map_err(|_| End::Closed)?;
@@ -154,9 +157,9 @@ impl Outlet {
             deriver: Deriver::new(&config.url_of_loads),
             identities: Identities::new(&config.name, config.replica_identity),
             derived: deriving,
+            queue: Queue::new(events, config.max_bytes),
             config,
             groups,
-            queue: Queue { events, memory: Arc::new(Semaphore::new(MAX_WAITING / MEMORY_UNIT)) },
             confirmed,
             barriers: requests,
             health: Arc::clone(&health),
