@@ -22,6 +22,7 @@ mod log;
 mod machine;
 mod network;
 mod node;
+mod origin;
 mod proposing;
 mod raft;
 mod raft_server;
@@ -69,12 +70,13 @@ use crate::{Access, Listener};
 
 pub use self::disk::{DiskError, FILE as LOG_FILE};
 pub use self::lease::Lease;
+pub use self::origin::{OriginCheck, OriginComparison};
 pub use self::proposing::ProposeError;
 pub use self::recovery::{SAVED_GROUPS, Succession};
 pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
 pub use self::simulated::SimulatedLeader;
 pub use self::summary::id_of_log;
-pub use self::timing::Timing;
+pub use self::timing::{NODE_TIMEOUT, Timing};
 pub use self::watching::Watcher;
 
 /// The configuration of a node's membership.
@@ -101,6 +103,9 @@ pub struct MembershipConfig {
     pub succession: Option<Succession>,
     pub access: Access,
     pub timing: Timing,
+    /// Stretches `timing`, as soon as the node has announced it as [`NODE_TIMEOUT`].
+    pub node_timeout: Duration,
+    pub origin: Option<Arc<dyn OriginCheck>>,
 }
 
 /// Why a node cannot start. [`Membership::failure`] reports later failures.
@@ -295,6 +300,33 @@ impl Membership {
         .boxed()
     }
 
+    /// A state with all changes that were committed before this call. `None` unless a majority
+    /// confirms this node as the leader.
+    pub fn confirmed_state(&self) -> BoxFuture<'_, Option<Arc<ClusterState>>> {
+        async move {
+            let confirming = self.node.raft_node.get()?.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
+            tokio::time::timeout(self.node.timing.proposal, confirming).await.ok()?.ok()?;
+            Some(self.node.state())
+        }
+        .boxed()
+    }
+
+    /// Compares this node's database with that of the node at a peer address. `None` if either is
+    /// unknown.
+    pub fn compare_origin<'m>(&'m self, address: &'m str) -> BoxFuture<'m, Option<OriginComparison>> {
+        self.node.compare_origin(address).boxed()
+    }
+
+    /// Lets another voter take over, if this node leads.
+    pub fn hand_leadership_to(&self, voter: NodeNumber) -> BoxFuture<'_, ()> {
+        async move {
+            if let Some(raft_node) = self.node.raft_node.get() {
+                let _stopped = raft_node.raft.trigger().transfer_leader(raft::raft_id(voter)).await;
+            }
+        }
+        .boxed()
+    }
+
     /// The cluster's id, if the node is in one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.node.cluster()
@@ -316,7 +348,7 @@ impl Membership {
     pub fn role(&self) -> RaftRole {
         let Some(raft_node) = self.node.raft_node.get() else { return RaftRole::None };
         let metrics = raft_node.metrics();
-        let leads = grants::Leadership::of(&metrics, &self.node.timing).is_sure;
+        let leads = grants::Leadership::of(&metrics, &self.node.lease_timing()).is_sure;
         match (leads, grants::is_voter(&metrics, raft_node.identity.number)) {
             (true, _) => RaftRole::Leader,
             (false, true) => RaftRole::Follower,
@@ -435,6 +467,8 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
     LocalNode {
         candidates: Mutex::new(Candidates::new(config.me.clone(), config.bootstrap_expect, !config.seeds.is_none())),
         timing: config.timing,
+        node_timeout: config.node_timeout,
+        origin: config.origin,
         me: config.me,
         seeds: config.seeds,
         copies: config.succession.as_ref().map_or(config.copies, |succession| succession.former.copies() as u8),

@@ -75,6 +75,21 @@ impl Connection {
         requests.iter().map(|_| self.read_raw().map(|raw| Reply::parse(&raw))).collect()
     }
 
+    /// Runs many commands in pipelines. Their arguments contain no spaces.
+    ///
+    /// # Panics
+    /// When the connection fails, or a reply is an error.
+    #[track_caller]
+    pub fn run_all(&mut self, lines: impl IntoIterator<Item = String>) -> Vec<Reply> {
+        let mut requests = lines.into_iter().map(|line| Vec::from_iter(line.split(' ').map(str::to_owned))).peekable();
+        let mut replies = Vec::new();
+        while requests.peek().is_some() {
+            replies.extend(self.pipeline(&Vec::from_iter(requests.by_ref().take(500))).expect("the server replies"));
+        }
+        assert_eq!(replies.iter().find(|reply| reply.is_error("")), None);
+        replies
+    }
+
     /// Sends a command line and returns its reply.
     ///
     /// # Panics

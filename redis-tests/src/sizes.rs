@@ -35,6 +35,11 @@ pub fn filling() -> usize {
     number("FOREBAY_FILLING", 20_000)
 }
 
+/// The factor for the limits and the data of the tests in which nothing may be evicted.
+pub fn memory_scale() -> usize {
+    number("FOREBAY_MEMORY_SCALE", 1)
+}
+
 /// How long a node is paused or a link is cut. This is longer than all leases: those that let a
 /// node serve its own keys, and those that let it serve cached replies for hot keys.
 pub fn fault() -> Duration {

@@ -5,3 +5,4 @@ mod bound;
 mod buffers;
 mod cluster_eviction;
 mod maxmemory;
+mod own_work;

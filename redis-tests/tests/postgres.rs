@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod feeds;
 mod hosted;
 pub(crate) mod loads;
+mod own_keys;
 pub(crate) mod panics;
 mod tables;
 mod tables_follow;

@@ -7,10 +7,13 @@
 //!
 //! [`follow`]: mod@follow
 
+pub mod announcing;
 pub(crate) mod claims;
 pub mod duties;
 pub(crate) mod follow;
 pub mod health;
+pub mod last_copies;
+pub mod origins;
 pub mod replication;
 pub mod restore;
 pub(crate) mod revoking;

@@ -19,7 +19,9 @@ pub mod flight;
 mod forward;
 pub mod gates;
 mod hot;
+mod internal;
 mod keys;
+mod lost_slots;
 mod member;
 mod merge;
 mod part;
@@ -42,7 +44,7 @@ mod users;
 mod wait;
 mod writing;
 
-pub use merge::{bulks, number};
+pub use merge::{bulks, number, take_reply};
 
 use std::sync::Arc;
 
@@ -252,7 +254,7 @@ impl Engine {
             }
             member.replication.acknowledged(&replicated.recorded, member.replication.needed_replicas()).await
         };
-        tokio::time::timeout(ACKNOWLEDGE, held).await.unwrap_or(false)
+        tokio::time::timeout(ACKNOWLEDGE.max(2 * member.settings.node_timeout), held).await.unwrap_or(false)
     }
 
     /// From now on, the loads that this thread's requests need wait for [`Engine::send_loads`].

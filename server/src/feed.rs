@@ -96,7 +96,7 @@ impl FeedLeader {
         let (handler, mut tasks) = (Arc::new(EventHandler::new(engine)), Tasks::on(&Handle::current()));
         let leftovers = (Arc::clone(engine.node()), handler.memory(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(node, memory)| footprint::remove_unwanted(node, memory));
-        tasks.keep("table-watch", engine.node(), |node| async move { groups::tables::watch(&node).await });
+        tasks.keep("table-watch", engine, |engine| async move { groups::tables::watch(&engine).await });
         FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }
     }
 

@@ -2,8 +2,8 @@
 //! query. This module takes over the groups that the cluster has agreed on, and drops the entries
 //! that former groups have loaded.
 //!
-//! Until its cluster has agreed on groups, a node uses those of its own configuration. From then on
-//! it uses the agreed ones, also after a restart. The groups of `--tables` come after either
+//! Until its cluster has agreed on groups, a node uses those of the members' [newest file]. From then
+//! on it uses the agreed ones, also after a restart. The groups of `--tables` come after either
 //! ([`tables`]). A node that cannot use the agreed groups logs
 //! their faults and keeps its former groups. [`follow`] applies the groups of a cluster state
 //! before the slots of that state. So when a node gets a slot, it already uses the groups of the
@@ -42,6 +42,7 @@
 //! have yet. When the database reports a change of a single key, a value that a client has written
 //! for it is dropped, too.
 //!
+//! [newest file]: crate::node::groups::file
 //! [`look_through_keys`]: crate::freshness::sweep::look_through_keys
 //! [`may_be_former`]: crate::freshness::sweep::may_be_former
 //! [`sweep`]: crate::freshness::sweep
@@ -49,6 +50,8 @@
 
 pub mod derived;
 mod follow;
+pub mod held;
+pub mod key_types;
 mod service;
 pub mod tables;
 pub mod warm;

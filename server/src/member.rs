@@ -5,6 +5,7 @@ pub(crate) mod former;
 pub mod health;
 pub mod level;
 pub mod reads;
+pub mod settings;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -37,6 +38,7 @@ pub struct Cluster {
 }
 
 /// The role of a process in its cluster.
+#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 pub enum Participant {
     Member(LocalMember),
     /// A frontend: it owns no slots and has no vote. It receives the cluster's states from a
@@ -57,6 +59,7 @@ pub struct LocalMember {
     /// `--min-acks`: the number of nodes, including the owner, that must have a write before it is
     /// acknowledged.
     pub min_acks: u8,
+    pub settings: settings::MemberSettings,
     /// Runs Raft and renews the lease.
     pub(crate) _raft_thread: RuntimeThread,
 }

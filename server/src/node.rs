@@ -3,6 +3,7 @@
 pub mod census;
 pub mod compactions;
 pub mod evictions;
+pub mod exports;
 pub mod freshness;
 pub mod gates;
 pub mod groups;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
-use forebay_origin::Origin;
+use forebay_origin::{KeyKind, Origin};
 use forebay_store::{EvictionPolicy, Store, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -80,6 +81,7 @@ pub struct Node {
     pub census: Mutex<Census>,
     pub compactions: Compactions,
     pub evictions: Evictions,
+    pub exports: exports::Exports,
     /// Notified when an entry will expire soon.
     pub expiry_due: Notify,
     /// Requests that wait for an element of a list or sorted set.
@@ -243,6 +245,11 @@ impl Node {
         !self.settings.active_expire.load(Relaxed) || self.is_upkeep_paused(now)
     }
 
+    /// The time by which the entries of other owners expire here.
+    pub fn time_of_replicas(&self, now: UnixMillis) -> UnixMillis {
+        self.member().map_or(now, |member| member.replication.clocks.earliest(now))
+    }
+
     /// Records the time that an event took, if it is long enough for the latency monitor.
     #[inline]
     pub fn note_latency(&self, event: &'static str, took: Duration, now: UnixMillis) {
@@ -254,6 +261,16 @@ impl Node {
     /// True if the key belongs to a group.
     pub fn is_in_group(&self, key: &[u8]) -> bool {
         self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
+    }
+
+    /// True if the key belongs to a group, unless it is known that no row can have it.
+    pub fn may_be_row(&self, key: &[u8]) -> bool {
+        matches!(self.kind_of(key), Some(KeyKind::Row | KeyKind::Unknown))
+    }
+
+    /// `None` if the key belongs to no group.
+    pub fn kind_of(&self, key: &[u8]) -> Option<KeyKind> {
+        self.origin.as_ref()?.kind_of(key)
     }
 
     /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write

@@ -22,7 +22,7 @@
 //! the former owner gets no acknowledgement for a record that is not part of this position.
 //!
 //! A replica that is short of memory asks the owner to evict ([`Shortage`]). Two kinds of removal
-//! are not replicated. Each replica removes expired entries itself, because deadlines are absolute.
+//! are not replicated. Each replica removes expired entries itself, by the owners' [`clocks`].
 //! And if the owners do not make room in time, a node evicts entries from its replicas. The owners
 //! keep these entries.
 //!
@@ -42,10 +42,12 @@
 
 pub mod ack;
 mod audit;
+pub mod clocks;
 pub mod effect;
 mod feed;
 mod frames;
 mod full_sync;
+mod huge;
 mod joint;
 mod outbox;
 mod peer;
@@ -63,7 +65,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_cluster::state::{Position, SlotSet};
+use forebay_cluster::state::{Incarnation, Position, SlotSet};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_resp::Args;
 use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
@@ -90,6 +92,9 @@ pub struct Replication {
     peers_changed: watch::Sender<u64>,
     /// The epoch of the last cluster state that was applied to `slots`.
     applied: watch::Sender<u64>,
+    /// This node's incarnation in that state.
+    incarnation: Mutex<Option<Incarnation>>,
+    pub clocks: clocks::PeerClocks,
     /// The slots that were refused or restored, which the next state is applied to even if they have
     /// not changed.
     maybe_unsettled: Mutex<SlotSet>,
@@ -110,6 +115,10 @@ pub struct Replication {
     pub(crate) sends_joint: AtomicBool,
     /// True once all nodes can read [`effect::Record::Thinned`].
     pub(crate) sends_thinned: AtomicBool,
+    /// True once all nodes can read [`effect::Record::Piece`].
+    pub(crate) sends_pieces: AtomicBool,
+    /// The bytes of huge values whose replacements are arriving.
+    superseded_bytes: AtomicU64,
     /// The same switches as the node's own.
     pub(crate) guards: Guards,
     /// The read leases of this node's replicas.
@@ -165,9 +174,17 @@ pub trait Host: Send + Sync + 'static {
     /// owner ran the command.
     fn run(&self, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'_>);
 
-    /// True if a save is under way, for which a change of a large value should wait.
+    /// True if a save or a transfer is under way, for which a change of a large value should wait.
     fn is_saving(&self) -> bool {
         false
+    }
+
+    /// Removes the slot's entries whose true values are in the database. Pending writes stay.
+    fn drop_rows(&self, _keyspace: &mut Keyspace<'_>, _slot: u16) {}
+
+    /// `--maxmemory`, or 0.
+    fn maxmemory(&self) -> u64 {
+        0
     }
 
     /// Frees large values on another thread.
@@ -211,6 +228,8 @@ impl Replication {
             peers_changed: watch::Sender::new(0),
             applied: watch::Sender::new(0),
             maybe_unsettled: Mutex::default(),
+            incarnation: Mutex::default(),
+            clocks: Default::default(),
             completed: Notify::new(),
             has_request: Notify::new(),
             last_feed: AtomicU64::new(slot_log::NO_FEED),
@@ -219,6 +238,8 @@ impl Replication {
             sends_together: AtomicBool::new(false),
             sends_joint: AtomicBool::new(false),
             sends_thinned: AtomicBool::new(false),
+            sends_pieces: AtomicBool::new(false),
+            superseded_bytes: AtomicU64::new(0),
             guards: Guards::default(),
             readable: ReadableSlots::default(),
             granted: GrantedLeases::default(),
@@ -248,6 +269,16 @@ impl Replication {
 
     fn has_readers(&self) -> bool {
         Arc::strong_count(&self.readers) > 1
+    }
+
+    /// The bytes of old values that full syncs are about to free.
+    pub fn superseded_bytes(&self) -> u64 {
+        self.superseded_bytes.load(Relaxed)
+    }
+
+    /// The bytes that wait to be sent to replicas.
+    pub fn queued_bytes(&self) -> usize {
+        self.peers.read().values().map(|peer| peer.outbox.queued()).sum()
     }
 
     pub fn counts(&self) -> &ReplicationCounts {

@@ -40,6 +40,8 @@ pub mod schedule;
 
 use forebay_origin::{Groups, WriteStrategy};
 
+use crate::node::Node;
+
 /// The file's name in the data directory. It is not `dump.rdb`, because the directory may be shared
 /// with a Redis server.
 pub const FILE: &str = "snapshot.rdb";
@@ -49,7 +51,7 @@ pub const UNUSED: &str = "unused";
 
 /// True if a key's value must come from the database after a restart, even if a client has written
 /// it. The feed misses the changes in between, and the journal has the pending writes.
-fn belongs_to_the_database(groups: &Groups, db: u16, key: &[u8]) -> bool {
-    let rules = (db == 0).then(|| groups.rules_of(key)).flatten();
+pub fn belongs_to_the_database(node: &Node, groups: &Groups, db: u16, key: &[u8]) -> bool {
+    let rules = (db == 0).then(|| node.groups.rules_of_row(groups, key)).flatten();
     rules.is_some_and(|rules| rules.group.change_feed().is_some() || rules.group.write != WriteStrategy::None)
 }

@@ -5,6 +5,7 @@ pub mod clock;
 pub mod ecs;
 pub mod log_limit;
 pub mod memory;
+pub mod pieces;
 pub mod process;
 pub mod reclaim;
 pub mod size;

@@ -8,4 +8,5 @@ mod history;
 pub mod housekeeping;
 pub mod resident;
 pub mod room;
+mod starvation;
 pub mod turns;

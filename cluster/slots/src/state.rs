@@ -14,9 +14,11 @@ mod apply;
 mod change;
 mod fixed_point;
 mod invalidations;
+mod kept_copies;
 mod level;
 mod moves;
 mod placement;
+mod settings;
 mod settle;
 mod shared;
 mod slot_set;
@@ -39,7 +41,9 @@ use fixed_point::FixedPoint;
 pub use apply::{MAX_MEMBERS, MAX_WEIGHT, SUPPORTED_MEMBERS};
 pub use change::{Applied, Refusal, StateChange};
 pub use invalidations::Invalidations;
+pub use kept_copies::{KeptCopy, Losses};
 pub use placement::Placement;
+pub use settings::SETTINGS_SINCE;
 pub use slot_set::SlotSet;
 pub use snapshots::SnapshotMark;
 
@@ -53,8 +57,8 @@ pub struct ClusterId(pub [u8; 16]);
 #[error("{0:?} is not a cluster's id: it takes 32 hexadecimal digits")]
 pub struct InvalidClusterId(String);
 
-/// One run of a node as a member: a random number that the process draws when it starts, and again
-/// after it was declared down. All data of the node's earlier incarnations counts as lost.
+/// One run of a node as a member: a random number that the process draws when it starts. After it
+/// was declared down, the process continues with [the next one](Self::next).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -313,6 +317,14 @@ impl ClusterState {
 
     fn is_up(&self, number: NodeNumber) -> bool {
         self.member(number).is_some_and(|member| member.standing == Standing::Up)
+    }
+}
+
+impl Incarnation {
+    /// The incarnation with which the same process joins again. It tells the cluster that the node
+    /// still has its memory.
+    pub fn next(self) -> Incarnation {
+        Incarnation(self.0.wrapping_add(1))
     }
 }
 

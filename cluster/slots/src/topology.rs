@@ -47,8 +47,7 @@ pub struct TopologyNode {
     pub standing: Standing,
     /// Host and peer port, as other nodes dial it.
     pub peer_address: String,
-    /// Changes when the node restarts, and after it was declared down. Data that an earlier
-    /// incarnation stored is lost.
+    /// Changes when the node restarts, and after it was declared down.
     pub incarnation: Incarnation,
 }
 
@@ -191,6 +190,11 @@ impl Topology {
     /// The owner of `slot`, if it has one, then its replicas.
     pub fn holders(&self, slot: u16) -> impl Iterator<Item = &TopologyNode> {
         self.owner_of(slot).into_iter().chain(self.replicas(slot))
+    }
+
+    /// True if `slot` has neither an owner nor a replica, so that it may wait for a node to return.
+    pub fn is_lost(&self, slot: u16) -> bool {
+        self.owner_index(slot).is_none() && self.copies.get(slot).replicas.is_empty()
     }
 
     /// The nodes that are still receiving the data of `slot`.

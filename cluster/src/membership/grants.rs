@@ -50,6 +50,8 @@ pub(super) enum Alive {
 /// The record of leases. It is empty while the node does not lead.
 pub(super) struct Grants {
     me: NodeNumber,
+    shortest: Timing,
+    /// The limits of the member with the longest ones.
     timing: Timing,
     term: Option<u64>,
     heard: HashMap<NodeNumber, Contact>,
@@ -83,6 +85,7 @@ impl Grants {
     pub(super) fn new(me: NodeNumber, timing: Timing, now: Instant) -> Grants {
         Grants {
             me,
+            shortest: timing.clone(),
             timing,
             term: None,
             heard: HashMap::new(),
@@ -122,6 +125,10 @@ impl Grants {
         if self.term.is_none() || self.epoch.replace(state.epoch()) == Some(state.epoch()) {
             return;
         }
+        let former = std::mem::replace(&mut self.timing, self.shortest.longest_in(state));
+        if former.down_after != self.timing.down_after {
+            self.heard.values_mut().for_each(|contact| contact.at = now);
+        }
         self.proposed.retain(|number, _| state.member(*number).is_some());
         for member in state.members() {
             let is_known =
@@ -154,7 +161,9 @@ impl Grants {
         if member.incarnation != incarnation {
             return Verdict::Replaced;
         }
-        if has_ended(member) {
+        // A member that was declared down during its drain must join again to hand its copies over.
+        let is_cut_short = || self.ended.contains_key(&(number, incarnation)) || !state.kept_by(number).is_empty();
+        if has_ended(member) || member.standing == Standing::Drained && is_cut_short() {
             return Verdict::Down;
         }
         if self.ended.contains_key(&(number, incarnation)) {
@@ -388,6 +397,24 @@ mod tests {
         scene.pass(timing.down_after);
         assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), [(NodeNumber(2), FIRST)], "proposed again");
         assert_eq!(scene.renew(LEADS), Verdict::NotNow);
+    }
+
+    #[test]
+    fn the_leader_waits_by_the_longest_timeout_and_counts_anew_when_it_falls() {
+        let mut scene = Scene::new();
+        for (timeout, silence) in [("5000ms", 4_900), ("1100ms", 1_000)] {
+            let settings = vec![(super::super::NODE_TIMEOUT.to_owned(), timeout.to_owned())];
+            scene.state.apply(StateChange::Describe {
+                number: NodeNumber(1),
+                incarnation: FIRST,
+                settings,
+                groups: None,
+            });
+            scene.pass(Duration::from_millis(silence));
+            assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), []);
+        }
+        scene.pass(Duration::from_millis(200));
+        assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), [(NodeNumber(2), FIRST)]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl LocalNode {
                 return;
             }
             let now = Instant::now();
-            let leadership = raft_node.leadership(&self.timing);
+            let leadership = raft_node.leadership(&self.lease_timing());
             if leadership.term.is_some() {
                 // Fails only if Raft has stopped, which the renewal of the lease reports.
                 let _stopped = raft_node.raft.trigger().heartbeat().await;
@@ -60,7 +60,9 @@ impl LocalNode {
                     changes.into_iter().for_each(|change| self.propose_as_leader(change));
                 }
                 // Voters that have restarted are silent, too, until they may join after `down_after`.
-                Some(time) if time >= 2 * self.timing.down_after && resigned_in != leadership.term => {
+                Some(time)
+                    if time >= 2 * self.timing.longest_in(&state).down_after && resigned_in != leadership.term =>
+                {
                     resigned_in = leadership.term;
                     tracing::warn!(
                         "cluster: other nodes answer this leader, but their calls do not arrive, so it hands the leadership on; hint: check that they can connect to this node"

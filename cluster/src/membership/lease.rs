@@ -45,6 +45,10 @@
 //!    leader. While it is the only *member*, its own lease has no end, so that a stall of the
 //!    machine does not stop it. The lease gets an end again before the leader proposes another
 //!    member (`LocalNode::bound_own_lease`).
+//! 6. Members may differ in `--node-timeout`. A member uses a longer `lease` and `quorum_fresh` only
+//!    after the state has its announcement, and a leader waits by the longest announcement. By rule 3,
+//!    it knows them all. Only a member's next process announces a shorter time. When the longest time
+//!    changes, the silence of all members counts from zero, which covers the earlier grants.
 //!
 //! After `Down` a process joins again, unless it is shutting down. It renews its lease only after
 //! its own Raft has applied that `Join`. In this state it owns none of its former slots. Each

@@ -29,7 +29,7 @@ use super::raft::{self, Command, Raft, Timer, raft_id};
 use super::summary::{Summary, SummaryWriter};
 use crate::release::Release;
 use crate::slots::NodeNumber;
-use crate::state::{Applied, ClusterId, Incarnation, StateChange};
+use crate::state::{Applied, ClusterId, StateChange};
 
 /// Why the node cannot be a member.
 type Ended = String;
@@ -75,11 +75,11 @@ impl LocalNode {
             self.number.send_replace(Some(raft_node.identity.number));
             self.set_phase(format!("member {} of cluster {}", raft_node.identity.number, raft_node.identity.cluster));
             self.renew(raft_node).await?;
-            // The node was declared down. The cluster treats its data as lost, so it continues as a
-            // new incarnation.
+            // The node was declared down. It has lost its slots, and continues as a new incarnation.
             self.lease.end();
             self.number.send_replace(None);
-            *self.incarnation.lock() = Incarnation(rand::random());
+            let next = self.incarnation().next();
+            *self.incarnation.lock() = next;
             self.set_phase("declared down, because the leader received no renewal in time: joining again");
         }
     }
@@ -87,7 +87,7 @@ impl LocalNode {
     /// Decides to form a cluster, or joins one. Stores and returns this node's identity in it.
     async fn find_identity(self: &Arc<LocalNode>) -> Result<Identity, Ended> {
         let mut logged = LoggedProblems::default();
-        let mut join_limit = JoinLimit::new(self.timing.join_limit);
+        let mut join_limit = JoinLimit::new(self.own_timing().join_limit);
         loop {
             self.greet_all(&mut logged).await;
             let next = self.candidates.lock().next();
@@ -97,6 +97,9 @@ impl LocalNode {
                     self.set_phase(format!("forming cluster {}", identity.cluster));
                     self.store_identity(&identity).await?;
                     return Ok(identity);
+                }
+                Next::Join(_, address) if !self.may_join_through(&address).await => {
+                    self.candidates.lock().forget_cluster();
                 }
                 Next::Join(cluster, address) => {
                     self.set_phase(format!("joining cluster {cluster} through {address}"));
@@ -155,7 +158,7 @@ impl LocalNode {
         mut contents: Contents,
         summary: Option<SummaryWriter>,
     ) -> Result<&RaftNode, Ended> {
-        let config = raft::config(&self.timing)?;
+        let config = raft::config(&self.own_timing())?;
         let network =
             Network { cluster: identity.cluster, channels: Arc::clone(&self.channels), book: Arc::clone(&self.book) };
         let machine = Machine::new(contents.snapshot.take(), self.writer.clone(), summary, self.state.clone());
@@ -240,7 +243,7 @@ impl LocalNode {
     /// lists the node as a member.
     async fn join_again(&self, raft_node: &RaftNode) -> Result<(), Ended> {
         let mut states = self.state.subscribe();
-        let mut join_limit = JoinLimit::new(self.timing.join_limit);
+        let mut join_limit = JoinLimit::new(self.own_timing().join_limit);
         loop {
             let state = Arc::clone(&states.borrow_and_update());
             if self.is_member_by(&state) {
@@ -352,7 +355,7 @@ impl LocalNode {
             };
             match verdict {
                 Verdict::Granted if leader != Some(raft_id(raft_node.identity.number)) => {
-                    self.lease.set_until(sent + self.timing.lease)
+                    self.lease.set_until(sent + self.lease_timing().lease)
                 }
                 Verdict::Granted | Verdict::NotNow => {}
                 // The node has reported its own end, and must not join again.
@@ -391,7 +394,7 @@ impl LocalNode {
     fn renew_own(&self, raft_node: &RaftNode, sent: Instant) -> Verdict {
         let mut grants = raft_node.grants.lock();
         let now = Instant::now();
-        let (leadership, state) = (raft_node.leadership(&self.timing), self.state());
+        let (leadership, state) = (raft_node.leadership(&self.lease_timing()), self.state());
         let verdict = grants.renew(
             leadership,
             &state,
@@ -402,7 +405,7 @@ impl LocalNode {
         if verdict == Verdict::Granted {
             match grants.is_alone(leadership, &state) {
                 true => self.lease.set_forever(),
-                false => self.lease.set_until(sent + self.timing.lease),
+                false => self.lease.set_until(sent + self.lease_timing().lease),
             }
         }
         verdict
@@ -418,7 +421,7 @@ impl LocalNode {
         };
         let Some(address) = self.book.raft(leader) else { return Verdict::NotNow };
         let Ok(channel) = self.channels.to(&address) else { return Verdict::NotNow };
-        let timeout = self.timing.renewal_timeout();
+        let timeout = self.own_timing().renewal_timeout();
         match tokio::time::timeout(timeout, RaftClient::new(channel).renew(renewal)).await {
             Ok(Ok(grant)) => grant.into_inner().verdict(),
             // The next attempt follows soon, or finds another leader.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use forebay_proto::PEER_PROTOCOL;
 use openraft::async_runtime::WatchReceiver;
@@ -16,9 +17,10 @@ use super::disk::Identity;
 use super::forming::{Candidates, Greeting};
 use super::grants::{Grants, Leadership};
 use super::lease::Lease;
+use super::origin::OriginCheck;
 use super::raft::{Metrics, Raft, number_of};
 use super::summary::Summary;
-use super::timing::Timing;
+use super::timing::{self, Timing};
 use super::writer::Writer;
 use crate::discovery::Seeds;
 use crate::slots::NodeNumber;
@@ -26,7 +28,10 @@ use crate::state::{ClusterId, ClusterState, Description, Incarnation, Placement}
 
 /// This process as a node: while it searches for its cluster, and as a member.
 pub(super) struct LocalNode {
+    /// The shortest limits. Leases follow [`Self::lease_timing`].
     pub(super) timing: Timing,
+    pub(super) node_timeout: Duration,
+    pub(super) origin: Option<Arc<dyn OriginCheck>>,
     pub(super) me: Description,
     pub(super) seeds: Seeds,
     pub(super) copies: u8,
@@ -82,6 +87,19 @@ impl LocalNode {
 
     pub(super) fn state(&self) -> Arc<ClusterState> {
         Arc::clone(&self.state.borrow())
+    }
+
+    /// The limits for this node's lease and its grants. It uses longer ones only when the leader
+    /// respects them.
+    pub(super) fn lease_timing(&self) -> Timing {
+        let number = self.raft_node.get().map(|raft_node| raft_node.identity.number);
+        let announced = number.map(|number| timing::announced(&self.state(), number));
+        self.timing.stretched(self.node_timeout.min(announced.unwrap_or_default()))
+    }
+
+    /// The limits by this node's own setting, for waits on which no lease depends.
+    pub(super) fn own_timing(&self) -> Timing {
+        self.timing.stretched(self.node_timeout)
     }
 
     /// The epoch that renewals report. 0 until the process follows a state that lists its present

@@ -252,7 +252,7 @@ impl LocalNode {
         timeout: Duration,
     ) -> Result<(), AttemptResult> {
         let now = Instant::now();
-        let leadership = raft_node.leadership(&self.timing);
+        let leadership = raft_node.leadership(&self.lease_timing());
         if !leadership.is_sure {
             return Err(AttemptResult::NotNow("the leader waits for a majority of the voters".to_owned()));
         }
@@ -326,7 +326,7 @@ impl LocalNode {
         let mut grants = raft_node.grants.lock();
         grants.expect_others();
         if self.lease.remaining(Instant::now()).is_none() {
-            self.lease.set_until(Instant::now() + self.timing.lease);
+            self.lease.set_until(Instant::now() + self.lease_timing().lease);
         }
     }
 }

@@ -65,7 +65,8 @@ pub(super) fn config(timing: &Timing) -> Result<Arc<Config>, String> {
     let milliseconds = |duration: std::time::Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: "forebay".to_owned(),
-        heartbeat_interval: milliseconds(timing.heartbeat),
+        // This is also the time limit of a heartbeat's answer, so it grows with the elections.
+        heartbeat_interval: milliseconds(timing.heartbeat.max(timing.election_min / 2)),
         election_timeout_min: milliseconds(timing.election_min),
         election_timeout_max: milliseconds(timing.election_max),
         enable_pre_vote: Some(true),

@@ -105,6 +105,6 @@ impl LocalNode {
         // incarnation as running, although `grants` has already forgotten its end.
         let mut grants = raft_node.grants.lock();
         let now = Instant::now();
-        grants.renew(raft_node.leadership(&self.timing), &self.state(), run, epoch, now)
+        grants.renew(raft_node.leadership(&self.lease_timing()), &self.state(), run, epoch, now)
     }
 }

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use super::forming::Greeting;
-use super::groups::{ApplyGroups, GroupsHandler, WarmGroup};
+use super::groups::{ApplyGroups, GroupsHandler, HELD_TABLE, WarmGroup};
 use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
@@ -167,6 +167,11 @@ fn is_of_an_operator(change: &StateChange) -> bool {
     match change {
         StateChange::Drain { .. } | StateChange::Undrain { .. } | StateChange::Remove { .. } => true,
         StateChange::Rebalance | StateChange::SetGroups { .. } => true,
+        StateChange::CallIn { memories, .. }
+            if memories.iter().any(|(name, key)| name.starts_with(HELD_TABLE) && key.is_empty()) =>
+        {
+            true
+        }
         change => change.is_placement(),
     }
 }
@@ -240,6 +245,15 @@ impl MembershipService for MembershipHandler {
     async fn list_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
         self.open(request)?;
         Ok(Response::new(reply(&self.groups()?.list())))
+    }
+
+    async fn identify_origin(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.open(request)?;
+        let identity = match &self.node.origin {
+            Some(origin) => origin.identity().await,
+            None => None,
+        };
+        Ok(Response::new(reply(&identity)))
     }
 
     async fn recover(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {

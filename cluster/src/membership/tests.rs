@@ -97,6 +97,8 @@ impl NodeSetup {
     async fn try_start(self, seeds: &[String], expect: usize) -> Result<Running, MembershipError> {
         let address = self.address();
         let config = MembershipConfig {
+            node_timeout: Duration::ZERO,
+            origin: None,
             data_dir: self.data_dir,
             me: self.description,
             incarnation: Incarnation(rand::random()),

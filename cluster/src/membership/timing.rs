@@ -4,7 +4,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-/// The time limits of a cluster. All its nodes should use the same.
+use crate::slots::NodeNumber;
+use crate::state::ClusterState;
+
+/// The setting by which a member announces its [`Timing::down_after`], such as `1100ms`.
+pub const NODE_TIMEOUT: &str = "node-timeout";
+
+/// The time limits of a cluster. `--node-timeout` [stretches](Self::stretched) them.
 ///
 /// The leader sends a heartbeat every 100 ms. openraft sends heartbeats from tasks
 /// of their own, so log entries do not delay them. A follower that receives none waits for
@@ -72,6 +78,29 @@ impl Timing {
     /// hundred times the error of real oscillators.
     const DRIFT: u32 = 20;
 
+    /// The limits for a longer `down_after`. Heartbeats and renewals stay as frequent, so that nodes
+    /// with different limits work together.
+    pub fn stretched(&self, down_after: Duration) -> Timing {
+        if down_after <= self.down_after {
+            return self.clone();
+        }
+        let stretch = |time: Duration| time.mul_f64(down_after.div_duration_f64(self.down_after));
+        Timing {
+            election_min: stretch(self.election_min),
+            election_max: stretch(self.election_max),
+            lease: stretch(self.lease),
+            quorum_fresh: stretch(self.quorum_fresh),
+            join_limit: self.join_limit + 2 * (down_after - self.down_after),
+            down_after,
+            ..self.clone()
+        }
+    }
+
+    /// The limits by which a leader waits: the longest that any member has announced.
+    pub fn longest_in(&self, state: &ClusterState) -> Timing {
+        self.stretched(state.members().map(|member| announced(state, member.number)).max().unwrap_or_default())
+    }
+
     /// Checks the relation that the proof in [`lease`](super::lease) needs.
     ///
     /// # Errors
@@ -100,6 +129,12 @@ impl Timing {
     }
 }
 
+/// A member's [`NODE_TIMEOUT`], or zero.
+pub(super) fn announced(state: &ClusterState, number: NodeNumber) -> Duration {
+    let millis = state.setting(number, NODE_TIMEOUT).and_then(|text| text.strip_suffix("ms")?.parse::<u32>().ok());
+    Duration::from_millis(millis.unwrap_or_default().into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -107,6 +142,9 @@ mod tests {
     #[test]
     fn down_after_must_be_longer_than_any_lease_can_last() {
         assert_eq!(Timing::default().check(), Ok(()));
+        for millis in [0, 1_101, 5_000, 60_000] {
+            assert_eq!(Timing::default().stretched(Duration::from_millis(millis)).check(), Ok(()));
+        }
         let hasty = Timing { down_after: Duration::from_millis(1_000), ..Timing::default() };
         assert!(hasty.check().is_err());
     }

@@ -137,6 +137,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found a damaged file in its data directory."
           runbook: docs/alerts.md#forebayfiledamaged
+      - alert: ForebaySlotsLost
+        expr: |-
+          max by (job) (forebay_lost_slots) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Slots have lost their last up-to-date copy, so keys that clients wrote are gone or older."
+          runbook: docs/alerts.md#forebayslotslost
+      - alert: ForebayDatabasesDiffer
+        expr: |-
+          forebay_origin_mismatch > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} and another member reach different databases."
+          runbook: docs/alerts.md#forebaydatabasesdiffer
+      - alert: ForebayTableHeldBack
+        expr: |-
+          max by (job) (forebay_held_tables) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A new table is not served, because existing keys could be its rows."
+          runbook: docs/alerts.md#forebaytableheldback
       - alert: ForebaySnapshotIsOld
         expr: |-
           forebay_snapshot_age_seconds > 2 * forebay_snapshot_interval_seconds + 300

@@ -102,6 +102,12 @@ impl NodeProcess {
         self.set_env("DONT_FAKE_MONOTONIC", "1");
     }
 
+    /// As [`Self::shift_clock`], by the offset in a file, which the running node reads every second.
+    pub fn shift_clock_by_file(&mut self, file: &Path) {
+        self.shift_clock("");
+        self.command.env_remove("FAKETIME").env("FAKETIME_TIMESTAMP_FILE", file).env("FAKETIME_CACHE_DURATION", "1");
+    }
+
     /// Uses another program for all later starts, such as that of another release.
     ///
     /// # Panics
@@ -186,6 +192,15 @@ impl NodeProcess {
     pub fn unreadiness(&self) -> Option<String> {
         let answer = http::request(socket(self.address, PORTS.http), "GET", "/ready", "")?;
         (answer.status != 200).then_some(answer.body)
+    }
+
+    /// The body of a page at the HTTP port.
+    ///
+    /// # Panics
+    /// When the node does not answer.
+    pub fn page(&self, path: &str) -> String {
+        let port = if path == "/metrics" { PORTS.metrics } else { PORTS.http };
+        http::request(socket(self.address, port), "GET", path, "").expect("a response").body
     }
 
     /// Waits until the output contains all these texts, in upper or lower case.

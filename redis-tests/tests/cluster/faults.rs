@@ -1,6 +1,7 @@
 //! Nodes die, hang, join, leave and lose their links or disks.
 
 mod kills;
+mod last_copies;
 mod libraries;
 mod lost_disks;
 mod moves;
@@ -8,4 +9,5 @@ mod panics;
 mod partitions;
 mod read_leases;
 mod replicas;
+mod slow_nodes;
 mod snapshots;

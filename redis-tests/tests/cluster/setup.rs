@@ -1,6 +1,7 @@
 //! Nodes find and authenticate each other, and share their groups and feeds.
 
 mod bad_input;
+mod differences;
 mod discovery;
 mod groups;
 mod ipv6;

@@ -109,30 +109,6 @@ fn loaded_values_stay_below_maxmemory() {
 }
 
 #[test]
-fn changes_and_loads_of_other_rows_evict_no_session() {
-    const SESSIONS: usize = 1000;
-    let database = Database::start("CREATE TABLE items (id int PRIMARY KEY)");
-    let groups = "[[group]]\nname = 'item'\nkey = 'item:{id}'\nload = 'SELECT id FROM items WHERE id = $1'\n\
-                  as = 'string'\ninvalidated_by = ['items(id)']\n";
-    let server = Forebay::with_database(&database, groups, &["--maxmemory", "64mb"]);
-    let mut client = server.connect();
-    let mut run = |lines: &mut dyn Iterator<Item = String>| {
-        let requests = Vec::from_iter(lines.map(|line| Vec::from_iter(line.split(' ').map(str::to_owned))));
-        requests.chunks(500).flat_map(|some| client.pipeline(some).expect("the node replies")).collect::<Vec<_>>()
-    };
-    run(&mut (0..SESSIONS).map(|number| format!("SET session:{number} {}", "x".repeat(VALUE))));
-    run(&mut ["FOREBAY.SYNC 0".to_owned()].into_iter());
-    for first in (0..350_000).step_by(5000) {
-        database.sql(&format!("INSERT INTO items SELECT generate_series({first}, {first} + 4999)"));
-    }
-    assert_eq!(run(&mut ["FOREBAY.SYNC 0".to_owned()].into_iter()), [Reply::ok()]);
-    assert!(run(&mut (1..=200_000).map(|number| format!("GET item:-{number}"))).iter().all(Reply::is_nil));
-    let found = run(&mut (0..SESSIONS).map(|number| format!("EXISTS session:{number}")));
-    assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), SESSIONS);
-    assert!(client.figure("forebay", "fence_bytes") <= 4 << 20);
-}
-
-#[test]
 fn used_memory_dataset_excludes_startup_and_connection_memory() {
     let server = Forebay::start(ForebayOptions::default()).unwrap_or_else(|error| panic!("{error}"));
     let mut client = server.connect();

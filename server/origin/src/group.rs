@@ -2,7 +2,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `pattern`, `invalidation` | a group's keys, and the tables whose changes invalidate them |
+//! | `pattern`, `key_types`, `invalidation` | a group's keys, and the tables whose changes invalidate them |
 //! | `file`, `text` | reading and writing groups files |
 //! | `faults` | checking groups without the databases |
 //! | `served`, `dispatch` | the served groups, and finding the group of a key |
@@ -12,6 +12,7 @@ pub(crate) mod dispatch;
 pub(crate) mod faults;
 pub(crate) mod file;
 pub(crate) mod invalidation;
+pub(crate) mod key_types;
 pub(crate) mod near_miss;
 pub(crate) mod pattern;
 pub(crate) mod served;
@@ -213,6 +214,8 @@ pub struct GroupConfig {
     pub(crate) is_secured: bool,
     /// True if `--tables` of release 0.4 makes no group for this table, so that its feed lacks it.
     pub is_unknown_to_0_4: bool,
+    /// The types of a table's key. For other groups, the database describes the query.
+    pub key_types: Option<key_types::KeyTypes>,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
     pub feed: Option<Feed>,
     /// Which commits a read may miss.
@@ -254,6 +257,7 @@ impl GroupConfig {
             is_of_table: false,
             is_secured: false,
             is_unknown_to_0_4: false,
+            key_types: None,
             feed: None,
             reads: Reads::Cached,
             places: Places::default(),

@@ -44,6 +44,7 @@ mod tables;
 mod targets;
 mod write;
 
+pub use check::feed_origin::identify;
 pub use check::{CheckReport, check, examine};
 pub use config::OriginConfig;
 pub use config::document::{Document, parse_document};
@@ -63,6 +64,7 @@ pub use feed::{
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
 pub use group::invalidation::{Invalidation, InvalidationError, Open, TableName};
+pub use group::key_types::{KeyKind, KeyTypes};
 pub use group::near_miss::NearMiss;
 pub use group::pattern::{Captures, KeyPattern, MAX_CAPTURES, Misfit, PatternError};
 pub use group::served::{Groups, Rules};

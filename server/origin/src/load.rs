@@ -55,7 +55,7 @@ impl Loaded {
 
     /// The answer for a key that needs no query. Either the key does not match the group's pattern,
     /// or no row can have it, such as `user:ann` if the query's parameter is an integer.
-    pub(crate) fn absent_without_query() -> Self {
+    pub fn absent_without_query() -> Self {
         Loaded { value: None, took: Duration::ZERO, target: None, snapshot: None, is_other_spelling: false }
     }
 }

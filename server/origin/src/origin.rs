@@ -19,12 +19,12 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
-use crate::check::feed_origin;
-use crate::check::{self, CheckReport};
+use crate::check::{self, CheckReport, feed_origin};
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::derived;
 use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover, ReplicaIdentity};
+use crate::group::key_types::KeyKind;
 use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::usage::GroupUsage;
 use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
@@ -265,6 +265,32 @@ impl Origin {
     /// The current group of `key`.
     pub fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         self.groups.load().matches(key).map(|found| found.group)
+    }
+
+    /// The kind of `key`, if it matches a group.
+    pub fn kind_of(&self, key: &[u8]) -> Option<KeyKind> {
+        self.groups.load().classify(key).map(|(_, kind)| kind)
+    }
+
+    /// Asks the primary for the types of all groups' keys that are unknown. False if some still are.
+    pub fn find_key_types(&self) -> BoxFuture<'_, bool> {
+        async move {
+            let groups = self.groups();
+            let unknown: Vec<_> = groups.all().iter().filter(|served| served.key_types().is_none()).collect();
+            if unknown.is_empty() {
+                return true;
+            }
+            let Ok(mut session) = self.targets.target(TargetId(0)).connect().await else { return false };
+            let mut has_all = true;
+            for served in unknown {
+                let finding = tokio::time::timeout(2 * self.load_timeout(), served.load.find_key_types(&mut session));
+                let Ok(is_found) = finding.await else { return false };
+                has_all &= is_found;
+            }
+            session.close().await;
+            has_all
+        }
+        .boxed()
     }
 
     /// The rules of a group, if it is still the group of `key`.

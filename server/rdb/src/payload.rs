@@ -19,6 +19,21 @@ pub fn of_value(value: ValueRef<'_>) -> Vec<u8> {
     of_writable(&value)
 }
 
+/// Writes [`of_value`] to the empty `out`. `goes_on` is called after each piece, and may empty `out`.
+pub fn in_pieces(value: ValueRef<'_>, out: &mut Vec<u8>, goes_on: &mut dyn FnMut(&mut Vec<u8>) -> bool) {
+    let ((code, version), mut checksum, mut summed) = (value.kind(RdbVersion::VALKEY_9), Checksum::default(), 0);
+    out.push(code);
+    write::value_in_pieces(out, value, code, &mut |out| {
+        checksum.update(&out[summed..]);
+        let is_wanted = goes_on(out);
+        summed = out.len();
+        is_wanted
+    });
+    out.extend_from_slice(&version.0.to_le_bytes());
+    let checksum = checksum.finish(&out[summed..]);
+    out.extend_from_slice(&checksum);
+}
+
 /// The payload of a value that has been read.
 pub fn of_read_value(value: &RdbValue) -> Vec<u8> {
     of_writable(value)

@@ -16,6 +16,7 @@ use crate::checksum::Checksum;
 use crate::format::{FIELD_DEADLINES, RdbVersion, opcode, prefix};
 use crate::value::RdbValue;
 pub use pieces::entry_in_pieces;
+pub(crate) use pieces::value_in_pieces;
 use values::Writable;
 
 /// Begins a file. All headers have the same length.

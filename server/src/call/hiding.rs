@@ -113,7 +113,7 @@ fn admit(node: &Node, session: &Session, key: &Key<'_>) -> Result<Option<CacheOn
                 group.name()
             )))
         }
-        group => Ok(group),
+        group => Ok(group.filter(|_| node.may_be_row(key.bytes()))),
     }
 }
 

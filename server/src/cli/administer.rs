@@ -18,6 +18,7 @@ use forebay_origin::Fault;
 
 use crate::cluster::health::PAIR;
 use crate::config::{ClusterAction, Config};
+use crate::member::settings;
 
 pub use groups::administer_groups;
 
@@ -137,6 +138,14 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
     }
     if state.is_a_pair() {
         writeln!(out, "warning: {PAIR}")?;
+    }
+    for member in state.members().filter(|member| !member.may_store_slots()) {
+        if let slots @ 1.. = state.slots_waiting_for(member.number).len() {
+            writeln!(out, "warning: {slots} slots wait for node {}, which may have their only copy", member.number)?;
+        }
+    }
+    for difference in settings::differences(state) {
+        writeln!(out, "warning: {difference}")?;
     }
     match unfinished_upgrade(state) {
         Some(step) => writeln!(out, "the upgrade is not finished: {step}"),

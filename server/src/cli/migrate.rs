@@ -12,6 +12,7 @@
 mod address;
 mod assess;
 mod connection;
+mod dump;
 mod export;
 mod files;
 mod follow;

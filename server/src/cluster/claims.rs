@@ -44,14 +44,12 @@ use std::time::{Duration, Instant};
 use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange};
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
-use forebay_resp::{Args, Reply};
 use forebay_store::{Expiry, KEPT};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
 use crate::engine::Engine;
 use crate::journal::cutoffs::{Cutoffs, JournalReport};
 use crate::journal::record::{KeyRecord, Version};
@@ -345,24 +343,6 @@ impl Offers {
 
 /// Sends a record to the owner of its key, and returns the reply.
 async fn offer(engine: &Engine, client: &Arc<Client>, key: &[u8], record: &[u8]) -> Result<i64, String> {
-    let node = engine.node();
-    let mut session = Session::new(Arc::clone(client), node.http_worker(), true, EntryPort::Open);
-    session.is_internal = true;
-    session.now = node.clock.unix_millis();
-    let (args, mut reply) = ([&b"FOREBAY.PENDING"[..], key, record], Reply::new());
-    let _step = engine.execute(&mut session, Args::from(&args[..]), &mut reply).await;
-    while let Some(recorded) = session.take_unacknowledged() {
-        if !engine.acknowledged(&recorded).await {
-            return Err("the replicas do not respond".to_owned());
-        }
-    }
-    if !engine.still_owns(&mut session) {
-        return Err("this node has lost its lease".to_owned());
-    }
-    let reply: Vec<u8> = reply.chunks().flatten().copied().collect();
-    let text = String::from_utf8_lossy(&reply).trim_end().to_owned();
-    match text.strip_prefix(':').and_then(|digits| digits.parse().ok()) {
-        Some(answer) => Ok(answer),
-        None => Err(text),
-    }
+    let mut reply = engine.run_internal(client, &[b"FOREBAY.PENDING", key, record]).await?;
+    crate::engine::number(&mut reply, b':').ok_or_else(|| "the reply is not a number".to_owned())
 }

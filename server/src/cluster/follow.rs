@@ -12,6 +12,7 @@ use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyBuilde
 use forebay_store::Keyspace;
 use tracing::debug;
 
+use super::announcing;
 use crate::command::acl;
 use crate::engine::replica_host::ReplicationHost;
 use crate::freshness::sweep;
@@ -46,9 +47,19 @@ pub async fn follow(
         if node.snapshots.is_final.load(Relaxed) {
             return std::future::pending().await;
         }
+        // A changed groups file is shared before this process serves anything.
+        if let Some(number) = number.filter(|_| !is_adopted)
+            && announcing::announce(&node, &state, number).await
+        {
+            continue;
+        }
         // This comes before the roles, so that the node serves its new slots by this state's
         // groups.
         groups.take(&state).await;
+        if let Some(number) = number {
+            groups.take_file(&state, number).await;
+            node.groups.foreign.follow(&state, number);
+        }
         if number.is_some() && !std::mem::replace(&mut is_adopted, true) {
             behind::adopt(&node.writes.behind, state.cluster(), membership.former_cluster()).await;
             snapshot::load::adopt(&node, &state, has_no_peers).await;

@@ -1,5 +1,5 @@
 //! Watches the cluster for conditions that operators must know of: slots that are not in place,
-//! and too few or too many members.
+//! too few or too many members, and settings that differ.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use forebay_cluster::state::{SUPPORTED_MEMBERS, Standing};
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
-use crate::member::LocalMember;
+use crate::member::{LocalMember, settings};
 use crate::node::Node;
 
 /// The warning for a cluster of two members.
@@ -80,5 +80,10 @@ fn risks_of(member: &LocalMember, state: &ClusterState) -> Vec<String> {
     let too_many = (running > SUPPORTED_MEMBERS).then(|| {
         format!("the cluster has more than {SUPPORTED_MEMBERS} running members. The Raft leader may be too busy to renew their leases: use fewer, larger nodes")
     });
-    too_few.into_iter().chain(too_many).chain(state.is_a_pair().then(|| PAIR.to_owned())).collect()
+    too_few
+        .into_iter()
+        .chain(too_many)
+        .chain(settings::differences(state))
+        .chain(state.is_a_pair().then(|| PAIR.to_owned()))
+        .collect()
 }

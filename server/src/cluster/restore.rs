@@ -1,5 +1,5 @@
-//! A member's work for lost slots: it offers its snapshot, and ends the wait for members that stay
-//! away. [`crate::snapshot`] has the invariants.
+//! A member's work for lost slots: it offers its memory or its snapshot, and ends the wait for the
+//! snapshots of members that stay away. [`crate::snapshot`] has the invariants.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -12,6 +12,7 @@ use forebay_cluster::state::{ClusterState, Member, SnapshotMark, StateChange};
 use tracing::{debug, warn};
 
 use super::duties::report_positions;
+use crate::groups::held;
 use crate::member::level::MOVING_IN;
 use crate::node::Node;
 use crate::snapshot::{load, schedule};
@@ -22,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The interval of the warning that slots wait for members.
 const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Reports the positions of this node's snapshot for all lost slots, and keeps its mark right. Never
-/// returns.
+/// Reports the positions of this node's data of the slots that wait for it, and keeps its snapshot's
+/// mark right. Never returns.
 pub async fn offer(node: Arc<Node>, membership: Arc<Membership>) -> Infallible {
     let (mut changes, numbers) = (node.changes.subscribe(), membership.number());
     loop {
@@ -44,14 +45,12 @@ pub async fn offer(node: Arc<Node>, membership: Arc<Membership>) -> Infallible {
 
 /// True if nothing is left to report.
 async fn report(node: &Arc<Node>, membership: &Membership, state: &ClusterState, number: NodeNumber) -> bool {
-    if !state.awaits(number) {
-        return true;
-    }
-    let lost: Vec<u16> = state.lost_slots().filter(|slot| !state.has_reported(*slot, number)).collect();
-    if !lost.is_empty() {
+    let lost: Vec<u16> =
+        state.slots_waiting_for(number).iter().filter(|slot| !state.has_reported(*slot, number)).collect();
+    if !lost.is_empty() && state.awaits(number) {
         load::load_lost(node, &lost).await;
     }
-    report_positions(node, membership, state, number, lost).await
+    held::hold_contested(node).await && report_positions(node, membership, state, number, lost).await
 }
 
 /// Marks the snapshot as awaited if the node saves, and removes the mark if it has no file. True if

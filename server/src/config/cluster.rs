@@ -1,12 +1,17 @@
 //! The process's role in a cluster, and the settings for it.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use forebay_cluster::discovery::Discovery;
+use forebay_cluster::membership::Timing;
 use forebay_cluster::state::Placement;
 
 use super::reader::{Complaint, SettingsReader};
 use super::{Task, parse};
+
+/// A member that is down for a minute counts as lost, so a failover must end well before.
+const LONGEST_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The process's role in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +56,13 @@ pub struct ClusterConfig {
     pub placement: Placement,
     /// Replicas that must have a write before it is acknowledged, the owner's included.
     pub min_acks: u8,
+    /// The silence after which a node is declared down.
+    pub node_timeout: Duration,
+    /// How long lost slots wait for the memory of a node that is down.
+    pub last_copy_wait: Duration,
+    pub allows_other_origin: bool,
+    /// The text of `--tables`, which the members compare.
+    pub tables: Option<String>,
     /// Forwarded reads per second that make a key hot; 0: no key becomes hot.
     pub hot_key_reads: u64,
     /// The node's capacity relative to other nodes (`--weight`), in thousandths.
@@ -111,6 +123,10 @@ impl ClusterConfig {
             copies: reader.value("copies", parse::copies),
             placement: reader.value("placement", parse::placement),
             min_acks: reader.value("min-acks", parse::copies),
+            node_timeout: reader.value("node-timeout", node_timeout),
+            last_copy_wait: reader.value("last-copy-wait", parse::time),
+            allows_other_origin: reader.value("allow-other-origin", parse::switch),
+            tables: reader.optional("tables", |text| Ok(text.to_owned())),
             hot_key_reads: reader.value("hot-key-reads", parse::count),
             weight: reader.value("weight", parse::weight),
         };
@@ -138,4 +154,13 @@ impl ClusterConfig {
         }
         peer_port.map(|_| config)
     }
+}
+
+fn node_timeout(text: &str) -> Result<Duration, Complaint> {
+    let (time, shortest) = (parse::time(text)?, Timing::default().down_after);
+    if (shortest..=LONGEST_NODE_TIMEOUT).contains(&time) {
+        return Ok(time);
+    }
+    let hint = format!("write a time from {}ms to {LONGEST_NODE_TIMEOUT:?}", shortest.as_millis());
+    Err(Complaint::new(format!("`{text}` is out of range"), hint))
 }

@@ -118,6 +118,7 @@ fn groups_task(action: &str, matches: &ArgMatches) -> Task {
             allow_empty: matches.get_flag(ALLOW_EMPTY),
             dry_run: matches.get_flag(DRY_RUN),
         },
+        "release" => GroupsAction::Release { name: named(GROUP) },
         "warm" => GroupsAction::Warm { name: named(GROUP) },
         "show" => GroupsAction::Show { name: named(GROUP) },
         "suggest" => GroupsAction::Suggest,
@@ -244,6 +245,10 @@ fn groups() -> Command {
         .subcommand(apply)
         .subcommand(action("list", "Show the groups and their version"))
         .subcommand(action("show", "Print one group as TOML, with its derived rules").arg(group.clone()))
+        .subcommand(
+            action("release", "Serve a table that is held back, and delete the keys that could be its rows")
+                .arg(group.clone()),
+        )
         .subcommand(action("warm", "Load the keys that a group's `preload` names").arg(group))
         .subcommand(suggest)
 }

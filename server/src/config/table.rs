@@ -214,6 +214,30 @@ static SETTINGS: &[Setting] = &[
     ),
     Setting::new(
         Topic::Cluster,
+        "node-timeout",
+        "TIME",
+        "1100ms",
+        "How long a node may be silent before its replicas take over; raise it on all nodes if their CPU is throttled",
+    )
+    .of_nodes(NO_DATA),
+    Setting::new(
+        Topic::Cluster,
+        "last-copy-wait",
+        "TIME",
+        "1m",
+        "How long slots wait for a silent node that has their only copy; with 0s, they start empty at once",
+    )
+    .of_nodes(NO_DATA),
+    Setting::new(
+        Topic::Cluster,
+        "allow-other-origin",
+        "",
+        "false",
+        "Join a cluster whose nodes reach another database, for a planned move of the database",
+    )
+    .of_nodes(NO_DATA),
+    Setting::new(
+        Topic::Cluster,
         "min-acks",
         "COUNT",
         "1",

@@ -76,6 +76,10 @@ pub enum GroupsAction {
         allow_empty: bool,
         dry_run: bool,
     },
+    /// Serves a table whose group was held back.
+    Release {
+        name: String,
+    },
     /// Loads the keys that a group's `preload` names.
     Warm {
         name: String,

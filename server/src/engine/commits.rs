@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use forebay_origin::{Feed, Group, Groups, Reads};
+use forebay_origin::{Feed, Group, Groups, KeyKind, Reads};
 use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
@@ -130,6 +130,6 @@ fn current_keys<'k, 'g>(groups: &'g Groups, keys: &[Key<'k>], feed: Feed) -> Vec
 
 /// The key's group and its feed, if the group has `reads = "current"`.
 fn current_group<'g>(groups: &'g Groups, key: &Key<'_>) -> Option<(&'g Group, Feed)> {
-    let group = &*groups.rules_of(key.bytes())?.group;
+    let group = &*groups.classify(key.bytes()).filter(|(_, kind)| *kind != KeyKind::Own)?.0.group;
     Some((group, group.change_feed().filter(|_| group.reads == Reads::Current)?))
 }

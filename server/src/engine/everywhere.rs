@@ -50,9 +50,12 @@ impl Engine {
     ) -> Result<(), CommandError> {
         let writes = self.resolved(args).spec.flags.contains(Flags::WRITE);
         let mut is_begun = false;
+        // The nodes' own commands concern loaded entries and epochs, and lost slots have neither.
+        let skips_lost = self.resolved(args).is_internal();
         let error = |error, is_begun| if is_begun { unsure::after_a_part(error, unsure::SOME_NODES) } else { error };
         loop {
-            let topology = self.complete_topology(patience).await.map_err(|down| error(down, is_begun))?;
+            let topology =
+                self.topology_with_owners(skips_lost, patience).await.map_err(|down| error(down, is_begun))?;
             let members: Vec<_> = topology.nodes().iter().filter(|member| may_own(member)).collect();
             match self.run_on_members(session, args, reply.protocol(), &topology, &members).await? {
                 Parts::Answered(_) if writes && self.has_changed_since(&topology, patience).await => is_begun = true,
@@ -166,9 +169,18 @@ impl Engine {
     /// Waits until every slot has an owner that is up, and returns that topology. Without its
     /// owner, a slot's keys would be left out.
     pub(super) async fn complete_topology(&self, patience: &mut Patience) -> Result<Arc<Topology>, CommandError> {
+        self.topology_with_owners(false, patience).await
+    }
+
+    async fn topology_with_owners(
+        &self,
+        skips_lost: bool,
+        patience: &mut Patience,
+    ) -> Result<Arc<Topology>, CommandError> {
         loop {
             let topology = self.node.topology.load_full();
-            if (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some_and(may_own)) {
+            let is_skipped = |slot| skips_lost && topology.epoch() > 0 && topology.is_lost(slot);
+            if (0..SLOT_COUNT).all(|slot| topology.owner_of(slot).is_some_and(may_own) || is_skipped(slot)) {
                 return Ok(topology);
             }
             self.wait_for_epoch_or_fail(topology.epoch() + 1, patience).await?;

@@ -85,7 +85,7 @@ pub enum Wait {
     NoReplicas { epoch: u64 },
     /// The end of a save (`SAVE`, `SHUTDOWN`).
     Save { shuts_down: bool },
-    /// A step of a save that has yet to read the keys of this write. The request then runs again.
+    /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
     SaveStep,
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
     /// the command's time.
@@ -181,6 +181,9 @@ impl Engine {
         let mut clock = self.node.clock.instant();
         match wait {
             Wait::Unsettled { epoch } | Wait::NoReplicas { epoch } => {
+                if let Some(done) = Box::pin(self.read_without_owner(session, args, reply, patience)).await {
+                    return self.end(session, command, args, reply, done, &mut clock);
+                }
                 let is_settled = self.wait_for_epoch(epoch, patience).await;
                 session.now = self.node.clock.unix_millis();
                 match (is_settled, session.entry_port) {

@@ -105,7 +105,7 @@ pub fn bulks(mut content: Bytes) -> Option<Vec<Bytes>> {
 }
 
 /// Takes one reply of any type, as raw RESP.
-pub(super) fn take_reply(content: &mut Bytes) -> Option<Bytes> {
+pub fn take_reply(content: &mut Bytes) -> Option<Bytes> {
     let (mut end, mut left) = (0, 1usize);
     while left > 0 {
         let rest = content.get(end..)?;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use forebay_cluster::membership::Timing;
 use tokio::time::Instant;
 
 use super::blocking::ATTEMPT;
@@ -81,13 +82,19 @@ impl Engine {
     pub(super) async fn wait_for_epoch(&self, epoch: u64, patience: &mut Patience) -> bool {
         let now = Instant::now();
         let deadline = patience.deadline(now, self.node.out_of_touch_for());
-        if now >= deadline {
+        if now >= deadline && now >= deadline + self.extra_failover_time() {
             return false;
         }
         let mut changes = self.node.changes.subscribe();
-        let until = (now + LOOK_AGAIN).min(deadline);
+        let until = now + LOOK_AGAIN;
         let _either = tokio::time::timeout_at(until, changes.wait_for(|current| *current >= epoch)).await;
         true
+    }
+
+    /// The time that `--node-timeout` adds to a failover, which can include an election.
+    fn extra_failover_time(&self) -> Duration {
+        let (Some(cluster), usual) = (&self.node.cluster, Timing::default()) else { return Duration::ZERO };
+        2 * (usual.longest_in(&cluster.state().borrow()).down_after - usual.down_after)
     }
 }
 

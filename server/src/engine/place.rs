@@ -15,6 +15,7 @@ use crate::error::CommandError;
 use crate::freshness::sweep;
 use crate::hot::Found;
 use crate::member::LocalMember;
+use crate::replication::clocks;
 
 impl Engine {
     /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but
@@ -47,6 +48,9 @@ impl Engine {
             && !(flags.contains(Flags::WRITE) && (self.node.writes_to_origin() || self.node.has_parts()))
             && !self.node.has_current_reads();
         if !is_plain {
+            if self.node.groups.foreign.exist() && !flags.contains(Flags::CACHE_ONLY) {
+                self.node.refuse_foreign(keys.iter().filter(|key| self.node.roles.get(key.slot()).serves()))?;
+            }
             if flags.contains(Flags::READONLY) && self.is_plain_read(session, request, keys, keyspace) {
                 return Ok(None);
             }
@@ -55,7 +59,7 @@ impl Engine {
             }
         }
         if flags.contains(Flags::WRITE)
-            && self.node.snapshots.may_delay_writes(session.now)
+            && (self.node.snapshots.may_delay_writes(session.now) || self.node.store.has_lent())
             && waits_for_save(request, keyspace)
         {
             return Ok(Some(Step::Wait(Wait::SaveStep)));
@@ -155,6 +159,9 @@ impl Engine {
         // Only owners query the database. So a read is forwarded to the owner if this node's
         // replica lacks the key, or if a replaced group may have loaded the entry.
         let from_replicas = session.readonly
+            && !self.node.groups.foreign.exist()
+            // A read frees the entries that have expired by this node's clock.
+            && self.node.time_of_replicas(session.now) + clocks::TOLERATED >= session.now
             && !command.spec.flags.contains(Flags::OTHER_KEYS)
             && self.missing(keyspace, session, request, keys).is_none()
             && !sweep::may_be_former(&self.node, keyspace, keys);
@@ -220,7 +227,7 @@ impl Engine {
     }
 }
 
-/// True if a write should let the save under way read its keys first.
+/// True if a write should let a save or a transfer read its keys first.
 #[cold]
 fn waits_for_save(request: &Request<'_>, keyspace: &mut Keyspace<'_>) -> bool {
     // No key is skipped, so that the save reads all of them in its next round.

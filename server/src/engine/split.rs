@@ -77,6 +77,12 @@ impl Engine {
                     }
                 }
             }
+            if failed.is_none()
+                && !left.is_empty()
+                && let Some(done) = Box::pin(self.read_without_owner(session, args, reply, patience)).await
+            {
+                return done;
+            }
             if failed.is_none() && !left.is_empty() && !self.wait_for_epoch(until, patience).await {
                 failed = Some(CommandError::Down);
             }

@@ -1,6 +1,7 @@
 //! Applies the events of change feeds on all nodes that they concern. This runs on the feed leader.
 
 mod changes;
+mod lost_slots;
 mod record;
 mod rosters;
 
@@ -10,19 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, StateChange as Agreed};
 use forebay_origin::{
     Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility, Xid,
 };
-use forebay_resp::{Args, Reply};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 
 use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
 use crate::engine::Engine;
 use crate::freshness::sync::SYNC_SINCE;
 use crate::groups::{self, derived};
@@ -48,6 +47,7 @@ pub(crate) struct EventHandler {
     lookups: Option<Lookups>,
     reports: Semaphore,
     rosters: rosters::Rosters,
+    confirmed: lost_slots::Confirmed,
     /// The transactions of the events under way, until they are visible.
     transactions: Mutex<Vec<(Feed, Xid)>>,
     /// For each feed, the rules that a node without a cluster uses. One task at a time agrees on
@@ -94,6 +94,7 @@ impl EventHandler {
             lookups: engine.node().origin.as_ref().and_then(|origin| origin.lookups()),
             reports: Semaphore::new(MAX_REPORTS),
             rosters: Default::default(),
+            confirmed: Default::default(),
             transactions: Default::default(),
             rules: Default::default(),
             invalidating: Default::default(),
@@ -326,7 +327,9 @@ impl EventHandler {
     /// replies of earlier ones have ended.
     async fn await_members(&self, epoch: u64) {
         if self.reached.load(Relaxed) < epoch {
-            self.run_until_done(&[b"FOREBAY.REACHED", epoch.to_string().as_bytes()]).await;
+            let digits = epoch.to_string();
+            let request = [b"FOREBAY.REACHED", digits.as_bytes()];
+            self.deliver(|| self.run(&request)).await;
             self.reached.fetch_max(epoch, Relaxed);
         }
     }
@@ -335,33 +338,12 @@ impl EventHandler {
         self.engine.node().freshness.guards.has(guard)
     }
 
-    async fn run_until_done(&self, args: &[&[u8]]) -> Bytes {
-        if self.has(Guard::Redelivery) {
-            until_done(|| Box::pin(self.run(args))).await
-        } else {
-            Box::pin(self.run(args)).await.unwrap_or_default()
-        }
+    async fn deliver<F: Future<Output = Result<Bytes, String>>>(&self, mut attempt: impl FnMut() -> F) -> Bytes {
+        if self.has(Guard::Redelivery) { until_done(attempt).await } else { attempt().await.unwrap_or_default() }
     }
 
-    /// Runs an internal command on the nodes that it concerns, and returns its reply.
     async fn run(&self, args: &[&[u8]]) -> Result<Bytes, String> {
-        let node = self.engine.node();
-        let mut session = Session::new(Arc::clone(&self.client), node.http_worker(), true, EntryPort::Open);
-        session.is_internal = true;
-        session.now = node.clock.unix_millis();
-        let mut reply = Reply::new();
-        let _step = self.engine.execute(&mut session, Args::from(args), &mut reply).await;
-        while let Some(unacknowledged) = session.take_unacknowledged() {
-            if !self.engine.acknowledged(&unacknowledged).await {
-                return Err("the replicas do not respond".to_owned());
-            }
-        }
-        match (self.engine.still_owns(&mut session), reply.chunk().split_first()) {
-            (true, Some((b'-', line))) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
-            (true, Some(_)) => Ok(reply.copy_to_bytes(reply.remaining())),
-            (true, None) => Err("there is no reply".to_owned()),
-            (false, _) => Err("this node has lost its lease".to_owned()),
-        }
+        Box::pin(self.engine.run_internal(&self.client, args)).await
     }
 }
 

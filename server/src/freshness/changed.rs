@@ -1,9 +1,10 @@
 //! Applies a change that was committed in the database: the owner of the changed key removes the
 //! key's entry.
 
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use forebay_origin::Xid;
+use forebay_origin::{Origin, Xid};
 use forebay_store::{Key, Keyspace, Presence};
 
 use crate::guards::Guard;
@@ -39,6 +40,11 @@ pub fn apply(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, change: Re
         }
     };
     let is_there = keyspace.presence(key) != Presence::Missing || keyspace.filled_by(key).is_some();
+    // A part or a roster can also list the application's own keys.
+    let is_row = |origin: &Arc<Origin>| node.groups.rules_of_row(&origin.groups(), key.bytes()).is_some();
+    if is_there && keyspace.filled_by(key).is_none() && !node.origin.as_ref().is_some_and(is_row) {
+        return false;
+    }
     if (survives || !freshness.guards.has(Guard::Drop)) && is_there {
         freshness.count(|counts| &counts.survived);
         return false;

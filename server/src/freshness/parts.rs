@@ -12,7 +12,8 @@
 //! 3. A client's write enters its key, too.
 //! 4. A node that takes a slot over enters the slot's keys while it revalidates them. Until then, it
 //!    refuses to answer. The slot's floor stands for the changes that the node has missed.
-//! 5. Each answer names the slots that it covers. If one is missing, the feed leader asks again.
+//! 5. Each answer names the slots that it covers. If one is missing and not lost, the feed leader asks
+//!    again.
 //! 6. A key leaves the index only when it has been missing for [`MISSING_FOR`].
 //!
 //! The *roster* of a group is the part with all its keys. It has a limit. If a key does not fit, the node
@@ -135,19 +136,22 @@ fn has_whole_roster(node: &Node, group: &[u8], hash: u64) -> bool {
     origin.groups().with_roster(group).is_some_and(|rules| index.lock().is_complete(hash, rules.definition))
 }
 
-/// Reads the joined answers of all nodes. `None` if they do not cover every slot.
-pub(crate) fn read(elements: Vec<Bytes>) -> Option<Listed> {
+/// Reads the joined answers of all nodes. Also returns the slots that they do not cover.
+pub(crate) fn read(elements: Vec<Bytes>) -> Option<(Listed, Vec<u16>)> {
     let (mut covered, mut keys) = (vec![0; usize::from(SLOT_COUNT / 8)], Vec::new());
     for element in elements {
         match element.split_first()? {
             (&SLOTS, slots) => covered.iter_mut().zip(slots).for_each(|(all, more)| *all |= more),
             (&KEY, _) => keys.push(element.slice(1..)),
-            _ => return Some(Listed::TooMany),
+            _ => return Some((Listed::TooMany, Vec::new())),
         }
     }
     keys.sort_unstable();
     keys.dedup();
-    covered.iter().all(|slots| *slots == u8::MAX).then_some(Listed::Keys(keys))
+    let gaps = (0..).zip(covered).filter(|(_, slots)| *slots != u8::MAX);
+    let uncovered =
+        gaps.flat_map(|(at, slots)| (0..8).filter(move |bit| slots >> bit & 1 == 0).map(move |bit| at * 8 + bit));
+    Some((Listed::Keys(keys), uncovered.collect()))
 }
 
 /// Takes the keys out of the index that have left the store. Never returns.

@@ -96,12 +96,15 @@ fn is_pending(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
 }
 
 /// True if another definition than the key's present one has loaded the entry, or a client has
-/// changed it before its group was invalidated.
+/// changed it before its group was invalidated. The application's own keys stay.
 fn is_former(node: &Node, groups: &Groups, slot: u16, key: (u16, &[u8]), filled_by: Option<u16>) -> bool {
     match filled_by {
         Some(definition) => groups.rules_of(key.1).is_none_or(|rules| rules.definition != definition),
-        None => invalidated_rules(node, groups, slot, key)
-            .is_some_and(|rules| !node.groups.invalidated.is_written_since(slot, key.1, rules.definition)),
+        None => {
+            invalidated_rules(node, groups, slot, key)
+                .is_some_and(|rules| !node.groups.invalidated.is_written_since(slot, key.1, rules.definition))
+                && node.groups.rules_of_row(groups, key.1).is_some()
+        }
     }
 }
 

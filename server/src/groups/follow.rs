@@ -4,18 +4,18 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::{ClusterState, GroupsText};
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::{derived, tables};
+use super::{derived, held, tables};
 use crate::freshness::sweep::mark_for_revalidation;
 use crate::freshness::sync::SYNC_SINCE;
+use crate::member::settings::GROUPS;
 use crate::node::Node;
-use crate::node::groups::unfollowed;
-use crate::node::groups::{AgreedGroups, Sources, one_line};
+use crate::node::groups::{AgreedGroups, Sources, file, one_line, unfollowed};
 
 /// Faults of the agreed groups have this text in place of a file name.
 pub(super) const AGREED: &str = "agreed groups";
@@ -24,6 +24,8 @@ pub(super) const AGREED: &str = "agreed groups";
 pub struct Follower {
     node: Arc<Node>,
     taken: u64,
+    /// The hash of the groups file that was taken last.
+    file: String,
     /// For each feed, the text of the derived rules that the node uses.
     derived: [String; 3],
     /// The task in which the databases check the groups that were taken over last.
@@ -32,7 +34,13 @@ pub struct Follower {
 
 impl Follower {
     pub fn new(node: Arc<Node>) -> Follower {
-        Follower { node, taken: 0, derived: Default::default(), check: JoinSet::new() }
+        Follower {
+            file: node.groups.file.hash.clone(),
+            node,
+            taken: 0,
+            derived: Default::default(),
+            check: JoinSet::new(),
+        }
     }
 
     /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
@@ -55,6 +63,28 @@ impl Follower {
             }
         };
         self.node.groups.publish(AgreedGroups { version: agreed.version, faults });
+    }
+
+    /// Uses the shared groups file, once the cluster knows this node's own.
+    pub async fn take_file(&mut self, state: &ClusterState, here: NodeNumber) {
+        let (node, own) = (&self.node, &self.node.groups.file);
+        let (Some(origin), Some((hash, text))) = (&node.origin, file::shared(state)) else { return };
+        if hash == self.file || state.groups().is_some() || state.setting(here, GROUPS) != Some(&own.hash) {
+            return;
+        }
+        hash.clone_into(&mut self.file);
+        let taking = async {
+            let groups = if hash == own.hash { own.groups.clone() } else { parse_groups(text, "shared groups file")? };
+            let mut sources = node.groups.sources.lock().await;
+            let changed = Sources { own: groups, ..sources.clone() };
+            replace(node, origin, &changed).await.map(|()| *sources = changed)
+        };
+        let faults = taking.await.err().unwrap_or_default();
+        match faults.first() {
+            Some(fault) => error!("the groups file of another node cannot be used here: {}", one_line(fault)),
+            None => info!(file = hash, "this node now uses the groups file that has changed last in the cluster"),
+        }
+        node.groups.publish(AgreedGroups { version: 0, faults });
     }
 
     /// Invalidates the groups whose generation ([`crate::node::groups::invalidated`]) has changed.
@@ -84,6 +114,9 @@ impl Follower {
         let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
         let mut sources = self.node.groups.sources.lock().await;
         let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
+        let held = held::agreed(state);
+        let is_changed = is_changed || held != sources.held;
+        sources.held = held;
         if is_changed && let Err(faults) = replace(&self.node, origin, &sources).await {
             error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));
         }
@@ -127,6 +160,8 @@ pub(super) async fn replace(node: &Node, origin: &Origin, sources: &Sources) -> 
     revalidate_all(node);
     origin.replace(sources.groups(), sources.version).await?;
     revalidate_all(node);
+    held::report(node, sources);
+    node.groups.needs_key_types.notify_one();
     Ok(())
 }
 
@@ -160,7 +195,7 @@ async fn invalidate(node: &Node, origin: &Origin, generations: HashMap<String, u
     drop(change);
 }
 
-fn revalidate_all(node: &Node) {
+pub(super) fn revalidate_all(node: &Node) {
     for slot in 0..SLOT_COUNT {
         mark_for_revalidation(node, &mut node.store.lock(slot, node.clock.unix_millis()), slot);
     }

@@ -17,6 +17,7 @@ use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfi
 use tracing::{info, warn};
 
 use super::follow::replace;
+use crate::engine::Engine;
 use crate::node::Node;
 
 /// The name under which the cluster stores the announcement, beside the feeds' checkpoints.
@@ -37,7 +38,8 @@ pub(super) fn agreed(state: &ClusterState) -> &str {
 }
 
 /// Announces each change of the tables, as long as this node is the feed leader.
-pub async fn watch(node: &Node) -> Infallible {
+pub async fn watch(engine: &Engine) -> Infallible {
+    let node = engine.node();
     let Some(origin) = node.origin.as_ref().filter(|_| node.groups.tables.is_some()) else {
         return std::future::pending().await;
     };
@@ -57,7 +59,7 @@ pub async fn watch(node: &Node) -> Infallible {
         pause = (began.elapsed() * PAUSE_PER_CHECK).clamp(INTERVAL, 10 * INTERVAL);
         if listed.as_ref() != Some(&(version.clone(), groups)) {
             listed = None;
-            let Some(served) = list_or_warn(node, origin, None, &mut last_fault).await else { continue };
+            let Some(served) = list_or_warn(engine, origin, None, &mut last_fault).await else { continue };
             if !announce(node).await {
                 continue;
             }
@@ -97,13 +99,14 @@ fn hash(group: &GroupConfig) -> String {
 }
 
 /// Lists the tables whenever the feed leader has announced other groups. Never returns.
-pub async fn follow(node: &Node) -> Infallible {
+pub async fn follow(engine: &Engine) -> Infallible {
+    let node = engine.node();
     let (mut announced, mut last_fault) = (node.groups.announced.subscribe(), None);
     loop {
         let text = announced.borrow_and_update().clone();
         let is_done = match &node.origin {
             Some(origin) if !text.is_empty() && text != announcement(node).await => {
-                list_or_warn(node, origin, Some(&text), &mut last_fault).await.is_some()
+                list_or_warn(engine, origin, Some(&text), &mut last_fault).await.is_some()
             }
             _ => true,
         };
@@ -115,12 +118,12 @@ pub async fn follow(node: &Node) -> Infallible {
 
 /// Returns `None` after a fault, which is logged unless it is `last_fault`.
 async fn list_or_warn(
-    node: &Node,
+    engine: &Engine,
     origin: &Origin,
     announced: Option<&str>,
     last_fault: &mut Option<Fault>,
 ) -> Option<ServedTables> {
-    let listed = list(node, origin, announced).await;
+    let listed = list(engine, origin, announced).await;
     let fault = listed.as_ref().err().and_then(|faults| faults.first().cloned());
     if let Some(fault) = fault.as_ref().filter(|_| fault != *last_fault) {
         warn!("the groups of --tables stay as they are for now: {}", fault.as_log_line());
@@ -129,12 +132,20 @@ async fn list_or_warn(
     listed.ok()
 }
 
-async fn list(node: &Node, origin: &Origin, announced: Option<&str>) -> Result<ServedTables, Vec<Fault>> {
+async fn list(engine: &Engine, origin: &Origin, announced: Option<&str>) -> Result<ServedTables, Vec<Fault>> {
+    let node = engine.node();
     let Some(selection) = &node.groups.tables else { return Ok(ServedTables::default()) };
     let mut selection = selection.lock().await;
     let own = node.groups.sources.lock().await.own.clone();
     let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
     *selection = selection.after(&served);
+    if announced.is_none() {
+        let known: HashSet<String> = node.groups.sources.lock().await.tables.iter().map(|it| it.name.clone()).collect();
+        let new = served.groups.iter().filter(|group| !known.contains(&group.name)).collect();
+        let unchecked =
+            |why| vec![Fault::unplaced("tables", format!("the existing keys cannot be checked: {why}"), "")];
+        Box::pin(super::held::check(engine, new)).await.map_err(unchecked)?;
+    }
     let mut sources = node.groups.sources.lock().await;
     let tables = usable(&served.groups, &sources.tables, announced);
     if log_differences(&sources.tables, &tables) {

@@ -1,6 +1,7 @@
 //! The present problems of a cluster, each with the action that solves it.
 
 mod costs;
+mod membership;
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Silence, SilentMember};
 use crate::journal::dead_letters;
-use crate::member::Participant;
+use crate::member::{Participant, settings};
 use crate::node::Node;
 use crate::node::groups::unfollowed;
 
@@ -69,6 +70,7 @@ pub(super) fn of_node(node: &Node) -> Vec<Finding> {
     }
     findings.writes(node);
     findings.events(node);
+    findings.membership(node);
     findings.0.sort_by_key(|finding| finding.level);
     findings.0.truncate(MAX_FINDINGS);
     findings.0
@@ -78,7 +80,7 @@ pub(super) fn of_node(node: &Node) -> Vec<Finding> {
 pub(super) fn lack_of_groups(counts: &[(NodeNumber, usize)]) -> Option<Finding> {
     let (lacking, _) = counts.iter().find(|(_, count)| *count == 0)?;
     let (other, _) = counts.iter().find(|(_, count)| *count > 0)?;
-    let problem = format!("Node {lacking} has no groups, so it replies nil for rows that exist.");
+    let problem = format!("Node {lacking} has no groups, so it cannot serve the rows of its slots.");
     let advice = format!("Restart it with the `--origin`, `--tables` and `--groups` of node {other}.");
     Some(Finding { level: Level::Error, problem, advice, script: String::new(), nodes: Vec::new() })
 }
@@ -140,12 +142,22 @@ impl Findings {
         let Some(state) = node.cluster.as_ref().map(|cluster| cluster.state().borrow().clone()) else { return };
         let (orphaned, wanted) = (state.orphaned().count(), state.wanted_copies());
         let thin = state.slots().filter(|(_, slot)| slot.holders().count() < wanted).count();
-        if orphaned > 0 {
+        if let waiting @ 1.. = state.lost_slots().count() {
+            let problem = format!("{waiting} slots have no owner, and wait for a node that may have their only copy");
+            self.add(
+                Level::Error,
+                &problem,
+                "Bring the missing nodes back. `forebay cluster drain NODE` gives up a node's keys",
+            );
+        } else if orphaned > 0 {
             let problem = format!("{orphaned} slots have no owner, so their requests fail");
             self.add(Level::Error, &problem, "A failover takes a few seconds. If this lasts, start the missing nodes");
         } else if thin > 0 {
             let problem = format!("{thin} slots are on fewer than {wanted} nodes");
             self.add(Level::Warning, &problem, "Stop no further node until their replicas are filled");
+        }
+        for difference in settings::differences(&state) {
+            self.add(Level::Warning, &difference, "Give all nodes the same value");
         }
         if state.is_a_pair() {
             self.add(Level::Warning, "A cluster of two nodes stops if its Raft leader fails", "Add a third node");
@@ -189,6 +201,14 @@ impl Findings {
     fn groups(&mut self, node: &Node, origin: &Origin) {
         for fault in &node.groups.agreed().faults {
             self.fault(Level::Error, fault);
+        }
+        for table in node.groups.held.lock().keys() {
+            let problem = format!("The new table `{table}` is not served, because that would delete existing keys");
+            self.add(
+                Level::Error,
+                &problem,
+                "Rename the keys and run `forebay groups release`, or leave it out of `--tables`",
+            );
         }
         let groups = origin.groups();
         if groups.is_empty() {

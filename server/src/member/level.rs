@@ -29,6 +29,9 @@ pub const READ_LEASES: Release = Release::new(0, 9);
 /// The level of rosters, and of parts with folded captures ([`crate::freshness::parts`]).
 pub const ROSTERS: Release = Release::new(0, 10);
 
+/// The level at which owners send their times of day, and huge values in pieces.
+const PIECES: Release = Release::new(0, 11);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 
@@ -47,6 +50,8 @@ impl LocalMember {
         }
         self.replication.sends_joint.store(state.level() >= Placement::SINCE, Relaxed);
         self.replication.sends_thinned.store(state.level() >= READ_LEASES, Relaxed);
+        self.replication.clocks.are_sent.store(state.level() >= PIECES, Relaxed);
+        self.replication.sends_pieces.store(state.level() >= PIECES, Relaxed);
         self.replication.is_together.store(state.placement() == Placement::Together, Relaxed);
     }
 

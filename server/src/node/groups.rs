@@ -1,14 +1,16 @@
 //! The groups that a node uses, and their sources. [`crate::groups`] changes them.
 
+pub mod file;
+pub mod foreign;
 pub(crate) mod invalidated;
 pub mod unfollowed;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
-use forebay_origin::{Fault, GroupConfig, TableSelection};
+use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Rules, TableSelection};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -32,6 +34,17 @@ pub struct Agreement {
     pub(crate) announced: watch::Sender<String>,
     /// The lines that the log has about the tables.
     pub(crate) reported: Mutex<Vec<String>>,
+    pub(crate) file: file::OwnFile,
+    pub(crate) foreign: foreign::ForeignKeys,
+    /// The groups whose keys were kept at an invalidation, because their types were unknown.
+    pub(crate) spared: Mutex<BTreeSet<String>>,
+    /// Notified when the groups have changed, or one was spared.
+    pub(crate) needs_key_types: Notify,
+    /// The tables' groups that are not used ([`crate::groups::held`]), each with a key that it would
+    /// delete.
+    pub(crate) held: Mutex<BTreeMap<String, String>>,
+    /// The same for groups that a snapshot has keys of, until they are held back.
+    pub(crate) contested: Mutex<BTreeMap<String, String>>,
 }
 
 /// The groups that a node uses, by their sources.
@@ -45,6 +58,8 @@ pub(crate) struct Sources {
     /// True while a member of an earlier release may be the feed leader. It would not follow some
     /// tables, and none beside agreed groups.
     pub(crate) has_older_members: bool,
+    /// As [`Agreement::held`], also for tables that do not exist now.
+    pub(crate) held: BTreeMap<String, String>,
 }
 
 impl Sources {
@@ -53,7 +68,10 @@ impl Sources {
             |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
         let is_unfollowed =
             |table: &GroupConfig| self.has_older_members && (self.version > 0 || table.is_unknown_to_0_4);
-        let tables = self.tables.iter().filter(|table| !is_replaced(table) && !is_unfollowed(table));
+        let tables = self
+            .tables
+            .iter()
+            .filter(|table| !is_replaced(table) && !is_unfollowed(table) && !self.held.contains_key(&table.name));
         self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
     }
 }
@@ -71,9 +89,10 @@ pub struct AgreedGroups {
 impl Agreement {
     /// `groups` are those of the node's start, and `reported` are the lines about its tables.
     pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
-        let (of_tables, own) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let file = file::OwnFile::of(own.clone());
         let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
-        Agreement { sources, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
+        Agreement { sources, file, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
     }
 
     pub fn agreed(&self) -> Arc<AgreedGroups> {
@@ -83,6 +102,16 @@ impl Agreement {
     /// The number of entries that were dropped because their group was changed or invalidated.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Relaxed)
+    }
+
+    /// The rules of the key's group, if a client's value of the key may be dropped in favour of a row.
+    /// If that is unknown, the group is invalidated again when it is known.
+    pub(crate) fn rules_of_row<'g>(&self, groups: &'g Groups, key: &[u8]) -> Option<&'g Rules> {
+        let (rules, kind) = groups.classify(key)?;
+        if kind == KeyKind::Unknown && self.spared.lock().insert(rules.group.name.clone()) {
+            self.needs_key_types.notify_one();
+        }
+        (kind == KeyKind::Row).then_some(rules)
     }
 
     /// Begins a new generation of each of these groups.

@@ -32,12 +32,16 @@ const LIMITS: DigestLimits = DigestLimits { items: 4096, bytes: 1024 * 1024 };
 const MARGIN: UnixMillis = 60_000;
 
 impl Replication {
-    /// Sends digests of all slots of this node, a few at a time. Never returns.
+    /// Sends digests of all slots of this node, a few at a time, and this node's time. Never returns.
     pub async fn audit(&self, host: &dyn Host) {
         let at_once = u64::from(SLOT_COUNT).div_ceil(ROUND.as_secs() / PERIOD.as_secs());
         let (mut ticks, mut slots) = (beat::every(PERIOD), (0..SLOT_COUNT).cycle());
         loop {
             ticks.tick().await;
+            for peer in self.peers.read().values() {
+                self.clocks.send(peer, host.now());
+                peer.outbox.set_maxmemory(host.maxmemory());
+            }
             let mut began = Instant::now();
             for slot in slots.by_ref().take(at_once as usize) {
                 self.audit_slot(host, slot);

@@ -42,7 +42,9 @@ pub enum Record<'r> {
     /// A full sync begins. A replica that was never complete removes its entries. A replica that
     /// was complete keeps each entry until the new one arrives.
     Begin { slot: u16, assigned_at: u64, position: Position },
-    /// One entry of a full sync.
+    /// A part of the next `Entry` ([`super::huge`]). Only nodes since version 0.11 can read this.
+    Piece { slot: u16, db: u16, key: &'r [u8], piece: &'r [u8] },
+    /// One entry of a full sync. `entry` is empty after pieces.
     Entry { slot: u16, db: u16, key: &'r [u8], entry: &'r [u8] },
     /// The full sync is complete: with the effects sent in between, the replica has the owner's
     /// data.
@@ -65,6 +67,8 @@ pub enum Record<'r> {
     Resume { slot: u16 },
     /// The answer to [`ReplicaReply::Renew`].
     Lease { terms: LeaseTerms },
+    /// The owner's time of day. Only nodes since version 0.11 can read this.
+    Clock { now: UnixMillis },
 }
 
 /// The terms of a read lease.
@@ -118,6 +122,8 @@ pub enum ReplicaReply {
     Return { slot: u16 },
     /// The replica asks for a longer read lease.
     Renew,
+    /// The answer to [`Record::Clock`], with the replica's time of day.
+    Clock { now: UnixMillis },
 }
 
 /// A replica's request to the owner to evict entries, because the replica's node is short of
@@ -177,10 +183,12 @@ enum Kind {
     Return = 18,
     Renew = 19,
     Thinned = 20,
+    Clock = 21,
+    Piece = 22,
 }
 
 impl Kind {
-    const ALL: [Kind; 21] = [
+    const ALL: [Kind; 23] = [
         Kind::Follow,
         Kind::Begin,
         Kind::Entry,
@@ -202,6 +210,8 @@ impl Kind {
         Kind::Return,
         Kind::Renew,
         Kind::Thinned,
+        Kind::Clock,
+        Kind::Piece,
     ];
 }
 
@@ -305,13 +315,14 @@ impl<'r> Record<'r> {
     pub fn slot(&self) -> u16 {
         match self {
             Record::Joint { effects } => effects.first().map_or(0, Record::slot),
-            Record::Lease { .. } => 0,
+            Record::Lease { .. } | Record::Clock { .. } => 0,
             Record::Thinned { slot }
             | Record::Suspend { slot }
             | Record::Resume { slot }
             | Record::Follow { slot, .. }
             | Record::Begin { slot, .. }
             | Record::Entry { slot, .. }
+            | Record::Piece { slot, .. }
             | Record::End { slot, .. }
             | Record::Effect { slot, .. }
             | Record::Digest { slot, .. } => *slot,
@@ -321,13 +332,13 @@ impl<'r> Record<'r> {
     /// False for the records that are neither counted nor acknowledged, because nothing waits for
     /// them.
     pub(super) fn is_numbered(&self) -> bool {
-        !matches!(self, Record::Resume { .. } | Record::Lease { .. })
+        !matches!(self, Record::Resume { .. } | Record::Lease { .. } | Record::Clock { .. } | Record::Piece { .. })
     }
 
     /// A database that the record names, and for which `exists` returns false.
     pub fn unknown_db(&self, exists: &dyn Fn(u16) -> bool) -> Option<u16> {
         match self {
-            Record::Entry { db, .. } => Some(*db).filter(|db| !exists(*db)),
+            Record::Entry { db, .. } | Record::Piece { db, .. } => Some(*db).filter(|db| !exists(*db)),
             Record::Effect { effect, .. } => effect.unknown_db(exists),
             Record::Joint { effects } => effects.iter().find_map(|effect| effect.unknown_db(exists)),
             _ => None,
@@ -355,6 +366,9 @@ impl<'r> Record<'r> {
             Record::Entry { slot, db, key, entry } => {
                 Writer::new(out, Kind::Entry, *slot).number(u64::from(*db)).bytes(key).rest(entry)
             }
+            Record::Piece { slot, db, key, piece } => {
+                Writer::new(out, Kind::Piece, *slot).number(u64::from(*db)).bytes(key).rest(piece)
+            }
             Record::End { slot, position } => Writer::new(out, Kind::End, *slot).position(*position),
             Record::Effect { slot, sequence, effect } => effect.write(*slot, *sequence, out),
             Record::Digest { slot, sequence, horizon, digest } => {
@@ -366,6 +380,7 @@ impl<'r> Record<'r> {
                 effects.iter().for_each(|effect| effect.write(writer.out));
                 writer
             }
+            Record::Clock { now } => Writer::new(out, Kind::Clock, 0).time(*now),
             Record::Thinned { slot } => Writer::new(out, Kind::Thinned, *slot),
             Record::Suspend { slot } => Writer::new(out, Kind::Suspend, *slot),
             Record::Resume { slot } => Writer::new(out, Kind::Resume, *slot),
@@ -395,6 +410,7 @@ impl<'r> Record<'r> {
             },
             Kind::Begin => Record::Begin { slot, assigned_at: reader.number()?, position: reader.position()? },
             Kind::Entry => Record::Entry { slot, db: reader.db()?, key: reader.bytes()?, entry: reader.rest() },
+            Kind::Piece => Record::Piece { slot, db: reader.db()?, key: reader.bytes()?, piece: reader.rest() },
             Kind::End => Record::End { slot, position: reader.position()? },
             Kind::Put | Kind::Remove | Kind::Run | Kind::Flush | Kind::Together => {
                 let sequence = reader.number()?;
@@ -406,6 +422,7 @@ impl<'r> Record<'r> {
                 horizon: reader.time()?,
                 digest: u64::from_le_bytes(reader.array()?),
             },
+            Kind::Clock => Record::Clock { now: reader.time()? },
             Kind::Thinned => Record::Thinned { slot },
             Kind::Suspend => Record::Suspend { slot },
             Kind::Resume => Record::Resume { slot },
@@ -536,6 +553,7 @@ impl ReplicaReply {
             ReplicaReply::Refused { slot, record } => Writer::new(out, Kind::Refused, slot).number(record),
             ReplicaReply::Want { slot } => Writer::new(out, Kind::Want, slot),
             ReplicaReply::Return { slot } => Writer::new(out, Kind::Return, slot),
+            ReplicaReply::Clock { now } => Writer::new(out, Kind::Clock, 0).time(now),
             ReplicaReply::Renew => Writer::new(out, Kind::Renew, 0),
         }
         .finish();
@@ -556,6 +574,7 @@ impl ReplicaReply {
             Kind::Refused => ReplicaReply::Refused { slot, record: reader.number()? },
             Kind::Want => ReplicaReply::Want { slot },
             Kind::Return => ReplicaReply::Return { slot },
+            Kind::Clock => ReplicaReply::Clock { now: reader.time()? },
             Kind::Renew => ReplicaReply::Renew,
             _ => return Err(MalformedRecord),
         };

@@ -82,6 +82,7 @@ impl Replication {
 
     async fn send_records(&self, host: &dyn Host, peer: &Arc<Peer>, outgoing: mpsc::Sender<Bytes>) {
         let mut full_syncs = FullSyncs::new(peer);
+        self.clocks.send(peer, host.now());
         loop {
             if peer.is_retired() || outgoing.is_closed() {
                 return;
@@ -96,6 +97,17 @@ impl Replication {
             }
             let has_more = full_syncs.step(self, host);
             match peer.outbox.take() {
+                Some(gap) if gap.is_empty() => {
+                    let Some(departure) = full_syncs.departures.pop_front() else { return };
+                    inline::go_home().await;
+                    if !departure.send(&outgoing, &self.counts.sync_steps).await {
+                        tracing::warn!(
+                            peer = peer.number.0,
+                            "a peer has not taken a large value in time, and gets it again"
+                        );
+                        return;
+                    }
+                }
                 Some(frame) => {
                     if outgoing.send(frame).await.is_err() {
                         return;
@@ -159,6 +171,7 @@ impl Replication {
             }
             ReplicaReply::Want { slot } => self.add_reader_of(host, lease, slot),
             ReplicaReply::Return { slot } => self.remove_reader_of(lease, slot),
+            ReplicaReply::Clock { now } => self.clocks.note(peer.number, now, host.now()),
             ReplicaReply::Renew => self.renew(host, lease),
             ReplicaReply::Diverged { slot } => {
                 if let Some(replica) = self.log(slot).lock().replica(peer.number) {

@@ -15,7 +15,8 @@ use forebay_cluster::state::SlotSet;
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_store::{Keyspace, SlotCursor};
 
-use super::effect::{LENGTH, MAX_RECORD, Writer};
+use super::effect::{LENGTH, MAX_RECORD, Record, Writer};
+use super::huge::{Departure, is_huge};
 use super::outbox::Shared;
 use super::peer::Peer;
 use super::slot_log::{Replica, SlotLog, Stage};
@@ -45,17 +46,19 @@ pub(super) struct FullSyncs<'p> {
     peer: &'p Arc<Peer>,
     slots: VecDeque<u16>,
     buffer: Vec<u8>,
+    /// One for each gap in the outbox.
+    pub(super) departures: VecDeque<Departure>,
 }
 
 impl<'p> FullSyncs<'p> {
     pub(super) fn new(peer: &'p Arc<Peer>) -> Self {
-        FullSyncs { peer, slots: VecDeque::new(), buffer: Vec::new() }
+        FullSyncs { peer, slots: VecDeque::new(), buffer: Vec::new(), departures: VecDeque::new() }
     }
 
     /// Puts some entries into the outbox if it has room. Returns true if another call is needed,
     /// because the outbox has no room or entries remain to be sent.
     pub(super) fn step(&mut self, replication: &Replication, host: &dyn Host) -> bool {
-        if self.peer.outbox.queued() > MAX_QUEUED {
+        if self.peer.outbox.queued() > MAX_QUEUED || !self.departures.is_empty() {
             return true;
         }
         for _ in 0..SLOTS_PER_STEP {
@@ -67,7 +70,7 @@ impl<'p> FullSyncs<'p> {
                 self.slots.push_back(slot);
                 break;
             }
-            if self.peer.outbox.queued() >= BYTES_PER_STEP {
+            if self.peer.outbox.queued() >= BYTES_PER_STEP || !self.departures.is_empty() {
                 break;
             }
         }
@@ -76,7 +79,7 @@ impl<'p> FullSyncs<'p> {
 
     /// Sends some entries of a slot. Returns true if there are more.
     fn send_some(&mut self, replication: &Replication, host: &dyn Host, slot: u16) -> bool {
-        let keyspace = host.store().lock(slot, host.now());
+        let mut keyspace = host.store().lock(slot, host.now());
         let mut log = replication.log(slot).lock();
         let number = self.peer.number;
         if log.replica(number).is_some_and(|replica| replica.stage == Stage::SyncRequested) {
@@ -87,7 +90,17 @@ impl<'p> FullSyncs<'p> {
             return false;
         };
         replication.counts.sync_steps.fetch_add(1, Relaxed);
-        let Some(next) = self.send_entries(&keyspace, &mut log, slot, cursor) else {
+        let mut huge = replication.sends_pieces.load(Relaxed).then(Vec::new);
+        let next = self.send_entries(&keyspace, &mut log, (slot, cursor), &mut huge);
+        for (db, key) in huge.iter().flatten() {
+            if let Some(departure) = Departure::begin(&mut keyspace, &host.store().key(*db, slot, key)) {
+                self.departures.push_back(departure);
+                self.buffer.clear();
+                Record::Entry { slot, db: *db, key, entry: &[] }.write(&mut self.buffer);
+                log.send_entries(number, Shared::after_gap(&mut self.buffer));
+            }
+        }
+        let Some(next) = next else {
             log.end(slot, number);
             return false;
         };
@@ -98,17 +111,21 @@ impl<'p> FullSyncs<'p> {
     }
 
     /// Sends entries from `cursor` on, except entries that are longer than [`MAX_RECORD`]. Returns
-    /// the next cursor, or `None` after the last entry.
+    /// the next cursor, or `None` after the last entry. With `huge`, it only lists huge collections.
     fn send_entries(
         &mut self,
         keyspace: &Keyspace<'_>,
         log: &mut SlotLog,
-        slot: u16,
-        cursor: SlotCursor,
+        (slot, cursor): (u16, SlotCursor),
+        huge: &mut Option<Vec<(u16, Vec<u8>)>>,
     ) -> Option<SlotCursor> {
         let (buffer, mut parts, mut entries) = (&mut self.buffer, Vec::new(), 0);
         buffer.clear();
         let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
+            if let Some(huge) = huge.as_mut().filter(|_| is_huge(&stored)) {
+                huge.push((stored.db(), stored.key().to_vec()));
+                return false;
+            }
             let before = buffer.len();
             let large = Writer::entry(buffer, slot, (stored.db(), stored.key()), |out| stored.encode_parts(out));
             match buffer.len() - before + large.as_ref().map_or(0, Bytes::len) > LENGTH + MAX_RECORD {

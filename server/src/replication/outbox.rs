@@ -13,8 +13,13 @@ use tokio::sync::Notify;
 /// replicas at another position request a full sync.
 pub(super) const LIMIT: usize = 64 * 1024 * 1024;
 
-/// While more bytes than this wait, values loaded from the database are not sent: see
-/// [`Outbox::is_pressed`].
+/// With `maxmemory`, the limit is one part in this many of it, so that a paused peer evicts no key.
+/// The least limit leaves room for the entries of full syncs.
+const SHARE: u64 = 16;
+const LEAST_LIMIT: usize = 8 * 1024 * 1024;
+
+/// While more bytes than this or than half the limit wait, values loaded from the database are not
+/// sent: see [`Outbox::is_pressed`].
 const PRESSED: usize = 8 * 1024 * 1024;
 
 /// If clients read from the peer's replicas, the writer's own thread sends up to this many records
@@ -57,6 +62,7 @@ struct State {
     open: BytesMut,
     closed: VecDeque<Bytes>,
     queued: usize,
+    limit: usize,
     /// The number of bytes that have ever been taken.
     taken: u64,
     /// The records of at least [`LARGE_RECORD`] bytes that are not taken completely, the oldest
@@ -79,6 +85,7 @@ struct LargeRecord {
 
 /// One record or several, to be pushed to one or more peers.
 pub(super) struct Shared<'r> {
+    has_gap: bool,
     records: u64,
     /// Large parts, which all outboxes share. They come before `bytes`.
     parts: Vec<Bytes>,
@@ -97,7 +104,12 @@ impl<'r> Shared<'r> {
         if bytes.len() >= SHARED_FROM {
             parts.push(Bytes::from(std::mem::take(bytes)));
         }
-        Shared { records, parts, bytes }
+        Shared { has_gap: false, records, parts, bytes }
+    }
+
+    /// One record, before which the sender takes an empty frame ([`super::huge`]).
+    pub(super) fn after_gap(bytes: &'r mut Vec<u8>) -> Self {
+        Shared { has_gap: true, ..Shared::new(bytes, 1) }
     }
 
     fn len(&self) -> usize {
@@ -114,6 +126,7 @@ impl Outbox {
             open: BytesMut::new(),
             closed: VecDeque::new(),
             queued: 0,
+            limit: LIMIT,
             taken: 0,
             large: VecDeque::new(),
             is_cut: false,
@@ -135,7 +148,7 @@ impl Outbox {
         // Neither the new record nor the largest one that waits counts towards the limit.
         // Otherwise, an entry that is larger than the limit could not be sent while other entries
         // are written.
-        if state.queued > LIMIT && state.queued - state.largest() > LIMIT {
+        if state.queued > state.limit && state.queued - state.largest() > state.limit {
             state.restart();
             state.is_cut = true;
             self.wake.notify_one();
@@ -161,6 +174,10 @@ impl Outbox {
     /// Notes whether clients read from the peer's replicas.
     pub(super) fn set_has_readers(&self, has_readers: bool) {
         self.state.lock().has_readers = has_readers;
+    }
+
+    pub(super) fn set_maxmemory(&self, bytes: u64) {
+        self.state.lock().limit = if bytes == 0 { LIMIT } else { ((bytes / SHARE) as usize).clamp(LEAST_LIMIT, LIMIT) };
     }
 
     /// The current generation.
@@ -193,7 +210,8 @@ impl Outbox {
     /// True if the peer is far behind. Loaded values are then not sent, because they can be loaded
     /// again from the database.
     pub(super) fn is_pressed(&self) -> bool {
-        self.queued() > PRESSED
+        let state = self.state.lock();
+        state.queued > PRESSED.min(state.limit / 2)
     }
 
     /// True if the records were dropped because the peer was too far behind. Nothing is sent then
@@ -230,6 +248,10 @@ impl State {
         self.queued += record.len();
         if record.len() >= LARGE_RECORD {
             self.large.push_back(LargeRecord { len: record.len(), end: self.taken + self.queued as u64 });
+        }
+        if record.has_gap {
+            self.close();
+            self.closed.push_back(Bytes::new());
         }
         for part in &record.parts {
             if part.len() < SHARED_FROM {

@@ -18,8 +18,8 @@ impl Replication {
     /// same lock of the slot's shard, it calls `changed`, which sets the role by which the node
     /// serves requests. So the list and the role change together.
     ///
-    /// Slots that are no longer assigned to this node are emptied. Only one task calls this
-    /// function.
+    /// Slots that are no longer assigned to this node are emptied, except its kept copies. Only one
+    /// task calls this function.
     pub fn reconcile(
         &self,
         host: &dyn Host,
@@ -29,10 +29,19 @@ impl Replication {
         changed: &mut dyn FnMut(&mut Keyspace<'_>, u16, Duty),
     ) {
         let mut garbage = Garbage::default();
-        for slot in self.slots_to_apply(old, new).iter() {
+        let (kept, incarnation) = (new.kept_by(here), new.member(here).map(|member| member.incarnation));
+        // The node may have skipped the state in which it was down.
+        let was_down =
+            std::mem::replace(&mut *self.incarnation.lock(), incarnation).is_some_and(|it| Some(it) != incarnation);
+        for slot in self.slots_to_apply(old.filter(|_| !was_down), new).iter() {
             let listed = new.slot(slot);
             let mut keyspace = host.store().lock(slot, host.now());
-            self.apply_slot(&mut keyspace, slot, here, listed, new.epoch());
+            if was_down || kept.contains(slot) {
+                self.set_aside(slot, here, listed);
+            }
+            if !kept.contains(slot) {
+                self.apply_slot(host, &mut keyspace, slot, here, new);
+            }
             let duty = self.log(slot).lock().duty;
             changed(&mut keyspace, slot, duty);
             garbage = std::mem::take(keyspace.garbage());
@@ -84,7 +93,27 @@ impl Replication {
         log.is_restored || log.refused_since().is_some_and(|assigned_at| assigned_at < epoch)
     }
 
-    fn apply_slot(&self, keyspace: &mut Keyspace<'_>, slot: u16, here: NodeNumber, listed: &Slot, epoch: u64) {
+    /// Ends the node's role in a slot after it was declared down. The data stays as if it were restored.
+    fn set_aside(&self, slot: u16, here: NodeNumber, listed: &Slot) {
+        let mut log = self.log(slot).lock();
+        self.end_read_leases(&mut log, slot, here, listed);
+        if log.duty != Duty::Away {
+            log.replicas.clear();
+            (log.duty, log.state) = (Duty::Away, ReplicaState::default());
+            (log.is_restored, log.has_old_rows) = (true, true);
+            self.maybe_unsettled.lock().insert(slot);
+        }
+    }
+
+    fn apply_slot(
+        &self,
+        host: &dyn Host,
+        keyspace: &mut Keyspace<'_>,
+        slot: u16,
+        here: NodeNumber,
+        state: &ClusterState,
+    ) {
+        let (listed, epoch) = (state.slot(slot), state.epoch());
         let mut log = self.log(slot).lock();
         self.end_read_leases(&mut log, slot, here, listed);
         let holds = listed.replicas.contains(&here) || listed.syncing.contains(&here);
@@ -93,12 +122,16 @@ impl Replication {
             *log = SlotLog::default();
         }
         if listed.owner == Some(here) {
+            if std::mem::take(&mut log.has_old_rows) {
+                host.drop_rows(keyspace, slot);
+            }
             log.become_owner(keyspace, slot, listed.owned_since);
             self.update_replicas(&mut log, slot, here, listed, epoch);
             let has_replicas = !log.replicas.is_empty();
             log.duty = Duty::Owner { since: listed.owned_since, has_replicas };
         } else if holds {
             log.become_replica(listed);
+            log.is_in_sync = listed.replicas.contains(&here);
         } else if log.is_restored {
             log.duty = Duty::Away;
         } else {

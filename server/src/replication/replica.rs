@@ -12,11 +12,12 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
-use forebay_store::{DigestLimits, Key, Keyspace, MAX_PREFETCHED};
+use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED};
 use smallvec::SmallVec;
 
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
+use super::huge::Arrival;
 use super::outbox::{FEW_BYTES, FEW_RECORDS};
 use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
@@ -69,7 +70,7 @@ impl Replication {
     async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) -> Result<(), FeedError> {
         let EffectStream { outgoing, mut incoming } = feed;
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
-        let mut holder = LeaseHolder::new(self, feed);
+        let (mut holder, mut arrival) = (LeaseHolder::new(self, feed), None);
         let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next_renewal = holder.next_renewal();
@@ -94,12 +95,26 @@ impl Replication {
             while let Some(bytes) = assembler.next(&mut frame)? {
                 prefetched = prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch(host, &frame));
                 let record = Record::read(&bytes)?;
+                if let Record::Clock { now } = record {
+                    self.clocks.note(from, now, host.now());
+                    ReplicaReply::Clock { now: host.now() }.write(&mut replies);
+                    continue;
+                }
                 if holder.take(host, &record) {
                     records += u64::from(record.is_numbered());
                     continue;
                 }
                 if records - before >= FEW_RECORDS || bytes.len() > FEW_BYTES || !is_quick(&record) {
                     inline::go_home().await;
+                }
+                // Checked first, so that the replica does not confirm a record that it cannot store.
+                if let Some(db) = record.unknown_db(&|db| host.store().has_database(db)) {
+                    return Err(FeedError::Databases { db, here: host.store().databases() });
+                }
+                if let Record::Piece { slot, db, key, piece } = record {
+                    let key = host.store().key(db, slot, key);
+                    self.take_piece(host, (feed, &mut arrival), &key, piece).or(Err(MalformedRecord))?;
+                    continue;
                 }
                 self.catch_up_with(&record).await?;
                 while host.is_saving() && waits_for_save(host, &record) {
@@ -108,12 +123,14 @@ impl Replication {
                 }
                 records += 1;
                 let is_latest = || latest.load(Acquire) == feed;
-                for reply in self.apply_record(host, from, (feed, &is_latest), (records, &record, &bytes))? {
+                for reply in
+                    self.apply_record(host, from, (feed, &is_latest), (records, &record, &bytes), &mut arrival)?
+                {
                     reply.write(&mut replies);
                 }
             }
             let shortage = host.shortage(from);
-            if records > before || shortage.is_some() {
+            if records > before || shortage.is_some() || !replies.is_empty() {
                 // This reply comes last, so that the owner learns of failed records before it
                 // counts them as processed.
                 ReplicaReply::Processed { records, has_readers, shortage }.write(&mut replies);
@@ -179,11 +196,9 @@ impl Replication {
         from: NodeNumber,
         (feed, is_latest): (u64, &dyn Fn() -> bool),
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
+        arrival: &mut Option<Arrival<'_>>,
     ) -> Result<SmallVec<[ReplicaReply; 1]>, FeedError> {
-        // Checked first, so that the replica does not confirm a record that it cannot store.
-        if let Some(db) = record.unknown_db(&|db| host.store().has_database(db)) {
-            return Err(FeedError::Databases { db, here: host.store().databases() });
-        }
+        let (mut arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
         // A command runs with the time of the owner's clock, so that both nodes treat the same
         // entries as expired.
         let now = record.time().unwrap_or_else(|| host.now());
@@ -206,7 +221,7 @@ impl Replication {
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
                 true => log.state_in(feed).and(Err(DIVERGED)),
-                false => apply_to_slot(host, &mut keyspace, &mut log, (from, feed), record, bytes),
+                false => apply_to_slot(host, &mut keyspace, &mut log, (from, feed), record, bytes, &mut arrived),
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
@@ -230,7 +245,7 @@ impl Replication {
         }
         let garbage = std::mem::take(keyspace.garbage());
         drop(keyspace);
-        if !garbage.is_empty() {
+        if !garbage.is_empty() && superseded.is_none() {
             host.reclaim(garbage);
         }
         Ok(replies)
@@ -315,6 +330,7 @@ fn apply_to_slot(
     (from, feed): (NodeNumber, u64),
     record: &Record<'_>,
     bytes: &Bytes,
+    arrived: &mut Option<ArrivingEntry>,
 ) -> Result<(), ApplyError> {
     let slot = record.slot();
     match record {
@@ -343,7 +359,10 @@ fn apply_to_slot(
         Record::Entry { db, key, entry, .. } => {
             let ReplicaState::Receiving { .. } = log.state_in(feed)? else { return Err(DIVERGED) };
             let key = host.store().key(*db, slot, key);
-            keyspace.install_shared(&key, &bytes.slice_ref(entry))?;
+            match arrived.take() {
+                Some(arrived) => keyspace.install_arrived(&key, arrived)?,
+                None => keyspace.install_shared(&key, &bytes.slice_ref(entry))?,
+            }
             log.received(&key);
         }
         Record::End { position, .. } => {
@@ -380,8 +399,13 @@ fn apply_to_slot(
             log.state_in(feed)?;
             log.skips_digests = true;
         }
-        // The caller applies the record of each slot, and those of the read lease.
-        Record::Joint { .. } | Record::Suspend { .. } | Record::Resume { .. } | Record::Lease { .. } => {
+        // The caller applies the record of each slot, and those that change no slot.
+        Record::Joint { .. }
+        | Record::Suspend { .. }
+        | Record::Resume { .. }
+        | Record::Lease { .. }
+        | Record::Clock { .. }
+        | Record::Piece { .. } => {
             return Err(ApplyError::Malformed);
         }
     }

@@ -37,13 +37,17 @@ pub(super) struct SlotLog {
     pub(super) replicas: SmallVec<[Replica; 2]>,
     /// The replicas that answer the slot's reads, if this node owns it.
     pub(super) readers: Option<Box<SlotReaders>>,
+    /// The cluster can promote this node's replica.
+    pub(super) is_in_sync: bool,
     /// The state of this node's replica, if it has one.
     pub(super) state: ReplicaState,
     /// This node's replica lacks entries that the owner has, because of an eviction here or a
     /// [`Record::Thinned`]. So its digest differs from the owner's, and is not compared.
     pub(super) skips_digests: bool,
-    /// The data comes from this node's snapshot, and the slot has had no owner since.
+    /// The data comes from this node's snapshot, or from before the node was declared down.
     pub(super) is_restored: bool,
+    /// The node has missed invalidations of the slot while it was down.
+    pub(super) has_old_rows: bool,
 }
 
 /// A node's role for a slot.

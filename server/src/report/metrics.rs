@@ -330,6 +330,8 @@ fn writes(node: &Node, families: &mut Families) {
         "Age of the oldest write that has not reached the origin.",
         oldest.as_secs_f64(),
     );
+    let help = "New tables that are not served, because existing keys could be their rows.";
+    families.gauge("forebay_held_tables", help, node.groups.held.lock().len() as f64);
     families.gauge(
         "forebay_damaged_files",
         "Files with damaged content that the data directory had after the start.",

@@ -9,6 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use forebay_cluster::state::{ClusterState, Position, SlotSet, SnapshotMark};
 use forebay_cluster::{SLOT_COUNT, files, slot_of};
+use forebay_origin::shown_key;
 use forebay_rdb::{RdbItem, RdbReader};
 use tracing::{error, info, warn};
 
@@ -139,6 +140,8 @@ fn read(node: &Node, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadab
     let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());
     let (store, now, member) = (&node.store, node.clock.unix_millis(), node.member());
     let groups = node.origin.as_ref().map(|origin| origin.groups());
+    let cluster = member.and_then(|member| member.membership.cluster());
+    let is_own = node.snapshots.file.lock().as_ref().is_some_and(|head| head.cluster == cluster);
     let mut lacks_functions = node.snapshots.file.lock().as_ref().is_some_and(|head| head.libraries.is_empty());
     while let Some(item) = reader.next_item()? {
         match item {
@@ -147,13 +150,19 @@ fn read(node: &Node, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadab
             }
             RdbItem::Key { db, key, deadline, value } => {
                 let slot = slot_of(key);
-                // The groups may have changed since the save.
-                if !wanted.contains(slot) || groups.as_ref().is_some_and(|it| belongs_to_the_database(it, db, key)) {
+                if !wanted.contains(slot) {
                     continue;
                 }
                 if deadline.is_some_and(|deadline| deadline <= now) {
                     contents.expired += 1;
                     continue;
+                }
+                // The groups may have changed since the save.
+                if let Some(groups) = groups.as_ref().filter(|it| belongs_to_the_database(node, it, db, key)) {
+                    let Some(table) = groups.rules_of(key).filter(|it| is_own && it.group.is_of_table) else {
+                        continue;
+                    };
+                    node.groups.contested.lock().entry(table.group.name.clone()).or_insert_with(|| shown_key(key));
                 }
                 let mut keyspace = store.lock(slot, now);
                 if member.is_none_or(|member| member.replication.is_being_restored(slot)) {

@@ -89,7 +89,8 @@ fn save_to(node: &Node, path: &Path, terms: SaveTerms) -> Result<Saved, SaveErro
         return Ok(Saved::Unchanged);
     }
     let (limit, changes) = ((memory::used() / COPIES_SHARE).max(LEAST_COPIES), node.store.counters().changes);
-    let (snapshot, head) = node.store.snapshot(node.clock.unix_millis(), limit as usize, || head(node));
+    let (snapshot, head) =
+        node.store.snapshot(node.time_of_replicas(node.clock.unix_millis()), limit as usize, || head(node));
     if lacks_slots(node, &head, former.as_deref(), terms) {
         return Err(SaveError::Incomplete);
     }
@@ -156,6 +157,7 @@ fn write_file(
 
 /// Turns entries into records.
 struct Records<'h> {
+    node: &'h Node,
     head: &'h FileHead,
     groups: Option<Arc<Groups>>,
     buffer: Vec<u8>,
@@ -165,7 +167,7 @@ struct Records<'h> {
 }
 
 impl<'h> Records<'h> {
-    fn begin(node: &Node, head: &'h FileHead) -> Records<'h> {
+    fn begin(node: &'h Node, head: &'h FileHead) -> Records<'h> {
         let mut buffer = Vec::with_capacity(2 * BUFFER);
         write::header(&mut buffer, RdbVersion::SNAPSHOT);
         super::head::write(head, &mut buffer);
@@ -173,7 +175,7 @@ impl<'h> Records<'h> {
             write::function(&mut buffer, &library.source);
         }
         let groups = node.origin.as_ref().map(|origin| origin.groups());
-        Records { head, groups, buffer, db: None, keys: 0, names: Names::default() }
+        Records { node, head, groups, buffer, db: None, keys: 0, names: Names::default() }
     }
 
     fn add(&mut self, saved: SavedEntry<'_>) {
@@ -195,7 +197,7 @@ impl<'h> Records<'h> {
         if !self.head.has(saved.slot) {
             return false;
         }
-        let is_of_database = |groups: &Arc<Groups>| belongs_to_the_database(groups, saved.db, saved.key());
+        let is_of_database = |groups: &Arc<Groups>| belongs_to_the_database(self.node, groups, saved.db, saved.key());
         if saved.entry().fill().is_some() || self.groups.as_ref().is_some_and(is_of_database) {
             self.names.add(saved.key(), saved.rank());
             return false;

@@ -128,8 +128,10 @@ impl App {
                 survivor.hand_over(&node);
             }
             snapshot::load::open(&node);
+            groups::key_types::find_at_start(&node).await;
             if node.cluster.is_none() {
                 snapshot::load::load_alone(&node).await;
+                groups::held::hold_contested(&node).await;
             }
             tracking::watch(&node);
             forebay_store::on_long_wait(stall::serve_others);
@@ -250,7 +252,8 @@ fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) -> std::io::Resul
     }
     tasks.keep("preload", engine, warm::preload);
     tasks.keep("refresh", engine, warm::refresh);
-    tasks.keep("tables", node, |node| async move { groups::tables::follow(&node).await });
+    tasks.keep("tables", engine, |engine| async move { groups::tables::follow(&engine).await });
+    tasks.keep("key-types", node, groups::key_types::find);
     behind::start(node, tasks);
     feed::start(engine, tasks)
 }
@@ -329,6 +332,7 @@ fn build(
         compactions: Default::default(),
         expiry_due: Default::default(),
         evictions: Default::default(),
+        exports: Default::default(),
         scripts: Default::default(),
         gates: Default::default(),
         tracking: Default::default(),

@@ -22,13 +22,14 @@ use super::listeners::ClusterListeners;
 use super::node_address::NodeAddress;
 use crate::cluster::replication::{self, FeedOpener};
 use crate::cluster::revoking::revoke;
-use crate::cluster::{duties, follow, restore};
+use crate::cluster::{announcing, duties, follow, last_copies, origins, restore};
 use crate::config::{ClusterConfig, Config};
 use crate::engine::Engine;
 use crate::engine::peers::PeerRequests;
 use crate::engine::replica_host::ReplicationHost;
 use crate::groups::GroupsService;
 use crate::hot::Hot;
+use crate::member::settings::MemberSettings;
 use crate::member::{Cluster, LocalMember, Participant};
 use crate::node::Node;
 use crate::replication::{Host, Replication};
@@ -96,6 +97,8 @@ pub(crate) async fn join(
         succession,
         access: access.clone(),
         timing: Timing::default(),
+        node_timeout: cluster.node_timeout,
+        origin: config.origin.as_ref().map(|origin| origins::check(&origin.url, cluster.allows_other_origin)),
     };
     let raft_thread = RuntimeThread::start("raft")?;
     let started = raft_thread.handle().spawn(Membership::start(membership, listeners.raft)).await;
@@ -109,6 +112,11 @@ pub(crate) async fn join(
         lease: membership.lease(),
         membership: Arc::clone(&membership),
         min_acks: cluster.min_acks,
+        settings: MemberSettings {
+            node_timeout: cluster.node_timeout,
+            last_copy_wait: cluster.last_copy_wait,
+            tables: cluster.tables.clone(),
+        },
         _raft_thread: raft_thread,
     };
     let (thread, lease) = (RuntimeThread::start("peers")?, membership.lease());
@@ -221,6 +229,9 @@ fn start_tasks(node: &Arc<Node>, is_alone: bool, tasks: &mut Tasks) {
     tasks.keep("replica-audit", &(Arc::clone(replication), host), |(replication, host)| async move {
         replication.audit(&*host).await;
     });
+    tasks.keep("last-copies", node, last_copies::watch);
+    tasks.keep("member-settings", node, announcing::keep_announced);
+    tasks.keep("origin-comparison", node, origins::compare);
     tasks.keep("cluster-health", node, crate::cluster::health::watch);
     tasks.keep("read-reports", node, crate::reads::report);
     tasks.keep("hot-keys", node, revoke);

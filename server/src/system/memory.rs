@@ -42,6 +42,12 @@ pub fn discount(bytes: i64) {
     count(-bytes);
 }
 
+/// Adds this thread's bytes to the total. Short-lived threads call it at their end, because their
+/// errors would add up.
+pub fn settle_thread() {
+    settle(DIFFERENCE.replace(0));
+}
+
 /// The highest [`used`] since the start.
 pub fn peak() -> u64 {
     (PEAK.load(Relaxed).max(0) as u64).max(used())

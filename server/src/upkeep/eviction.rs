@@ -75,10 +75,11 @@ fn turn(node: &Node) -> bool {
     false
 }
 
-/// The allocated bytes, without those that a save is about to free. An entry that is evicted during
-/// a save stays in memory until it is written.
+/// The allocated bytes, without those that a save or a full sync is about to free. An entry that is
+/// evicted during a save stays in memory until it is written.
 pub(super) fn used(node: &Node) -> u64 {
-    memory::used().saturating_sub(node.store.snapshot_bytes() as u64)
+    let superseded = node.member().map_or(0, |member| member.replication.superseded_bytes());
+    memory::used().saturating_sub(node.store.snapshot_bytes() as u64 + superseded)
 }
 
 fn is_short(node: &Node) -> bool {

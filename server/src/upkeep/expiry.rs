@@ -56,8 +56,10 @@ impl Work<'_> {
             return false;
         }
         let began = node.clock.instant();
+        let of_replicas = node.time_of_replicas(now);
+        let time_of = |slot| if node.roles.get(slot).owns() { now } else { of_replicas };
         loop {
-            let step = node.store.expire_step(share, now, STEP, garbage);
+            let step = node.store.expire_step_by(share, now, &time_of, STEP, garbage);
             node.reclaimer.take_over(garbage);
             // If the reclaimer's queue is full, the garbage is freed here.
             *garbage = Garbage::default();

@@ -44,6 +44,7 @@ pub fn start(node: &Arc<Node>, tasks: &mut Tasks) -> io::Result<()> {
 /// Runs until the sender of `stopped` is dropped.
 fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
     let mut resident = resident::Check::default();
+    let mut starvation = super::starvation::Check::default();
     let mut reading = history::Reading::of(node);
     let (mut checks, mut known_limit) = ((0..CHECKS_PER_TIDYING).cycle(), 0);
     memory::keep_empty_pages();
@@ -67,7 +68,9 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
         if !stall::is_on() {
             reading.advance(node);
         }
+        let due = Instant::now() + INTERVAL;
         let _timeout_or_end = stopped.recv_timeout(INTERVAL);
+        starvation.run(node, due.elapsed());
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs a command on a copy of one key's entry, so that no other client sees the result.
 
 use bytes::Bytes;
-use forebay_origin::Value;
+use forebay_origin::{Loaded, Value};
 use forebay_resp::{Args, Reply};
 use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis, ValueRef};
 
@@ -64,6 +64,36 @@ thread_local! {
     /// table for each of its slots. The store has 256 shards, so that the shard of [`SLOT`] has
     /// only 64 slots and creates few tables.
     static STORE: Store = Store::new(StoreConfig { shards: 256, databases: 1, seed: rand::random() });
+}
+
+/// Runs a read on loaded values that are not cached.
+///
+/// # Errors
+/// When the command fails.
+pub fn read<'k>(
+    node: &Node,
+    session: &mut Session,
+    (command, args): (&'static Command, Args<'_>),
+    rows: impl Iterator<Item = (&'k Key<'k>, &'k Loaded)>,
+    reply: &mut Reply,
+) -> Result<(), CommandError> {
+    let rows: Vec<_> = rows.map(|(key, row)| (key, row.value.as_ref().map(|value| encode(value, None)))).collect();
+    STORE.with(|store| {
+        let (mut keyspace, mut keys, mark) = (store.lock(SLOT, session.now), Vec::new(), reply.mark());
+        for (key, entry) in rows {
+            let own = store.key(0, SLOT, key.bytes());
+            if let Some(entry) = entry {
+                let put = keyspace.install(&own, &entry);
+                debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
+            }
+            keys.push(own);
+        }
+        let result = KeyedRequest { command, args, keys: &keys }.run(node, session, &mut keyspace, reply);
+        for key in &keys {
+            keyspace.uninstall(key);
+        }
+        result.inspect_err(|_| reply.rewind(mark))
+    })
 }
 
 /// Runs a command on a copy of the entry of its only key. `copied` is `None` if the cache has no

@@ -26,6 +26,8 @@
 //! A hash in which a field has a deadline is a kind of its own, which only nodes since version 0.8
 //! can read. Behind each of its values comes an i64: the field's deadline, or -1 if it has none.
 
+mod pieces;
+
 use bytes::Bytes;
 
 use crate::UnixMillis;
@@ -39,6 +41,8 @@ use crate::settings::StoreSettings;
 use crate::stream::{BlockLimits, Stream};
 use crate::string::{changed_value, compact_shared, text_value};
 use crate::varint::{checked_varint, encode_varint};
+
+pub use pieces::{ArrivingEntry, LentEntry};
 
 const VERSION: u8 = 1;
 
@@ -94,7 +98,7 @@ pub fn is_loaded_entry(encoded: &[u8]) -> bool {
 /// Appends the encoded entry to `out`.
 pub(crate) fn encode(entry: &Entry, out: &mut Vec<u8>) {
     encode_head(entry, out);
-    encode_value(entry.value(), out);
+    encode_value(entry.value(), out, &mut |_| true);
 }
 
 /// Appends the encoded entry to `out`, except the bytes of a large string, which are returned. The
@@ -106,7 +110,7 @@ pub(crate) fn encode_parts(entry: &Entry, out: &mut Vec<u8>) -> Option<Bytes> {
         _ => None,
     };
     if large.is_none() {
-        encode_value(entry.value(), out);
+        encode_value(entry.value(), out, &mut |_| true);
     }
     large
 }
@@ -146,15 +150,16 @@ fn kind_of(value: ValueView<'_>) -> Kind {
     }
 }
 
-fn encode_value(value: ValueView<'_>, out: &mut Vec<u8>) {
+/// `goes_on` is called after each element of a collection, and may empty `out`.
+fn encode_value(value: ValueView<'_>, out: &mut Vec<u8>, goes_on: &mut impl FnMut(&mut Vec<u8>) -> bool) {
     if let ValueView::Integer(number) = value {
         return out.extend_from_slice(&number.to_le_bytes());
     }
     match ValueRef::of(value) {
         None => {}
         Some(ValueRef::String(string)) => string.append_to(out),
-        Some(ValueRef::Stream(stream)) => stream.encode(out),
-        Some(ValueRef::Hash(hash)) if hash.has_deadlines() => encode_with_deadlines(hash, out),
+        Some(ValueRef::Stream(stream)) => stream.encode_while(out, goes_on),
+        Some(ValueRef::Hash(hash)) if hash.has_deadlines() => encode_with_deadlines(hash, out, goes_on),
         Some(collection) => {
             encode_length(collection.size(), out);
             collection.for_each_element(&mut |parts| {
@@ -162,13 +167,13 @@ fn encode_value(value: ValueView<'_>, out: &mut Vec<u8>) {
                     encode_length(part.len(), out);
                     out.extend_from_slice(part);
                 }
-                true
+                goes_on(out)
             });
         }
     }
 }
 
-fn encode_with_deadlines(hash: HashRef<'_>, out: &mut Vec<u8>) {
+fn encode_with_deadlines(hash: HashRef<'_>, out: &mut Vec<u8>, goes_on: &mut impl FnMut(&mut Vec<u8>) -> bool) {
     encode_length(hash.len(), out);
     for (field, value, deadline) in hash.iter_with_deadlines() {
         for part in [field, value] {
@@ -176,6 +181,9 @@ fn encode_with_deadlines(hash: HashRef<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(part);
         }
         out.extend_from_slice(&deadline.unwrap_or(NO_DEADLINE).to_le_bytes());
+        if !goes_on(out) {
+            return;
+        }
     }
 }
 
@@ -200,6 +208,13 @@ impl<'b> Decoded<'b> {
     }
 
     pub(crate) fn of(bytes: &'b [u8]) -> Result<Self, Malformed> {
+        let decoded = Decoded::of_head(bytes)?;
+        decoded.check_value()?;
+        Ok(decoded)
+    }
+
+    /// Does not check the value.
+    fn of_head(bytes: &'b [u8]) -> Result<Self, Malformed> {
         let mut reader = EntryReader { rest: bytes };
         let [version, kind, fields] = reader.array()?;
         if version != VERSION || fields & !FIELDS != 0 || (fields & REFRESH != 0 && fields & FILLED == 0) {
@@ -209,9 +224,7 @@ impl<'b> Decoded<'b> {
         let access = u32::from_le_bytes(reader.array()?);
         let deadline = (fields & DEADLINE != 0).then(|| reader.number()).transpose()?;
         let fill = (fields & FILLED != 0).then(|| reader.fill(fields & REFRESH != 0)).transpose()?;
-        let decoded = Decoded { meta: Meta { access, deadline, fill }, kind, value: reader.rest, shared: None };
-        decoded.check_value()?;
-        Ok(decoded)
+        Ok(Decoded { meta: Meta { access, deadline, fill }, kind, value: reader.rest, shared: None })
     }
 
     fn check_value(&self) -> Result<(), Malformed> {
@@ -275,11 +288,14 @@ impl<'b> Decoded<'b> {
     fn fill_with_deadlines(&self, mut hash: HashMut<'_, '_>) {
         let mut reader = EntryReader { rest: self.value };
         for _ in 0..reader.length().expect(CHECKED) {
-            let ([field, value], deadline) = reader.field_with_deadline().expect(CHECKED);
-            hash.insert(field, value);
-            hash.set_deadline(field, Some(deadline).filter(|deadline| *deadline != NO_DEADLINE));
+            add_field(&mut hash, reader.field_with_deadline().expect(CHECKED));
         }
     }
+}
+
+fn add_field(hash: &mut HashMut<'_, '_>, ([field, value], deadline): ([&[u8]; 2], UnixMillis)) {
+    hash.insert(field, value);
+    hash.set_deadline(field, Some(deadline).filter(|deadline| *deadline != NO_DEADLINE));
 }
 
 const CHECKED: &str = "the value has been checked";

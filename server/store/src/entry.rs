@@ -370,8 +370,8 @@ impl Entry {
         Entry::new(self.key(), &meta, Value::Large(Box::new(shared)))
     }
 
-    /// True if a snapshot is reading the entry's large collection.
-    fn is_shared(&self) -> bool {
+    /// True if a snapshot or a transfer is reading the entry's large collection.
+    pub(crate) fn is_shared(&self) -> bool {
         let head = self.head();
         // SAFETY: the kind determines the type of the object.
         matches!(head.kind(), Kind::Large | Kind::Timed)

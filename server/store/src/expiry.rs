@@ -10,6 +10,8 @@
 
 mod fields;
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
 
 use crate::UnixMillis;
@@ -105,6 +107,19 @@ impl Store {
         budget: usize,
         garbage: &mut Garbage,
     ) -> ExpireStep {
+        self.expire_step_by(share, now, &|_| now, budget, garbage)
+    }
+
+    /// As [`Self::expire_step`], but each slot's entries die by `time_of` that slot, which may be
+    /// earlier than `now`.
+    pub fn expire_step_by(
+        &self,
+        share: &mut ExpiryShare,
+        now: UnixMillis,
+        time_of: &dyn Fn(u16) -> UnixMillis,
+        budget: usize,
+        garbage: &mut Garbage,
+    ) -> ExpireStep {
         let mut step = ExpireStep::default();
         for number in share.turn(self.cells().len()) {
             while self.cells()[number].next_death() <= now {
@@ -114,7 +129,7 @@ impl Store {
                     return step;
                 }
                 let mut work = ShardWork::new(now, VISITS_PER_LOCK.min(budget - step.looked_at), garbage);
-                self.cells()[number].lock().expire(&mut work);
+                self.cells()[number].lock().expire(&mut work, time_of);
                 step.looked_at += work.looked_at;
                 step.expired += work.expired;
             }
@@ -210,14 +225,16 @@ impl<'g> ShardWork<'g> {
 
 impl Shard {
     /// Goes through due slots until `work.limit` entries have been visited, or no slot is due.
-    fn expire(&mut self, work: &mut ShardWork<'_>) {
+    fn expire(&mut self, work: &mut ShardWork<'_>, time_of: &dyn Fn(u16) -> UnixMillis) {
+        let now = work.now;
         while work.looked_at < work.limit {
-            let Some(mut pass) = self.pass.take().or_else(|| self.next_due_slot(work.now)) else {
+            let Some(mut pass) = self.pass.take().or_else(|| self.next_due_slot(now)) else {
                 self.compute_next_death();
                 return;
             };
+            work.now = time_of(self.slot(pass.slot)).min(now);
             if self.expire_bucket(&mut pass, work) {
-                self.go_on_or_finish(pass);
+                self.go_on_or_finish(pass, work.now..now);
             } else {
                 self.pass = Some(pass);
             }
@@ -261,13 +278,15 @@ impl Shard {
         }
     }
 
-    fn go_on_or_finish(&mut self, mut pass: SlotPass) {
+    /// `lag` spans from the slot's time to the store's.
+    fn go_on_or_finish(&mut self, mut pass: SlotPass, lag: Range<UnixMillis>) {
         if pass.position != 0 {
             self.pass = Some(pass);
         } else if let Some(database) = self.database_mut(pass.db) {
             let entries = database.table(pass.slot).len();
             let next_pass = pass.next_pass(entries);
-            database.set_next_death(pass.slot, next_pass);
+            let delay = if next_pass <= lag.end { lag.end - lag.start } else { 0 };
+            database.set_next_death(pass.slot, next_pass + delay);
         }
     }
 

@@ -94,6 +94,12 @@ impl Store {
         self.backlog.total()
     }
 
+    /// True while a [`LentEntry`](crate::LentEntry) exists.
+    #[inline]
+    pub fn has_lent(&self) -> bool {
+        Arc::strong_count(&self.lent) > 1
+    }
+
     /// False if no entry has changed since the last snapshot began.
     pub fn has_changed_since_snapshot(&self) -> bool {
         self.locked_shards().any(|shard| shard.snapshot.has_changed())
@@ -178,10 +184,10 @@ impl<'e> SavedEntry<'e> {
 
 impl Keyspace<'_> {
     /// True if a write of the key should wait a moment for the snapshot under way. Either the
-    /// snapshot has yet to read the key's large value, or it is short of memory. A write that does
-    /// not wait is still correct.
+    /// snapshot has yet to read the key's large value, or it is short of memory. Also true while
+    /// the value is [lent](Self::lend_entry). A write that does not wait is still correct.
     pub fn should_wait_for_snapshot(&mut self, key: &Key<'_>) -> bool {
-        self.shard_mut(key).should_wait_for_snapshot(key)
+        self.shard_mut(key).should_wait_for_snapshot(key) || self.is_lent(key)
     }
 }
 

@@ -42,6 +42,8 @@ pub struct Store {
     settings: StoreSettings,
     watch: Arc<Watch>,
     pub(crate) backlog: Arc<Backlog>,
+    /// Each [`LentEntry`](crate::LentEntry) has a reference to it.
+    pub(crate) lent: Arc<()>,
 }
 
 impl Store {
@@ -63,6 +65,7 @@ impl Store {
             settings: StoreSettings::default(),
             watch,
             backlog: Arc::default(),
+            lent: Arc::default(),
         }
     }
 

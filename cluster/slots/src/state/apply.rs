@@ -73,6 +73,11 @@ impl ClusterState {
             StateChange::SetGroups { text, over } => self.set_groups(text, over),
             StateChange::CallIn { groups, memories } => self.invalidate(groups, memories),
             StateChange::SetKeeper { number } => self.set_feed_leader(number),
+            StateChange::GiveUp { number, incarnation } => self.give_up(number, incarnation),
+            StateChange::Describe { number, incarnation, settings, groups } => {
+                self.expect_incarnation(number, incarnation)?;
+                self.describe(number, settings, groups)
+            }
         }
     }
 
@@ -114,6 +119,9 @@ impl ClusterState {
             return Ok(false);
         }
         if member.incarnation != incarnation {
+            if member.incarnation.next() != incarnation {
+                self.forget_copies(number);
+            }
             self.take_all_from(number);
         }
         if let Some(member) = Arc::make_mut(&mut self.members).get_mut(&number) {
@@ -126,17 +134,33 @@ impl ClusterState {
     }
 
     fn down(&mut self, number: NodeNumber, incarnation: Incarnation) -> Effect {
-        let standing = match self.expect_incarnation(number, incarnation)?.standing {
+        let before = self.expect_incarnation(number, incarnation)?.standing;
+        let standing = match before {
             Standing::Up | Standing::Leaving => Standing::Down,
             // The member stores nothing any more, so the drain is complete. With the standing
             // `Down` it would be eligible for slots again.
             Standing::Draining => Standing::Drained,
             Standing::Down | Standing::Lost | Standing::Drained => return Ok(false),
         };
+        // A leaving member exits in any case.
+        if before != Standing::Leaving {
+            self.keep_copy(number);
+        }
         self.take_all_from(number);
         self.set_standing(number, standing);
         self.assign_and_settle();
         Ok(true)
+    }
+
+    fn give_up(&mut self, number: NodeNumber, incarnation: Incarnation) -> Effect {
+        if self.expect_incarnation(number, incarnation)?.may_store_slots() {
+            return Err(Refusal::IsUp(number));
+        }
+        let had_copy = self.forget_copies(number);
+        if had_copy {
+            self.settle();
+        }
+        Ok(had_copy)
     }
 
     fn lose(&mut self, number: NodeNumber) -> Effect {
@@ -162,11 +186,11 @@ impl ClusterState {
         let standing = self.expect(number)?.standing;
         match standing {
             Standing::Draining => return Ok(false),
-            // The member may have ended during its drain, with slots in its snapshot.
-            Standing::Drained if !self.unmark_snapshot(number) => return Ok(false),
+            // The member may have ended during its drain, with slots in its memory or snapshot.
+            Standing::Drained if !self.stop_waiting_for(number) => return Ok(false),
             // A member with this standing stores nothing.
             Standing::Down | Standing::Lost | Standing::Drained => {
-                self.unmark_snapshot(number);
+                self.stop_waiting_for(number);
                 self.set_standing(number, Standing::Drained);
             }
             Standing::Up | Standing::Leaving => {
@@ -181,6 +205,11 @@ impl ClusterState {
         }
         self.assign_and_settle();
         Ok(true)
+    }
+
+    /// Returns true if lost slots would have waited for the member.
+    fn stop_waiting_for(&mut self, number: NodeNumber) -> bool {
+        self.unmark_snapshot(number) | self.forget_copies(number)
     }
 
     fn undrain(&mut self, number: NodeNumber) -> Effect {
@@ -198,7 +227,8 @@ impl ClusterState {
             Standing::Down | Standing::Lost | Standing::Drained => {}
             Standing::Up | Standing::Leaving | Standing::Draining => return Err(Refusal::HoldsSlots(number)),
         }
-        self.unmark_snapshot(number);
+        self.stop_waiting_for(number);
+        self.forget_settings(number);
         Arc::make_mut(&mut self.members).remove(&number);
         self.feed_leader = self.feed_leader.filter(|leader| *leader != number);
         self.assign_and_settle();
@@ -247,12 +277,13 @@ impl ClusterState {
         positions: &[(u16, Position)],
         epoch: u64,
     ) -> Effect {
-        self.expect_incarnation(number, incarnation)?;
+        let is_running = self.expect_incarnation(number, incarnation)?.may_store_slots();
+        let kept = if is_running { self.kept_by(number) } else { SlotSet::new() };
         let (mut has_effect, is_awaited) = (false, self.awaits(number));
         let mut reported_slots = SlotSet::new();
         for (slot, position) in positions.iter().filter(|(slot, _)| *slot < SLOT_COUNT) {
             let state = self.slots.get(*slot);
-            let has_claim = state.replicas.contains(&number) || is_awaited && state.is_lost();
+            let has_claim = state.replicas.contains(&number) || (is_awaited || kept.contains(*slot)) && state.is_lost();
             if state.owner.is_some() || !has_claim || state.owned_since > epoch {
                 continue;
             }
@@ -372,7 +403,7 @@ impl ClusterState {
         }
     }
 
-    /// Removes the member from all slots, because its data is lost.
+    /// Removes the member from all slots.
     fn take_all_from(&mut self, number: NodeNumber) {
         let stored: SlotSet =
             self.slots().filter(|(_, slot)| slot.is_stored_by(number)).map(|(slot, _)| slot).collect();
@@ -414,7 +445,10 @@ impl ClusterState {
                 && newest.get(&address(member)).is_some_and(|newest| *newest > member.number)
         };
         let replaced: Vec<_> = self.members().filter(is_replaced).map(|member| member.number).collect();
-        replaced.into_iter().for_each(|number| self.set_standing(number, Standing::Lost));
+        for number in replaced {
+            self.forget_copies(number);
+            self.set_standing(number, Standing::Lost);
+        }
     }
 
     pub(super) fn assignable_nodes(&self) -> Vec<AssignableNode> {

@@ -13,9 +13,8 @@ use crate::slots::NodeNumber;
 /// resulting state, and proposes the rest again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateChange {
-    /// A process asks to be a member. It draws the random number `incarnation` at its start, and
-    /// again after it was declared down. If a member with the same id has another incarnation, the
-    /// process replaces that incarnation, whose data is lost.
+    /// A process asks to be a member. If a member with the same id has another incarnation, the
+    /// process replaces that incarnation, which loses its slots.
     Join { description: Description, incarnation: Incarnation },
     /// The member is declared down. Its lease has certainly ended.
     Down { number: NodeNumber, incarnation: Incarnation },
@@ -48,6 +47,11 @@ pub enum StateChange {
     CallIn { groups: Vec<String>, memories: Vec<(String, String)> },
     /// Names another feed leader, the node that reads the change feeds.
     SetKeeper { number: Option<NodeNumber> },
+    /// No slot waits any longer for the memory of this member, which is down. It needs the level 0.11.
+    GiveUp { number: NodeNumber, incarnation: Incarnation },
+    /// Stores a member's settings by name. With `groups`, its groups file becomes that of all
+    /// members. It needs the level 0.11.
+    Describe { number: NodeNumber, incarnation: Incarnation, settings: Vec<(String, String)>, groups: Option<String> },
 }
 
 /// The result of a change.

@@ -4,6 +4,7 @@
 //! concern any key of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ const MAX_GROUPS: usize = 4_096;
 const MAX_FEEDS: usize = 16;
 
 /// The largest size of a checkpoint in bytes.
-const MAX_CHECKPOINT: usize = 1 << 20;
+pub(super) const MAX_CHECKPOINT: usize = 1 << 20;
 
 /// The name of a checkpoint that is not stored. It lists groups whose counters are removed, with
 /// zero bytes between them. Nodes before version 0.5 would store it.
@@ -67,10 +68,11 @@ impl Invalidations {
         Invalidations { checkpoints, ..Invalidations::default() }
     }
 
-    /// The checkpoints for a cluster that succeeds this one. Versions begin again there, and no
-    /// snapshot of this cluster is awaited.
+    /// The checkpoints for a cluster that succeeds this one. Versions begin again there, and nothing
+    /// about this cluster's members applies.
     pub fn for_successor(&self) -> impl Iterator<Item = (String, String)> {
-        let kept = self.checkpoints.iter().filter(|(name, _)| !name.starts_with(super::snapshots::PREFIX));
+        let of_members = [super::snapshots::PREFIX, super::kept_copies::PREFIX, super::settings::PREFIX];
+        let kept = self.checkpoints.iter().filter(move |(name, _)| !of_members.iter().any(|it| name.starts_with(it)));
         kept.map(|(name, checkpoint)| {
             let is_versioned = name.starts_with(VERSIONED);
             (name.clone(), if is_versioned { format!("1 {}", split_version(checkpoint).1) } else { checkpoint.clone() })
@@ -82,6 +84,20 @@ impl Invalidations {
     pub fn room_for(&self, groups: &[String], is_used: impl Fn(&str) -> bool) -> Option<(String, String)> {
         let unused = || self.generations.keys().map(String::as_str).filter(|group| !is_used(group)).collect::<Vec<_>>();
         (self.count_with(groups) > MAX_GROUPS).then(|| (FORGOTTEN.to_owned(), unused().join("\0")))
+    }
+
+    /// The checkpoints whose names begin with `prefix`, each with the rest of its name.
+    pub fn with_prefix<'i>(&'i self, prefix: &str) -> impl Iterator<Item = (&'i str, &'i str)> {
+        let from = self.checkpoints.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map_while(move |(name, text)| Some((name.strip_prefix(prefix)?, text.as_str())))
+    }
+
+    pub(super) fn insert(&mut self, name: String, text: String) {
+        self.checkpoints.insert(name, text);
+    }
+
+    pub(super) fn remove_with_prefix(&mut self, prefix: &str) {
+        self.checkpoints.retain(|name, _| !name.starts_with(prefix));
     }
 
     pub(super) fn remove(&mut self, checkpoint: &str) {

@@ -4,8 +4,9 @@
 //!
 //! **Invariant.** *After each change, settling any slot again has no effect.*
 //!
-//! 1. A slot's step depends only on the slot, its reports, its target, the members' standings and
-//!    the awaited members. A second step with the same inputs changes nothing.
+//! 1. A slot's step depends only on the slot, its reports, its target, the members' standings, and
+//!    the members whose copies or snapshots are awaited. A second step with the same inputs changes
+//!    nothing.
 //! 2. A change of the target, of a standing or of the awaited members settles all slots. The end of
 //!    a drain is the exception. But no slot lists the drained member, it was not up, and it stays
 //!    awaited while any slot lacks an owner.
@@ -16,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ClusterState, Member, Slot, SlotSet, Standing};
+use super::{ClusterState, KeptCopy, Member, Slot, SlotSet, Standing};
 use crate::slots::{Holders, NodeNumber};
 use crate::steps;
 
@@ -31,7 +32,9 @@ impl ClusterState {
         let mut running = RunningMembers::new(&self.members, self.copies(), self.epoch);
         if slots.iter().any(|slot| self.slot(slot).is_lost()) {
             running.awaited = self.awaited_members().map(|member| member.number).collect();
+            running.kept = self.kept_copies().collect();
         }
+        let mut losses = 0;
         for slot in slots.iter() {
             steps::count();
             let (before, target) = (self.slots.get(slot), self.target.holders(slot));
@@ -41,7 +44,8 @@ impl ClusterState {
             // The step works on a copy, so that a slot without a step stays shared with clones.
             let mut state = before.clone();
             if state.owner.is_none() && running.succeed(slot, &mut state, target, self.reports.get(&slot)) {
-                Arc::make_mut(&mut self.reports).remove(&slot);
+                let reports = Arc::make_mut(&mut self.reports).remove(&slot).unwrap_or_default();
+                losses += u64::from(running.is_loss(slot, before, state.owner, &reports));
             }
             if state.owner.is_some() && !state.is_in_place(target) {
                 running.settle(&mut state, target);
@@ -50,6 +54,8 @@ impl ClusterState {
                 *Arc::make_mut(&mut self.slots).get_mut(slot) = state;
             }
         }
+        self.count_loss(losses);
+        self.prune_copies();
         self.end_drains();
     }
 
@@ -57,7 +63,9 @@ impl ClusterState {
     fn end_drains(&mut self) {
         let draining = self.members().filter(|member| member.standing == Standing::Draining);
         let is_empty = |number: &NodeNumber| !self.slots().any(|(_, slot)| slot.is_stored_by(*number));
-        let may_have_lost_slots = |number: &NodeNumber| self.awaits(*number) && self.orphaned().next().is_some();
+        let may_have_lost_slots = |number: &NodeNumber| {
+            self.awaits(*number) && self.orphaned().next().is_some() || !self.kept_by(*number).is_empty()
+        };
         let drained: Vec<_> =
             draining.map(|member| member.number).filter(is_empty).filter(|it| !may_have_lost_slots(it)).collect();
         for number in drained {
@@ -75,6 +83,7 @@ pub(super) struct RunningMembers {
     pub(super) assignable: Vec<NodeNumber>,
     /// The members whose snapshots lost slots wait for, running or not.
     pub(super) awaited: Vec<NodeNumber>,
+    pub(super) kept: Vec<KeptCopy>,
     /// In ascending order.
     draining: Vec<NodeNumber>,
     /// The number of nodes, the owner included, that must keep all data of a slot when a replica is
@@ -96,6 +105,7 @@ impl RunningMembers {
             up: standing(Standing::Up).collect(),
             assignable,
             awaited: Vec::new(),
+            kept: Vec::new(),
             draining: standing(Standing::Draining).collect(),
             enough,
             epoch,

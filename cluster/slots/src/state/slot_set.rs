@@ -83,6 +83,16 @@ impl SlotSet {
         })
     }
 
+    /// The set as hexadecimal words, which take at most four kilobytes.
+    pub(super) fn to_text(&self) -> String {
+        self.words.iter().map(|word| format!("{word:x}")).collect::<Vec<_>>().join(" ")
+    }
+
+    pub(super) fn from_text(text: &str) -> Option<SlotSet> {
+        let words: Option<Box<[u64]>> = text.split(' ').map(|word| u64::from_str_radix(word, 16).ok()).collect();
+        Some(SlotSet { words: words?.try_into().ok()? })
+    }
+
     fn runs(&self) -> impl Iterator<Item = Run> {
         let mut behind = 0;
         self.ranges().map(move |(first, last)| {

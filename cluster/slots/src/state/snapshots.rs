@@ -2,7 +2,8 @@
 //!
 //! A slot is *lost* when its owner and all its replicas have ended. A lost slot gets no owner until
 //! each awaited member has reported the position of its snapshot. The highest position wins. Without
-//! awaited members, a lost slot is served again at once, and is empty.
+//! awaited members or [kept copies](super::kept_copies), a lost slot is served again at once, and is
+//! empty.
 //!
 //! The marks are checkpoints, which only clusters at the level 0.8 store.
 
@@ -72,7 +73,8 @@ impl ClusterState {
 }
 
 impl Slot {
-    pub(super) fn is_lost(&self) -> bool {
+    /// True if the slot has neither an owner nor a replica.
+    pub fn is_lost(&self) -> bool {
         self.owner.is_none() && self.replicas.is_empty()
     }
 }

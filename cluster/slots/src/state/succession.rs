@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 
 use super::settle::RunningMembers;
-use super::{Position, Slot};
+use super::{Position, Slot, kept_copies};
 use crate::slots::{Holders, NodeNumber};
 use crate::steps;
 
 impl RunningMembers {
     /// Gives a slot without an owner to its successor: the replica with the highest position (the
     /// newest version of the data), once all replicas have reported their positions. If the slot
-    /// has no replica, the awaited snapshots count as replicas. If none has the slot, any running
-    /// node can take it.
+    /// has no replica, kept copies and awaited snapshots count as replicas. If none has the slot, any
+    /// running node can take it.
     /// Returns false if there is no successor yet.
     pub(super) fn succeed(
         &self,
@@ -20,7 +20,8 @@ impl RunningMembers {
         target: &Holders,
         reports: Option<&Vec<(NodeNumber, Position)>>,
     ) -> bool {
-        let claimants = if slot.is_lost() { &self.awaited[..] } else { &slot.replicas[..] };
+        let of_lost = slot.is_lost().then(|| kept_copies::claimants(number, slot, &self.kept, &self.awaited));
+        let claimants = of_lost.as_deref().unwrap_or(&slot.replicas);
         // All members may be claimants of a lost slot. The search below runs only for the last one.
         if reports.map_or(0, Vec::len) < claimants.len() {
             return false;
@@ -48,6 +49,23 @@ impl RunningMembers {
         slot.replicas.retain(|_| positions.next() == Some(furthest));
         slot.hand_over(successor, self.epoch);
         true
+    }
+
+    /// True if the `successor` of a lost slot has no data, or only a copy from before the slot's last
+    /// owner ended. A snapshot does not count, because it has all writes after an orderly shutdown.
+    pub(super) fn is_loss(
+        &self,
+        number: u16,
+        before: &Slot,
+        successor: Option<NodeNumber>,
+        reports: &[(NodeNumber, Position)],
+    ) -> bool {
+        let has_data = || reports.iter().any(|(by, at)| Some(*by) == successor && *at != Position::default());
+        let copies = self.kept.iter().filter(|copy| Some(copy.member) == successor && copy.slots.contains(number));
+        let was_served = before.owned_since > 0;
+        before.is_lost()
+            && was_served
+            && (!has_data() || copies.map(|copy| copy.is_current(before)).max() == Some(false))
     }
 
     /// Chooses an owner for a slot without replicas. Prefers nodes that were syncing the slot,

@@ -3,6 +3,7 @@ use crate::slot::SLOT_COUNT;
 
 mod growth;
 mod histories;
+mod kept_copies;
 mod members;
 mod placement;
 mod recorded;

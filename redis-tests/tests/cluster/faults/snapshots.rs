@@ -65,7 +65,7 @@ fn nothing_is_lost_when_all_nodes_stop_in_turn_or_at_once() {
 
 #[test]
 fn a_node_that_returns_brings_back_no_old_value_and_a_late_snapshot_is_kept() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--save 1h --restore-wait 6s"));
+    let mut cluster = Cluster::start(ClusterOptions::with("--save 1h --restore-wait 6s --last-copy-wait 6s"));
     write(&cluster.nodes[0], "first");
     assert_eq!(cluster.nodes[0].connect().command("SAVE"), Reply::ok());
     cluster.nodes[0].kill();

@@ -77,7 +77,7 @@ fn a_node_that_joins_without_the_database_is_reported() {
     let first = start("--copies 1");
     let args = vec![format!("--join=127.0.0.1:{}", first.ports().peer)];
     let mut second = Forebay::start(ForebayOptions { args, ..ForebayOptions::default() }).expect("it starts");
-    let problem = "Node 2 has no groups, so it replies nil for rows that exist";
+    let problem = "Node 2 has no groups, so it cannot serve the rows of its slots";
     assert!(eventually(TIMEOUT, || view(&first, "overview").contains(problem)));
     assert!(eventually(TIMEOUT, || second.process().output().contains(problem)));
 }

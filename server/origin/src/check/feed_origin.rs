@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use sqlx::Row;
 
 use crate::config::fault::Fault;
@@ -48,6 +49,15 @@ pub(crate) async fn warn(config: OriginConfig) {
     if let Some(fault) = difference(&config).await {
         tracing::warn!("{}", fault.as_log_line());
     }
+}
+
+/// A text that differs between any two live databases. `None` for SQLite, for a standby, and if the
+/// database does not answer.
+pub fn identify(url: &str) -> BoxFuture<'_, Option<String>> {
+    Box::pin(async move {
+        let Identity { database, started, .. } = Identity::of(url).await?;
+        Some(format!("the database {database:?} of a server that started at {} (Unix time)", started?))
+    })
 }
 
 impl Identity {

@@ -16,6 +16,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::key_types::{KeyKind, KeyTypes};
 use crate::derived::{Derived, Keying};
 use crate::group::dispatch::{Dispatch, GroupMatch};
 use crate::group::usage::{GroupUsage, UsageCounts};
@@ -121,6 +122,14 @@ impl Served {
         &self.rules.group.name
     }
 
+    fn claims_all_keys(&self) -> bool {
+        self.rules.group.write != WriteStrategy::None
+    }
+
+    pub(crate) fn key_types(&self) -> Option<Arc<KeyTypes>> {
+        if self.claims_all_keys() { Some(Arc::default()) } else { self.load.key_types.load_full() }
+    }
+
     /// The same loads, writes and queues, under another id and with other rules.
     pub(crate) fn with(&self, id: GroupId, rules: Rules) -> Served {
         let (load, writes) = (Arc::clone(&self.load), self.writes.clone());
@@ -172,6 +181,24 @@ impl Groups {
     pub fn rules_of(&self, key: &[u8]) -> Option<&Rules> {
         let id = self.matches(key)?.group;
         self.served(id).map(|served| &served.rules)
+    }
+
+    /// The rules of the group of `key`, and the key's kind.
+    pub fn classify(&self, key: &[u8]) -> Option<(&Rules, KeyKind)> {
+        let found = self.matches(key)?;
+        let served = self.served(found.group)?;
+        let kind = match &*served.load.key_types.load() {
+            _ if served.claims_all_keys() => KeyKind::Row,
+            None => KeyKind::Unknown,
+            Some(types) if types.admit(key, &found.captures) => KeyKind::Row,
+            Some(_) => KeyKind::Own,
+        };
+        Some((&served.rules, kind))
+    }
+
+    /// All groups in their order, each with the types of its rows' keys, if they are known.
+    pub fn with_key_types(&self) -> impl Iterator<Item = (&Group, Option<Arc<KeyTypes>>)> {
+        self.served.iter().map(|served| (&*served.rules.group, served.key_types()))
     }
 
     /// The sum of the counters of all groups.

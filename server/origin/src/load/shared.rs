@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::group::key_types::KeyTypes;
 use crate::group::usage::GroupUsage;
 use crate::group::{GroupConfig, Shape};
 use crate::load::errors::GroupErrors;
@@ -38,6 +40,8 @@ pub(crate) struct GroupLoad {
     pub(crate) name: Arc<str>,
     load: LoadQuery,
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
+    /// The types of the last plan. They outlast it, because they are needed during outages, too.
+    pub(crate) key_types: ArcSwapOption<KeyTypes>,
     /// The time of the group's last invalidation, whose cause may be a migration. At first, the time
     /// of its creation, because a former group may have prepared the same statements.
     pub(crate) invalidated_at: Mutex<Instant>,
@@ -65,6 +69,7 @@ impl GroupLoad {
             name: group.name.as_str().into(),
             load: load_query(group)?,
             plan: Mutex::new(None),
+            key_types: ArcSwapOption::from_pointee(group.key_types.clone()),
             invalidated_at: Mutex::new(Instant::now()),
             warned_of_single_queries: AtomicBool::new(false),
             memory,
@@ -106,6 +111,7 @@ impl GroupLoad {
             _ => error.about(setting),
         });
         let plan = Arc::new(plan?);
+        self.take_key_types(&plan);
         let is_single = !plan.is_batched() && self.load.query.highest() > 0;
         if is_single && !self.warned_of_single_queries.swap(true, Ordering::Relaxed) {
             tracing::warn!(
@@ -115,6 +121,20 @@ impl GroupLoad {
         }
         *self.plan.lock() = Some((Instant::now(), Arc::clone(&plan)));
         Ok(plan)
+    }
+
+    /// Finds the types of the captures without keeping the plan. False if the query has an error.
+    pub(crate) async fn find_key_types(&self, session: &mut Session) -> bool {
+        session.plan(&self.load).await.map(|plan| self.take_key_types(&plan)).is_ok()
+    }
+
+    fn take_key_types(&self, plan: &Plan) {
+        if let Plan::Postgres(plan) = plan {
+            self.key_types.store(Some(Arc::new(plan.key_types())));
+        } else if self.key_types.load().is_none() {
+            // SQLite's parameters have no types.
+            self.key_types.store(Some(Arc::default()));
+        }
     }
 
     /// Checks the queries without keeping the plan. Returns it with the columns of `load`.

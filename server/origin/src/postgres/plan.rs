@@ -20,6 +20,7 @@ use super::describe::{Signature, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::{BINARY, Statement, TEXT};
 use crate::group::Shape;
+use crate::group::key_types::KeyTypes;
 use crate::session::{MatchedKey, SessionError};
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::quoted_name;
@@ -77,6 +78,12 @@ pub(super) struct Parameter {
 impl PostgresPlan {
     pub(crate) fn accepts(&self, matched: &MatchedKey) -> bool {
         self.captures(matched).all(|(parameter, text)| parameter.accepts(text))
+    }
+
+    pub(crate) fn key_types(&self) -> KeyTypes {
+        let parameter = |number| self.load.parameters.iter().find(|parameter| parameter.number == number);
+        let highest = self.load.parameters.iter().map(|parameter| parameter.number).max().unwrap_or_default();
+        KeyTypes::of((1..=highest).map(|number| parameter(number).map_or("", |parameter| parameter.kind.sql())))
     }
 
     pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {

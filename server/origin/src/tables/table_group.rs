@@ -5,6 +5,7 @@ use super::{PLACE, UNFOLLOWED_TTL};
 use crate::config::fault::Fault;
 use crate::feed::Spelling;
 use crate::group::invalidation::Invalidation;
+use crate::group::key_types::KeyTypes;
 use crate::group::pattern::{KeyPattern, PatternError};
 use crate::group::{GroupConfig, Shape};
 
@@ -72,6 +73,7 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     let mut group = GroupConfig::new(name, key, load(relation, &relation.key()), Shape::Json);
     group.invalidated_by = vec![rule(relation)];
     (group.is_of_table, group.is_secured) = (true, relation.is_secured);
+    group.key_types = Some(KeyTypes::of(relation.key().iter().map(|column| column.type_name.as_str())));
     let is_reordered = !relation.key().is_sorted_by_key(|column| column.key_place);
     group.is_unknown_to_0_4 = is_reordered || relation.columns.iter().any(|column| column.is_left_out);
     Ok(group)
@@ -122,7 +124,7 @@ fn by_other_key(relation: &Relation, own: &GroupConfig, is_unique: bool, names: 
     let as_ = if is_unique { Shape::Json } else { Shape::JsonArray };
     let invalidated_by =
         own.invalidated_by.iter().map(|_| Invalidation::of(relation.table_name(), names.to_vec())).collect();
-    Some(GroupConfig { name, key, load, as_, invalidated_by, ..own.clone() })
+    Some(GroupConfig { name, key, load, as_, invalidated_by, key_types: None, ..own.clone() })
 }
 
 /// The name of the group. Its keys begin with this name.

@@ -4,8 +4,8 @@ use std::io;
 
 use forebay_store::{EntryRef, StringView, ValueRef};
 
-use super::values::Writable;
-use super::{collection_head, element, entry, field_deadlines, head, length, stream};
+use super::values::{Writable, field_of_valkey};
+use super::{element, field_deadlines, head, length, stream};
 use crate::format::{RdbVersion, kind};
 
 /// A long string is appended in pieces of this many bytes.
@@ -14,7 +14,7 @@ const PIECE: usize = 64 << 10;
 /// The deadlines of this many fields share an AUX field.
 const DEADLINES_AT_ONCE: usize = 1024;
 
-/// As [`entry`] for [`RdbVersion::SNAPSHOT`]. `drain` is called after each piece, and may write the
+/// As [`entry`](super::entry) for [`RdbVersion::SNAPSHOT`]. `drain` is called after each piece, and may write the
 /// buffer out and clear it.
 ///
 /// # Errors
@@ -30,6 +30,28 @@ pub fn entry_in_pieces(
         result = std::mem::replace(&mut result, Ok(())).and_then(|()| drain(out));
         result.is_ok()
     };
+    if let ValueRef::Hash(hash) = value
+        && hash.has_deadlines()
+    {
+        let mut timed = hash.iter_with_deadlines().filter_map(|(field, _, at)| Some((field, at?))).peekable();
+        while timed.peek().is_some() && goes_on(out) {
+            field_deadlines(out, timed.by_ref().take(DEADLINES_AT_ONCE));
+        }
+    }
+    let (code, _) = value.kind(RdbVersion::SNAPSHOT);
+    head(out, key, deadline, code);
+    value_in_pieces(out, value, code, &mut goes_on);
+    goes_on(out);
+    result
+}
+
+/// As [`Writable::write`], and calls `goes_on` after each piece.
+pub(crate) fn value_in_pieces(
+    out: &mut Vec<u8>,
+    value: ValueRef<'_>,
+    code: u8,
+    goes_on: &mut dyn FnMut(&mut Vec<u8>) -> bool,
+) {
     match value {
         ValueRef::String(string) if string.len() > PIECE => {
             let (view, mut scratch) = (string.view(), Vec::new());
@@ -38,36 +60,28 @@ pub fn entry_in_pieces(
                 StringView::Unpacked(bytes) => bytes,
                 StringView::Bytes(_) | StringView::Integer(_) => string.as_bytes(&mut scratch),
             };
-            head(out, key, deadline, kind::STRING);
             length(out, bytes.len() as u64);
             bytes.chunks(PIECE).all(|piece| {
                 out.extend_from_slice(piece);
                 goes_on(out)
             });
         }
-        ValueRef::String(_) => entry(out, RdbVersion::SNAPSHOT, key, stored),
-        ValueRef::Stream(entries) => {
-            let (code, _) = value.kind(RdbVersion::SNAPSHOT);
-            head(out, key, deadline, code);
-            stream::write_in_pieces(out, entries, code, &mut goes_on);
+        ValueRef::String(_) => value.write(out, code),
+        ValueRef::Stream(entries) => stream::write_in_pieces(out, entries, code, goes_on),
+        ValueRef::Hash(hash) if code == kind::VALKEY_EXPIRING_HASH => {
+            length(out, hash.len() as u64);
+            hash.iter_with_deadlines().all(|field| {
+                field_of_valkey(out, field);
+                goes_on(out)
+            });
         }
         collection => {
-            if let ValueRef::Hash(hash) = collection
-                && hash.has_deadlines()
-            {
-                let mut timed = hash.iter_with_deadlines().filter_map(|(field, _, at)| Some((field, at?))).peekable();
-                while timed.peek().is_some() && goes_on(out) {
-                    field_deadlines(out, timed.by_ref().take(DEADLINES_AT_ONCE));
-                }
-            }
             let of = collection.object_type();
-            collection_head(out, key, deadline, of, collection.size());
+            length(out, collection.size() as u64);
             collection.for_each_element(&mut |parts| {
                 element(out, of, parts);
                 goes_on(out)
             });
         }
     }
-    goes_on(out);
-    result
 }

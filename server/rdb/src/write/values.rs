@@ -129,9 +129,8 @@ where
 {
     if code == kind::VALKEY_EXPIRING_HASH {
         length(out, len as u64);
-        for (field, value, deadline) in fields() {
-            element(out, ObjectType::Hash, &[field, value]);
-            out.extend_from_slice(&deadline.unwrap_or(-1).to_le_bytes());
+        for field in fields() {
+            field_of_valkey(out, field);
         }
     } else {
         let earliest = fields().filter_map(|(_, _, deadline)| deadline).min().unwrap_or(0);
@@ -142,4 +141,9 @@ where
             element(out, ObjectType::Hash, &[field, value]);
         }
     }
+}
+
+pub(super) fn field_of_valkey(out: &mut Vec<u8>, (field, value, deadline): (&[u8], &[u8], Option<UnixMillis>)) {
+    element(out, ObjectType::Hash, &[field, value]);
+    out.extend_from_slice(&deadline.unwrap_or(-1).to_le_bytes());
 }

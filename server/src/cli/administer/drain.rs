@@ -92,7 +92,9 @@ impl Watch {
             )));
         }
         let mut lines: Vec<_> = self.progress(held(state, number), now).into_iter().collect();
-        self.is_done = state.member(number).is_none_or(|member| member.standing == Standing::Drained);
+        self.is_done = state.member(number).is_none_or(|member| member.standing == Standing::Drained)
+            // A node that hangs during its drain may have the only copy of slots.
+            && state.kept_by(number).iter().all(|slot| state.slot(slot).owner.is_some());
         if self.is_done {
             lines.push(format!("node {number} holds no slots: you can stop and remove it"));
         }

@@ -13,7 +13,7 @@ use forebay_origin::{
 
 use super::AdministerError;
 use crate::config::{Config, GroupsAction, is_setting};
-use crate::groups::{MAX_TEXT, differences};
+use crate::groups::{MAX_TEXT, differences, held};
 use crate::start::tables;
 
 /// Runs an action of `forebay groups` and prints the result.
@@ -29,10 +29,22 @@ pub async fn administer_groups(action: &GroupsAction, config: &Config) -> Result
         GroupsAction::Apply { file, unchecked, allow_empty, .. } => {
             apply(&connect()?, file, *unchecked, *allow_empty).await
         }
+        GroupsAction::Release { name } => release(&connect()?, name).await,
         GroupsAction::List => list(&connect()?, &config.node).await,
         GroupsAction::Show { name } => show(&connect()?, name).await,
         GroupsAction::Suggest => suggest(config).await,
     }
+}
+
+async fn release(admin: &Admin, name: &str) -> Result<(), AdministerError> {
+    let held = held::agreed(&admin.status().await?.state);
+    if !held.contains_key(name) {
+        let names: Vec<_> = held.keys().collect();
+        return Err(AdministerError::Refused(format!(
+            "{name:?} is not among the tables that are held back: {names:?}"
+        )));
+    }
+    super::print_result(&admin.propose(held::release(name)).await?)
 }
 
 /// Prints a groups file for the tables of the configured database.

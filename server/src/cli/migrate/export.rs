@@ -7,6 +7,7 @@ use std::io::{self, BufRead, BufReader, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use forebay_cluster::files;
 use forebay_rdb::{Checksum, RdbVersion, payload, write};
 
 use super::address::ServerAddress;
@@ -37,7 +38,7 @@ pub(super) fn export(options: &ExportOptions, progress: &Progress) -> Outcome {
         return Err(refused(format!("{} is not a regular file", path.display()), "name a file, such as forebay.rdb"));
     }
     let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(""))).map_err(&failed)?;
-    let mut records = Records::new(options.newest);
+    let (mut records, lost_before) = (Records::new(options.newest), losses(&mut forebay)?);
     for source in forebay.functions()? {
         records.add_library(&source);
         progress.add_library(&source);
@@ -54,12 +55,28 @@ pub(super) fn export(options: &ExportOptions, progress: &Progress) -> Outcome {
         })
     })?;
     records.write_to(&mut file).and_then(|()| finish(file.as_file_mut(), records.needed)).map_err(&failed)?;
+    let has_lost_keys = lost_before.zip(losses(&mut forebay)?).map(|(before, after)| after > before);
+    if has_lost_keys == Some(true) || progress.has_problems() {
+        let aside = files::with_suffix(path, "incomplete");
+        file.persist(&aside).map_err(|error| failed(error.error))?;
+        let problem =
+            format!("keys were evicted, lost or not copied during the export. The others are in {}", aside.display());
+        return Err(refused(problem, "see the nodes' logs, and stop the writes or raise --maxmemory"));
+    }
+    if has_lost_keys.is_none() {
+        progress.say("warning: a node has refused FOREBAY.LOSSES, so evictions during the export went unnoticed");
+    }
     file.persist(path).map_err(|error| failed(error.error))?;
     progress.say(&format!("{} has RDB version {}, for {}", path.display(), records.needed, readers(records.needed)));
     if records.has_own_deadlines {
         progress.say("warning: hash fields have deadlines, and in Redis and Valkey these fields will never expire");
     }
     Ok(())
+}
+
+/// `None` if a node is of an earlier version, or the user may not ask.
+fn losses(forebay: &mut Instance) -> Outcome<Option<u64>> {
+    Ok(forebay.connection.ask(&["FOREBAY.LOSSES"])?.text().parse().ok())
 }
 
 impl Records {

@@ -148,15 +148,15 @@ impl Instance {
     /// Reads keys in one pipeline.
     pub(super) fn read_at_once(&mut self, db: u16, keys: &[Vec<u8>]) -> Outcome<Vec<Held>> {
         self.select(db)?;
-        let (is_forebay, time) =
-            (self.info.is_forebay(), if self.has_exact_deadlines { "PEXPIRETIME" } else { "PTTL" });
-        let commands: &[&str] = if is_forebay { &["FOREBAY.DUMP"] } else { &["DUMP", time] };
+        if self.info.is_forebay() {
+            return super::dump::read(&mut self.connection, keys);
+        }
         for key in keys {
-            for command in commands {
+            for command in ["DUMP", if self.has_exact_deadlines { "PEXPIRETIME" } else { "PTTL" }] {
                 self.connection.queue(&[command.as_bytes(), key])?;
             }
         }
-        keys.iter().map(|_| if is_forebay { self.receive_of_forebay() } else { self.receive_of_redis() }).collect()
+        keys.iter().map(|_| self.receive_of_redis()).collect()
     }
 
     /// The keys that the server does not have.
@@ -204,20 +204,6 @@ impl Instance {
             numbers.extend(keyspace.with_prefix("db").filter_map(|(db, _)| db.parse().ok()).filter(|db: &u16| *db > 0));
         }
         Ok(numbers)
-    }
-
-    fn receive_of_forebay(&mut self) -> Outcome<Held> {
-        match self.connection.receive()? {
-            Response::Nil => Ok(Held::Missing),
-            Response::Error(text) if text.starts_with("INGROUP") => Ok(Held::InGroup),
-            Response::Array(parts) => match <[Response; 2]>::try_from(parts) {
-                Ok([Response::Bytes(payload), Response::Integer(deadline)]) => {
-                    Ok(Held::Value { payload, deadline: (deadline >= 0).then_some(deadline) })
-                }
-                _ => Err(self.connection.unexpected("FOREBAY.DUMP", &Response::Nil)),
-            },
-            other => Err(self.connection.unexpected("FOREBAY.DUMP", &other)),
-        }
     }
 
     fn receive_of_redis(&mut self) -> Outcome<Held> {

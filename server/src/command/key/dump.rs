@@ -1,18 +1,18 @@
 //! DUMP and RESTORE, and FOREBAY.DUMP, by which `forebay export` reads a key.
 //!
-//! RESTORE refuses every key of a group. Its payload is an old copy, which must neither hide the
+//! RESTORE refuses every key of a row. Its payload is an old copy, which must neither hide the
 //! row nor replace it in the database. The owner checks this under the key's lock, so an import is
 //! safe even while the groups change.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::shown_key;
+use forebay_origin::{KeyKind, shown_key};
 use forebay_rdb::{RdbError, RdbProblem, payload};
-use forebay_store::{Key, Keyspace, ReadOptions, UnixMillis};
+use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
 
-use crate::call::Call;
 use crate::call::options::OptionParser;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
+use crate::call::{Call, Flow};
 use crate::command::argument::expire_options::TimeForm;
 use crate::error::CommandError;
 use crate::events::Classes;
@@ -34,7 +34,7 @@ pub(crate) const TABLE: &[Spec] = &[
         .tips(&["nondeterministic_output"])
         .differs("The payload is not compressed, and has the oldest [RDB version](migrating.md#formats) for its value.")
         .docs("generic", "2.6.0", PER_ELEMENT, "Returns the value of a key as a payload for `RESTORE`.", "key"),
-    Spec::new("forebay.dump", 2, Flags::READONLY, Categories::KEYSPACE)
+    Spec::new("forebay.dump", -2, Flags::READONLY, Categories::KEYSPACE)
         .keys(READ)
         .level(MOVING_IN)
         .on_keys(dump_with_deadline)
@@ -44,8 +44,20 @@ pub(crate) const TABLE: &[Spec] = &[
             "7.2.0",
             PER_ELEMENT,
             "Returns the replies of `DUMP` and `PEXPIRETIME` together, or `INGROUP` for a key of a group. It does not \
-             count as a use of the key.",
-            "key",
+             count as a use of the key. With `SMALL`, a value above 1 MB gives 0. A number starts a transfer instead, \
+             and with an offset, it returns the next piece, the expiry time, and 1 after the last piece.",
+            "key [SMALL|transfer] [offset]",
+        ),
+    Spec::new("forebay.losses", 1, Flags::READONLY, Categories::KEYSPACE)
+        .on_node(losses)
+        .everywhere(Merge::Sum)
+        .tips(&["nondeterministic_output"])
+        .docs(
+            "generic",
+            "7.2.0",
+            "O(1)",
+            "Returns a number that rises when any node evicts a key without a TTL, or a slot loses its last copy.",
+            "",
         ),
     Spec::new(
         "restore",
@@ -87,11 +99,25 @@ fn dump(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 
 fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let key = &call.keys[0];
-    refuse_in_group(call, key)?;
+    let id = match call.args.len() {
+        2 => None,
+        3 if call.is(2, "SMALL") => None,
+        3 => Some(call.integer(2)?),
+        4 => return next_piece(call),
+        _ => return Err(CommandError::Syntax),
+    };
+    if call.node.kind_of(key.bytes()) != Some(KeyKind::Unknown) {
+        refuse_in_group(call, key)?;
+    }
     let usual = keyspace.access();
     keyspace.set_access(ReadOptions { allow_stale: false, ..usual });
+    let mut is_huge = false;
     // A loaded entry can outlast its group for a moment.
     match keyspace.peek(key).filter(|entry| entry.fill().is_none()) {
+        Some(entry) if call.args.len() > 2 && entry.memory_usage(Some(LentEntry::SAMPLES)) >= LentEntry::HUGE => {
+            is_huge = true;
+            call.reply.integer(0);
+        }
         Some(entry) => {
             call.reply.array(2);
             call.reply.bulk_shared(payload::of_value(entry.value()).into());
@@ -100,7 +126,27 @@ fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Resul
         None => call.reply.null_array(),
     }
     keyspace.set_access(usual);
+    if let Some(id) = id.filter(|_| is_huge)
+        && let Some(lent) = keyspace.lend_entry(key)
+    {
+        call.node.exports.begin(id, key, lent)?;
+    }
     Ok(())
+}
+
+fn next_piece(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let (piece, deadline) = call.node.exports.next(call.integer(2)?, &call.keys[0], call.integer(3)?)?;
+    call.reply.array(3);
+    call.reply.bulk_shared(piece.bytes.into());
+    call.reply.integer(deadline.unwrap_or(-1));
+    call.reply.integer(piece.is_last.into());
+    Ok(())
+}
+
+fn losses(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    let slots = call.node.member().map_or(0, |member| member.health.lost_slots());
+    call.reply.integer((call.node.store.counters().evicted_persistent + slots) as i64);
+    Ok(Flow::Continue)
 }
 
 fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
@@ -125,7 +171,7 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
 
 fn refuse_in_group(call: &Call<'_>, key: &Key<'_>) -> Result<(), CommandError> {
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
-    if key.db() != 0 || call.session.is_replaying || !call.node.is_in_group(key.bytes()) {
+    if key.db() != 0 || call.session.is_replaying || !call.node.may_be_row(key.bytes()) {
         return Ok(());
     }
     let key = shown_key(key.bytes());

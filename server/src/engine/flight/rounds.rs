@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, Ordering::Relaxed};
 use std::time::Instant;
 
-use forebay_origin::{GroupId, LoadError, Loaded, Rules, Value, WriteStrategy};
+use forebay_origin::{GroupId, KeyKind, LoadError, Loaded, Rules, Value, WriteStrategy};
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
 
 use super::admission::Candidate;
@@ -116,6 +116,11 @@ impl Inner {
     fn conclude(&self, flight: &Flight, round: Round, answer: Result<(Loaded, bool), LoadError>) -> LoadOutcome {
         let Round { group, start: LoadStart { fence, .. }, began } = round;
         let key = self.key_of(flight);
+        // The application's own keys need no database. It is asked only in case a migration has
+        // changed their column's type.
+        let is_own = || self.node.kind_of(key.bytes()) == Some(KeyKind::Own);
+        let answer =
+            answer.or_else(|error| if is_own() { Ok((Loaded::absent_without_query(), true)) } else { Err(error) });
         match answer {
             Ok((loaded, is_gone)) => self.store(flight, &key, Answered { group, fence, loaded, began, is_gone }),
             Err(error) => {

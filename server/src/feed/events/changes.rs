@@ -176,7 +176,8 @@ impl EventHandler {
 
     pub(super) async fn report_keys(&self, commit: &Commit, keys: &[Bytes]) {
         for some in keys.chunks(KEYS_OF_REQUEST) {
-            let mut reply = self.run_until_done(&request(&["FOREBAY.CHANGED", &commit.xid, &commit.at], some)).await;
+            let head = ["FOREBAY.CHANGED", &commit.xid, &commit.at];
+            let mut reply = self.deliver(|| self.run_for_served(&head, some)).await;
             commit.applied.lock().add_keys(some, number(&mut reply, b':').unwrap_or_default() as u64);
         }
     }
@@ -195,8 +196,15 @@ impl EventHandler {
         if !self.can_all_list(parts) {
             return Ok(Listed::TooMany);
         }
-        let answers = Box::pin(self.run(&request(&["FOREBAY.PARTS", &commit.xid], parts))).await?;
-        bulks(answers).and_then(parts::read).ok_or_else(|| "a slot is being moved".to_owned())
+        let answers = self.run(&request(&["FOREBAY.PARTS", &commit.xid], parts)).await?;
+        let (listed, uncovered) = bulks(answers).and_then(parts::read).ok_or("an answer is malformed")?;
+        if !uncovered.is_empty() {
+            let state = Box::pin(self.confirmed_state()).await?;
+            if !uncovered.iter().all(|slot| state.slot(*slot).is_lost()) {
+                return Err("a slot is being moved".to_owned());
+            }
+        }
+        Ok(listed)
     }
 
     fn can_all_list(&self, parts: &[Bytes]) -> bool {
@@ -207,6 +215,6 @@ impl EventHandler {
     }
 }
 
-fn request<'r>(head: &[&'r str], names: &'r [Bytes]) -> Vec<&'r [u8]> {
+pub(super) fn request<'r>(head: &[&'r str], names: &'r [Bytes]) -> Vec<&'r [u8]> {
     head.iter().map(|word| word.as_bytes()).chain(names.iter().map(Bytes::as_ref)).collect()
 }

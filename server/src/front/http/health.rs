@@ -25,9 +25,8 @@ pub(super) async fn health(State(engine): State<Arc<Engine>>) -> (StatusCode, &'
 }
 
 /// 200 while this node is a member of a formed cluster and has a lease from the Raft leader, or if
-/// it has no cluster. 503 otherwise, and while the node drains. A frontend forwards requests and
-/// owns no slots. It is ready while it receives the cluster's states from a node, and some slot has
-/// an owner.
+/// it has no cluster. 503 otherwise, while the node drains, and while no request can be served. A
+/// frontend is ready while it receives the cluster's states from a node, and some slot has an owner.
 ///
 /// With `?full` the response also describes the database, the groups that fail and the change
 /// feeds. The status stays the same, so that a load balancer does not remove all nodes when the
@@ -38,7 +37,12 @@ pub(super) async fn ready(
     RawQuery(query): RawQuery,
 ) -> (StatusCode, String) {
     let node = engine.node();
-    let (status, text) = readiness(node);
+    let (status, text) = match readiness(node) {
+        (StatusCode::OK, _) if serves_nothing(node) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "all slots wait for their data\n".to_owned())
+        }
+        readiness => readiness,
+    };
     match is_full(query.as_deref()) {
         true => api::refusal_of_text(&engine, &connection)
             .unwrap_or_else(|| (status, console::text(text.trim_end(), &overview::dependencies(node)))),
@@ -70,6 +74,15 @@ fn readiness(node: &Node) -> (StatusCode, String) {
         (false, false) => (StatusCode::SERVICE_UNAVAILABLE, not_ready(node)),
         (true, _) => (StatusCode::SERVICE_UNAVAILABLE, "draining\n".to_owned()),
     }
+}
+
+/// True if all slots are lost, and there are no rows to answer meanwhile. A wait for a missing node's
+/// snapshot does not count, because a rollout may start that node only when this one is ready.
+fn serves_nothing(node: &Node) -> bool {
+    let Some(member) = node.member().filter(|_| !node.reads_through()) else { return false };
+    let state = Arc::clone(&member.membership.state().borrow());
+    let lacks_snapshot = || state.awaited_members().any(|member| !member.may_store_slots());
+    state.slots().all(|(_, slot)| slot.is_lost()) && !lacks_snapshot()
 }
 
 fn not_ready(node: &Node) -> String {

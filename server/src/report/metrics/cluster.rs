@@ -31,7 +31,24 @@ pub(super) fn collect(node: &Node, families: &mut Families) {
         let help = "Entries in the slots that this node owns, including those of keys known to be absent.";
         families.gauge("forebay_owned_entries", help, node.owned_entries() as f64);
         replication(member, families);
+        health(member, families);
     }
+}
+
+fn health(member: &LocalMember, families: &mut Families) {
+    let health = &member.health;
+    let help = "Slots that have lost their last up-to-date copy. It returns to 0 an hour after the last loss.";
+    families.gauge("forebay_lost_slots", help, health.lost_slots() as f64);
+    let help = "1 while this node and the next member reach different databases.";
+    families.gauge("forebay_origin_mismatch", help, f64::from(health.other_origin.lock().is_some()));
+    let lead = member.replication.clocks.furthest_ahead().map_or(0.0, |(_, lead)| lead.as_secs_f64());
+    families.gauge(
+        "forebay_clock_skew_seconds",
+        "Lead of the clock that is furthest ahead of this node's. 0 below 2 s.",
+        lead,
+    );
+    let help = "Times that this node has lost its lease while its process was paused or throttled.";
+    families.counter("forebay_process_stalls_total", help, health.starvations.load(Relaxed));
 }
 
 fn members(state: &ClusterState, families: &mut Families) {

@@ -1,13 +1,14 @@
 //! Sending entries to other nodes, and storing entries that were received.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::Keyspace;
 use crate::UnixMillis;
-use crate::encoded::{self, Decoded, Malformed};
-use crate::entry::{Entry, ValueView};
+use crate::encoded::{self, ArrivingEntry, Decoded, LentEntry, Malformed};
+use crate::entry::{Entry, Meta, Value, ValueView};
 use crate::key::Key;
 
 impl Keyspace<'_> {
@@ -53,23 +54,47 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    fn install_decoded(&mut self, key: &Key<'_>, mut decoded: Decoded<'_>) {
+    /// Shares the key's entry, so that it can be read without a lock.
+    pub fn lend_entry(&mut self, key: &Key<'_>) -> Option<LentEntry> {
+        let place = self.lookup(key).place()?;
+        Some(LentEntry {
+            entry: self.shard_mut(key).entry_mut(key, place).share(),
+            _counted: Arc::clone(&self.store.lent),
+        })
+    }
+
+    pub(crate) fn is_lent(&self, key: &Key<'_>) -> bool {
+        self.store.has_lent() && self.shard(key).find(key).is_some_and(Entry::is_shared)
+    }
+
+    /// As [`Self::install`], for an entry that has arrived in pieces.
+    ///
+    /// # Errors
+    /// If pieces are missing. Then nothing has changed.
+    pub fn install_arrived(&mut self, key: &Key<'_>, arrived: ArrivingEntry) -> Result<(), Malformed> {
+        let (meta, collection) = arrived.finish()?;
+        collection.with_value(|value| self.install_value(key, &meta, value));
+        Ok(())
+    }
+
+    fn install_decoded(&mut self, key: &Key<'_>, decoded: Decoded<'_>) {
+        decoded
+            .with_value(key, self.settings(), self.store.seed(), |value| self.install_value(key, &decoded.meta, value));
+    }
+
+    fn install_value(&mut self, key: &Key<'_>, meta: &Meta, value: Value<'_>) {
         let found = self.lookup(key).place();
         self.announce(key);
-        let (settings, seed) = (self.settings(), self.store.seed());
-        decoded.meta.access = settings.policy().after_probation(decoded.meta.access);
-        decoded.with_value(key, settings, seed, |value| {
-            let meta = &decoded.meta;
-            let Some(place) = found else {
-                return self.shard_mut(key).insert(key, Entry::new(key.bytes(), meta, value));
-            };
-            let mut replaced = None;
-            self.shard_mut(key).change(key, place, |entry| match entry.is_large() {
-                true => replaced = Some(std::mem::replace(entry, Entry::new(key.bytes(), meta, value))),
-                false => entry.overwrite(meta, value),
-            });
-            replaced.into_iter().for_each(|entry| self.garbage.add(entry));
+        let meta = &Meta { access: self.settings().policy().after_probation(meta.access), ..*meta };
+        let Some(place) = found else {
+            return self.shard_mut(key).insert(key, Entry::new(key.bytes(), meta, value));
+        };
+        let mut replaced = None;
+        self.shard_mut(key).change(key, place, |entry| match entry.is_large() {
+            true => replaced = Some(std::mem::replace(entry, Entry::new(key.bytes(), meta, value))),
+            false => entry.overwrite(meta, value),
         });
+        replaced.into_iter().for_each(|entry| self.garbage.add(entry));
     }
 
     /// True if the key has no entry, but may have had one at the time of this keyspace, which is in

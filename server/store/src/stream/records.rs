@@ -21,11 +21,16 @@ const CONSUMER: u64 = 3;
 const PENDING: u64 = 4;
 
 impl Stream {
-    /// Appends all records, each behind its length.
+    #[cfg(test)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_while(out, &mut |_| true);
+    }
+
+    /// Appends all records, each behind its length, and calls `goes_on` after each.
+    pub(crate) fn encode_while(&self, out: &mut Vec<u8>, goes_on: &mut impl FnMut(&mut Vec<u8>) -> bool) {
         self.for_each_record(true, &mut |record| {
             put_string(out, record);
-            true
+            goes_on(out)
         });
     }
 
@@ -53,10 +58,16 @@ impl Stream {
         Some(())
     }
 
-    /// Reads the result of [`Self::encode`]. `None` if the bytes are malformed.
+    /// Reads the result of [`Self::encode_while`]. `None` if the bytes are malformed.
     pub(crate) fn decode(mut bytes: &[u8], limits: BlockLimits) -> Option<Stream> {
-        let (mut stream, mut fields) = (Stream::default(), Vec::new());
-        let (log, rest) = (&mut stream.log, &mut bytes);
+        let mut stream = Stream::default();
+        stream.take_entries(&mut bytes, limits)?;
+        stream.take_rest(&mut bytes).map(|()| stream)
+    }
+
+    /// Adds the entries with which `rest` begins.
+    pub(crate) fn take_entries(&mut self, rest: &mut &[u8], limits: BlockLimits) -> Option<()> {
+        let (log, mut fields) = (&mut self.log, Vec::new());
         while let Some(mut record) = take_record(rest, ENTRY) {
             let id = take_id(&mut record).filter(|id| *id > log.last_id)?;
             fields.clear();
@@ -65,15 +76,20 @@ impl Stream {
             }
             log.push(id, &fields, limits);
         }
-        let record = &mut take_record(rest, COUNTERS)?;
+        Some(())
+    }
+
+    /// Reads all records after the entries.
+    pub(crate) fn take_rest(&mut self, rest: &mut &[u8]) -> Option<()> {
+        let (log, record) = (&mut self.log, &mut take_record(rest, COUNTERS)?);
         log.last_id = take_id(record).filter(|id| *id >= log.last_id)?;
         (log.max_deleted_id, log.added) = (take_id(record)?, take_number(record)?);
         while let Some(record) = &mut take_record(rest, GROUP) {
             let mut group = ConsumerGroup::new(take_id(record)?, take_number(record)?.checked_sub(1));
             take_consumers(rest, &mut group)?;
-            stream.groups.insert(take_string(record)?.into(), group);
+            self.groups.insert(take_string(record)?.into(), group);
         }
-        rest.is_empty().then_some(stream)
+        rest.is_empty().then_some(())
     }
 }
 

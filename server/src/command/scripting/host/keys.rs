@@ -31,6 +31,9 @@ impl ScriptHost<'_, '_> {
                 shown_key(key.bytes())
             )));
         }
+        if self.node.groups.foreign.exist() {
+            self.node.refuse_foreign(keys.iter())?;
+        }
         if self.node.origin.is_none() || self.session.db != 0 {
             return Ok(());
         }

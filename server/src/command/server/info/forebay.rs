@@ -42,6 +42,8 @@ pub(super) fn forebay(report: &mut Report<'_>) {
             ("effects_carried_out", counts.carried_out.load(Relaxed)),
             ("slots_sent_whole", counts.slots_sent.load(Relaxed)),
             ("copies_repaired", counts.repaired.load(Relaxed)),
+            ("replication_queue_bytes", member.replication.queued_bytes() as u64),
+            ("lost_slots", member.health.lost_slots()),
             ("feeds_cut_off", counts.cut_off.load(Relaxed)),
         ]);
         let Hot { grants, copies } = &member.hot;

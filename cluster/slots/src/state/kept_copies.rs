@@ -1,0 +1,145 @@
+//! The data that members may still have in memory after they were declared down. A member that does
+//! not answer may only be paused, so lost slots wait for it.
+//!
+//! **Invariant.** *A slot is not served empty while a member may have a complete copy of it.*
+//!
+//! 1. When a member is declared down, its complete slots become a [`KeptCopy`]. The node keeps their
+//!    data for as long as the state lists the copy.
+//! 2. A lost slot gets no owner until its [`claimants`] have reported their positions.
+//! 3. A slot leaves the copy when the member has returned, and the slot has an owner.
+//! 4. The whole copy ends when its process is known to have ended, or when it is given up: after a
+//!    time limit, or by an operator.
+//!
+//! The copies are checkpoints, which only clusters at the level 0.11 store.
+
+use std::sync::Arc;
+
+use super::{ClusterState, Member, Slot, SlotSet};
+use crate::release::Release;
+use crate::slots::NodeNumber;
+
+const SINCE: Release = Release::new(0, 11);
+
+/// The prefix of the stored names. The member's number and the copy's epoch follow.
+pub(super) const PREFIX: &str = "kept/";
+
+const LOSSES: &str = "kept/losses";
+
+/// The slots of which a member had all data when it was declared down.
+#[derive(Clone, Debug)]
+pub struct KeptCopy {
+    pub member: NodeNumber,
+    /// The epoch at which the member was declared down.
+    pub epoch: u64,
+    pub slots: SlotSet,
+}
+
+/// Counts the slots that were served again empty, or from a copy that may lack writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    pub total: u64,
+    /// The slots of the last loss, and its epoch.
+    pub last: u64,
+    pub epoch: u64,
+}
+
+impl ClusterState {
+    /// All copies. A member has several if it was declared down again before it could report.
+    pub fn kept_copies(&self) -> impl Iterator<Item = KeptCopy> {
+        self.copies_of(|_| true)
+    }
+
+    /// The slots whose data the member must keep, although it has no role in them.
+    pub fn kept_by(&self, number: NodeNumber) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for copy in self.copies_of(|member| member.number == number) {
+            slots.extend(copy.slots.iter());
+        }
+        slots
+    }
+
+    /// The lost slots that wait for this member's memory or snapshot.
+    pub fn slots_waiting_for(&self, number: NodeNumber) -> SlotSet {
+        let mut lost = self.lost_slots().peekable();
+        if lost.peek().is_none() {
+            return SlotSet::new();
+        }
+        let kept: Vec<_> = self.kept_copies().collect();
+        let awaited: Vec<_> = self.awaited_members().map(|member| member.number).filter(|it| *it == number).collect();
+        lost.filter(|slot| claimants(*slot, self.slot(*slot), &kept, &awaited).contains(&number)).collect()
+    }
+
+    pub fn losses(&self) -> Losses {
+        let mut numbers = self.invalidations.checkpoint(LOSSES).unwrap_or_default().split(' ').flat_map(str::parse);
+        let [total, last, epoch] = std::array::from_fn(|_| numbers.next().unwrap_or_default());
+        Losses { total, last, epoch }
+    }
+
+    /// The restart of a single node is no loss, because its operator expects it to start empty.
+    pub(super) fn count_loss(&mut self, slots: u64) {
+        if slots > 0 && self.members.len() > 1 && self.level() >= SINCE {
+            let text = format!("{} {slots} {}", self.losses().total + slots, self.epoch);
+            Arc::make_mut(&mut self.invalidations).insert(LOSSES.to_owned(), text);
+        }
+    }
+
+    /// Call it before the member loses its slots.
+    pub(super) fn keep_copy(&mut self, member: NodeNumber) {
+        if self.level() >= SINCE {
+            let held = self.slots().filter(|(_, slot)| slot.holders().any(|holder| holder == member));
+            let slots = held.map(|(slot, _)| slot).collect();
+            self.store_copy(&KeptCopy { member, epoch: self.epoch, slots });
+        }
+    }
+
+    /// Returns true if the member had a copy.
+    pub(super) fn forget_copies(&mut self, number: NodeNumber) -> bool {
+        let prefix = format!("{PREFIX}{number}/");
+        let has_copy = self.invalidations.with_prefix(&prefix).next().is_some();
+        if has_copy {
+            Arc::make_mut(&mut self.invalidations).remove_with_prefix(&prefix);
+        }
+        has_copy
+    }
+
+    /// Removes the slots that have owners from the copies of members that have returned.
+    pub(super) fn prune_copies(&mut self) {
+        for copy in self.copies_of(Member::may_store_slots).collect::<Vec<_>>() {
+            let slots = copy.slots.iter().filter(|slot| self.slot(*slot).owner.is_none()).collect();
+            self.store_copy(&KeptCopy { slots, ..copy });
+        }
+    }
+
+    fn copies_of(&self, is_wanted: impl Fn(&Member) -> bool) -> impl Iterator<Item = KeptCopy> {
+        self.invalidations.with_prefix(PREFIX).filter_map(move |(name, slots)| {
+            let (number, epoch) = name.split_once('/')?;
+            let member = self.member(NodeNumber(number.parse().ok()?)).filter(|member| is_wanted(member))?.number;
+            Some(KeptCopy { member, epoch: epoch.parse().ok()?, slots: SlotSet::from_text(slots)? })
+        })
+    }
+
+    fn store_copy(&mut self, KeptCopy { member, epoch, slots }: &KeptCopy) {
+        let (name, stored) = (format!("{PREFIX}{member}/{epoch}"), Arc::make_mut(&mut self.invalidations));
+        if slots.is_empty() { stored.remove(&name) } else { stored.insert(name, slots.to_text()) }
+    }
+}
+
+impl KeptCopy {
+    /// True if no node has served the lost slot since this copy was kept.
+    pub(super) fn is_current(&self, slot: &Slot) -> bool {
+        slot.owned_since <= self.epoch
+    }
+}
+
+/// The members whose reports a lost slot needs. Older copies and snapshots count only without a
+/// current copy, so that the slot does not wait for a dead node when its last owner is back.
+pub(super) fn claimants(number: u16, slot: &Slot, kept: &[KeptCopy], awaited: &[NodeNumber]) -> Vec<NodeNumber> {
+    let copies = || kept.iter().filter(|copy| copy.slots.contains(number));
+    let mut claimants: Vec<_> = copies().filter(|copy| copy.is_current(slot)).map(|copy| copy.member).collect();
+    if claimants.is_empty() {
+        claimants.extend(copies().map(|copy| copy.member).filter(|member| !awaited.contains(member)));
+        claimants.extend(awaited);
+    }
+    claimants.dedup();
+    claimants
+}

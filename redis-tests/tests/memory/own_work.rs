@@ -1,0 +1,218 @@
+//! Forebay's own work evicts no key: changes, exports, scripts and full syncs. The system kills a
+//! node that needs much more memory than its limit.
+
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
+use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::memory_cap::MemoryCap;
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::forebay_command;
+use forebay_redis_tests::sizes::{self, memory_scale};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+/// A value of each type above the size from which it moves in pieces.
+const HUGE: [&str; 7] = ["stream", "hash", "timed", "list", "set", "zset", "string"];
+
+fn options(nodes: usize, megabytes: usize, args: &str) -> ClusterOptions {
+    ClusterOptions { nodes, ..ClusterOptions::with(&format!("--maxmemory {}mb {args}", megabytes * memory_scale())) }
+}
+
+/// The docs advise a `maxmemory` of 80 % of a container's memory.
+fn cap(node: &NodeProcess) -> Option<MemoryCap> {
+    let cap = MemoryCap::impose(node.process_id()?, node.connect().figure("memory", "maxmemory") * 5 / 4);
+    if cap.is_none() {
+        println!("skipped: the system's memory limit, because this user cannot create a control group");
+    }
+    cap
+}
+
+fn add_sessions(client: &mut Connection, count: usize) {
+    let value = "s".repeat(1000);
+    client.run_all((0..count * memory_scale()).map(|at| format!("SET session:{at} {value}")));
+}
+
+fn add_huge_values(client: &mut Connection, stream_megabytes: usize) {
+    let value = "v".repeat(4000);
+    client.run_all((0..stream_megabytes * 250 * memory_scale()).map(|_| format!("XADD stream * field {value}")));
+    for start in ["HSET hash", "HSET timed", "RPUSH list", "SADD set", "ZADD zset"] {
+        client.run_all((0..500).map(|at| format!("{start} {at} {at}{value}")));
+    }
+    let rest = [
+        "SETRANGE string 2000000 end",
+        "HEXPIRE timed 9000 FIELDS 1 7",
+        "EXPIRE list 9000",
+        "XGROUP CREATE stream workers 0",
+        "XREADGROUP GROUP workers one COUNT 2 STREAMS stream >",
+    ];
+    client.run_all(rest.map(str::to_owned));
+}
+
+#[track_caller]
+fn assert_no_eviction(cluster: &Cluster) {
+    for node in cluster.running() {
+        assert_eq!(node.connect().figure("stats", "evicted_keys"), 0, "{node}");
+    }
+}
+
+#[test]
+fn changes_loads_and_scripts_evict_no_session() {
+    let (database, scale) = (Database::start("CREATE TABLE items (id int PRIMARY KEY)"), memory_scale());
+    let groups = "[[group]]\nname = 'item'\nkey = 'item:{id}'\nload = 'SELECT id FROM items WHERE id = $1'\n\
+                  as = 'string'\ninvalidated_by = ['items(id)']\n";
+    let cluster = Cluster::start(options(1, 64, "").in_front_of(&database.url(), groups));
+    let (_cap, mut client) =
+        (cap(&cluster.nodes[0]), Connection::open_within(cluster.nodes[0].address(), 5 * TIMEOUT).unwrap());
+    add_sessions(&mut client, 1000);
+    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+    for first in (0..350_000 * scale).step_by(5000) {
+        database.sql(&format!("INSERT INTO items SELECT generate_series({first}, {first} + 4999)"));
+    }
+    assert_eq!(client.command("FOREBAY.SYNC 0"), Reply::ok());
+    assert!(
+        client.run_all((1..=200_000 * scale).map(|number| format!("GET item:-{number}"))).iter().all(Reply::is_nil)
+    );
+    let script = format!("for i = 1, {} do redis.call('INCR', KEYS[1]) end", 500_000 * scale);
+    assert_eq!(client.command(&format!("EVAL \"{script}\" 1 counter")), Reply::NilBulk);
+    let found = client.run_all((0..1000 * scale).map(|number| format!("EXISTS session:{number}")));
+    assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), 1000 * scale);
+    assert!(client.figure("forebay", "fence_bytes") <= (4 << 20) * scale as u64);
+}
+
+#[test]
+fn an_export_with_huge_values_evicts_nothing_and_is_complete() {
+    let mut cluster = Cluster::start(options(1, 256, ""));
+    let (_cap, mut client) =
+        (cap(&cluster.nodes[0]), Connection::open_within(cluster.nodes[0].address(), TIMEOUT).unwrap());
+    add_sessions(&mut client, 60_000);
+    add_huge_values(&mut client, 110);
+    let mut restored = Cluster::prepare(options(1, 256, ""));
+    std::fs::create_dir_all(restored.nodes[0].data()).unwrap();
+    let (file, url) =
+        (restored.nodes[0].data().join("snapshot.rdb"), format!("redis://{}", cluster.nodes[0].address()));
+    cluster.run(&["export", file.to_str().unwrap(), "--from", &url]).unwrap();
+    assert_no_eviction(&cluster);
+    restored.nodes[0].restart();
+    let mut other = Connection::open_within(restored.nodes[0].address(), TIMEOUT).unwrap();
+    for line in
+        ["DBSIZE", "DEBUG DIGEST", "PEXPIRETIME list", "HPEXPIRETIME timed FIELDS 1 7", "XPENDING stream workers"]
+    {
+        assert_eq!(other.command(line), client.command(line), "{line}");
+    }
+}
+
+#[test]
+fn an_export_fails_if_keys_are_evicted_meanwhile() {
+    let mut cluster = Cluster::start(options(1, 32, ""));
+    let (mut client, is_done) = (cluster.nodes[0].connect(), AtomicBool::new(false));
+    add_sessions(&mut client, 40_000);
+    let (file, url) = (cluster.nodes[0].data().join("backup.rdb"), format!("redis://{}", cluster.nodes[0].address()));
+    let result = thread::scope(|scope| {
+        scope.spawn(|| {
+            client.run_all((0..).take_while(|_| !is_done.load(Relaxed)).map(|at| format!("SET {at} {at:0999}")))
+        });
+        let result = cluster.run(&["export", file.to_str().unwrap(), "--from", &url]);
+        is_done.store(true, Relaxed);
+        result
+    });
+    assert!(result.unwrap_err().contains("backup.rdb.incomplete") && !file.exists());
+}
+
+#[test]
+fn a_restart_with_huge_values_evicts_nothing() {
+    let mut cluster = Cluster::start(options(3, 256, "--min-acks 2"));
+    let mut caps = Vec::from_iter(cluster.nodes.iter().map(cap));
+    let mut client = cluster.nodes[0].connect();
+    add_sessions(&mut client, 20_000);
+    add_huge_values(&mut client, 110);
+    let node = cluster.owner_of("stream");
+    cluster.nodes[node].terminate();
+    assert!(cluster.nodes[node].await_end().success());
+    cluster.nodes[node].restart();
+    caps[node] = cap(&cluster.nodes[node]);
+    let mut client = Connection::open_within(cluster.nodes[node].address(), TIMEOUT).unwrap();
+    assert!(eventually(TIMEOUT, || {
+        client.command("XADD stream * written meanwhile");
+        cluster.is_settled()
+    }));
+    assert_no_eviction(&cluster);
+    assert_eq!(client.command("DBSIZE"), Reply::Integer((20_000 * memory_scale() + HUGE.len()) as i64));
+    cluster.await_equal_replicas(&[], TIMEOUT);
+}
+
+#[test]
+#[ignore = "takes minutes: make test-long runs it"]
+fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
+    let mut cluster = Cluster::start(options(3, 256, "--min-acks 2 --save 15s"));
+    let (mut client, mut random) = (cluster.nodes[0].connect(), StdRng::seed_from_u64(sizes::seed()));
+    add_sessions(&mut client, 90_000);
+    add_huge_values(&mut client, 80);
+    println!("{} of {} bytes are used", client.figure("memory", "used_memory"), client.figure("memory", "maxmemory"));
+    let (until, address, mut pauses) = (Instant::now() + sizes::check_time(120), cluster.nodes[0].address(), 0);
+    let writer = thread::spawn(move || write_until(Connection::open_within(address, TIMEOUT).unwrap(), until));
+    let fourth = cluster.prepare_node();
+    let name = format!("{}:{}", cluster.nodes[fourth].host(), PORTS.peer);
+    for step in (0..3).cycle().take_while(|_| Instant::now() < until) {
+        let mut draining = None;
+        match step {
+            0 => {
+                let node = &mut cluster.nodes[random.random_range(1..3)];
+                node.kill();
+                node.restart();
+            }
+            1 => cluster.nodes[fourth].restart(),
+            _ => {
+                draining = Some(
+                    forebay_command()
+                        .args(["cluster", "drain", &name, "--node", &name])
+                        .stdout(Stdio::null())
+                        .spawn()
+                        .unwrap(),
+                )
+            }
+        }
+        thread::sleep(Duration::from_millis(random.random_range(100..1000)));
+        let paused = &cluster.nodes[random.random_range(0..cluster.running().count())];
+        paused.pause();
+        thread::sleep(Duration::from_millis(random.random_range(1000..10_000)));
+        paused.resume();
+        pauses += 1;
+        if let Some(mut draining) = draining {
+            assert!(draining.wait().unwrap().success());
+            assert_no_eviction(&cluster);
+            cluster.nodes[fourth].terminate();
+            cluster.nodes[fourth].await_end();
+            cluster.nodes[fourth].wipe();
+            assert!(eventually(TIMEOUT, || cluster.command(0, &["remove", &name]).is_ok()));
+        }
+        cluster.await_settled();
+        assert_no_eviction(&cluster);
+    }
+    let checks = writer.join().unwrap();
+    let is_lost = |reply: &&Reply| reply.is_nil() || reply.items().is_some_and(<[_]>::is_empty);
+    println!("{pauses} pauses, {} acknowledged writes", checks.len());
+    let sessions = (0..90_000 * memory_scale()).map(|at| format!("GET session:{at}"));
+    assert_eq!(client.run_all(checks.into_iter().chain(sessions)).iter().filter(is_lost).count(), 0);
+    cluster.await_equal_replicas(&[], TIMEOUT);
+}
+
+/// Returns a read for each acknowledged write.
+fn write_until(mut client: Connection, until: Instant) -> Vec<String> {
+    let mut checks = Vec::new();
+    for at in (0..).take_while(|_| Instant::now() < until) {
+        let write = [format!("SET {at} 1"), format!("HSET hash new{at} 1"), "XADD stream * new 1".to_owned()];
+        let reply = client.command(&write[at % 3]);
+        let read = [format!("GET {at}"), format!("HGET hash new{at}"), format!("XRANGE stream {0} {0}", reply.words())];
+        checks.extend(read.into_iter().nth(at % 3).filter(|_| !reply.is_error("")));
+        // The pace keeps the data near its size.
+        thread::sleep(Duration::from_millis(5));
+    }
+    checks
+}

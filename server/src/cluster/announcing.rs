@@ -1,0 +1,83 @@
+//! Keeps this member's settings in the cluster's state ([`crate::member::settings`]).
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::membership::NODE_TIMEOUT;
+use forebay_cluster::state::{Applied, SETTINGS_SINCE, StateChange};
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
+use forebay_origin::length;
+use tracing::{debug, info};
+
+use crate::member::LocalMember;
+use crate::member::settings::{DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ORIGIN, POLICY, TABLES, UNSET};
+use crate::node::Node;
+use crate::node::groups::foreign;
+use crate::system::beat;
+
+/// The interval of the checks, because `CONFIG SET` and new tables change the settings.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub async fn keep_announced(node: Arc<Node>) -> Infallible {
+    let Some(here) = node.member() else { return std::future::pending().await };
+    let mut checks = beat::every(INTERVAL);
+    loop {
+        checks.tick().await;
+        let state = Arc::clone(&here.membership.state().borrow());
+        let Some(number) = node.topology.load().number_here().filter(|_| node.is_taking_part()) else { continue };
+        announce(&node, &state, number).await;
+        if node.groups.foreign.exist() && here.membership.leads().is_some() {
+            leave_the_feed_to_another(here, &state, number).await;
+        }
+    }
+}
+
+/// Proposes the settings that `state` lacks. Returns true if a later state may have them.
+pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumber) -> bool {
+    let Some(here) = node.member().filter(|_| state.level() >= SETTINGS_SINCE) else { return false };
+    let lacking =
+        own_settings(node, here).into_iter().filter(|(name, value)| state.setting(number, name) != Some(value));
+    let settings: Vec<_> = lacking.map(|(name, value)| (name.to_owned(), value)).collect();
+    let groups = node.groups.file.to_share(state, number);
+    if settings.is_empty() && groups.is_none() {
+        return false;
+    }
+    let change = StateChange::Describe { number, incarnation: here.membership.incarnation(), settings, groups };
+    let result = here.membership.propose(change).await;
+    debug!(?result, "this node has announced its settings");
+    let epoch = match result {
+        Ok(Applied::Refused(_)) => return false,
+        Ok(Applied::Done { epoch }) => epoch,
+        Ok(_) | Err(_) => state.epoch() + 1,
+    };
+    let mut states = here.membership.state();
+    let _in_time = tokio::time::timeout(INTERVAL, states.wait_for(|state| state.epoch() >= epoch)).await.is_ok();
+    true
+}
+
+fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 9] {
+    [
+        (MIN_ACKS, here.min_acks.to_string()),
+        (POLICY, node.reported_policy().to_string()),
+        (NODE_TIMEOUT, format!("{}ms", here.settings.node_timeout.as_millis())),
+        (LAST_COPY_WAIT, length(here.settings.last_copy_wait)),
+        (DATABASES, node.identity.databases.to_string()),
+        (ORIGIN, if node.origin.is_some() { "set" } else { UNSET }.to_owned()),
+        (TABLES, here.settings.tables.as_deref().unwrap_or(UNSET).to_owned()),
+        (GROUPS, node.groups.file.hash.clone()),
+        (KEYS, node.origin.as_ref().map(|origin| foreign::describe(&origin.groups())).unwrap_or_default()),
+    ]
+}
+
+/// The Raft leader follows the feeds, but only for its own groups. So a voter with more groups leads.
+async fn leave_the_feed_to_another(here: &LocalMember, state: &ClusterState, own: NodeNumber) {
+    let count = |number: &NodeNumber| state.setting(*number, KEYS).unwrap_or_default().lines().count();
+    let is_up = |number: &NodeNumber| state.member(*number).is_some_and(|member| member.standing == Standing::Up);
+    let best = here.membership.status().voters.into_iter().filter(is_up).max_by_key(count);
+    if let Some(best) = best.filter(|best| count(best) > count(&own)) {
+        info!("node {best} has groups that this node lacks, so it takes over as the leader, and follows their changes");
+        here.membership.hand_leadership_to(best).await;
+    }
+}

@@ -1,0 +1,36 @@
+//! Runs the requests of the node's own tasks.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use forebay_resp::{Args, Reply};
+
+use super::Engine;
+use crate::client::clients::Client;
+use crate::client::session::{EntryPort, Session};
+
+impl Engine {
+    /// Runs a command on the nodes that it concerns, and returns its reply when the replicas have its
+    /// changes.
+    ///
+    /// # Errors
+    /// When the command fails, or its result is unknown.
+    pub async fn run_internal(&self, client: &Arc<Client>, args: &[&[u8]]) -> Result<Bytes, String> {
+        let mut session = Session::new(Arc::clone(client), self.node.http_worker(), true, EntryPort::Open);
+        session.is_internal = true;
+        session.now = self.node.clock.unix_millis();
+        let mut reply = Reply::new();
+        let _step = self.execute(&mut session, Args::from(args), &mut reply).await;
+        while let Some(unacknowledged) = session.take_unacknowledged() {
+            if !self.acknowledged(&unacknowledged).await {
+                return Err("the replicas do not respond".to_owned());
+            }
+        }
+        match (self.still_owns(&mut session), reply.chunk().split_first()) {
+            (true, Some((b'-', line))) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
+            (true, Some(_)) => Ok(reply.copy_to_bytes(reply.remaining())),
+            (true, None) => Err("there is no reply".to_owned()),
+            (false, _) => Err("this node has lost its lease".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Answers reads of rows from the primary while their slots wait for a node. Nothing is cached,
+//! because these slots get no invalidations.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use forebay_origin::{GroupId, KeyKind, Origin, WriteStrategy};
+use forebay_resp::{Args, Reply};
+use futures_util::future::try_join_all;
+
+use super::Engine;
+use super::patience::Patience;
+use crate::call::spec::Flags;
+use crate::client::session::Session;
+use crate::error::CommandError;
+use crate::writes::scratch;
+
+impl Engine {
+    /// `None` if the request must go on waiting for an owner.
+    pub(super) async fn read_without_owner(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut Reply,
+        patience: &mut Patience,
+    ) -> Option<Result<(), CommandError>> {
+        let (command, topology) = (self.resolved(args), self.node.topology.load_full());
+        let (spec, keys) = (command.spec, self.keys(session.db, command, args).ok()?);
+        let is_plain_read = spec.flags.contains(Flags::READONLY)
+            && !spec.flags.contains(Flags::OTHER_KEYS)
+            && !spec.is_wrapper()
+            && spec.code.is_none()
+            && spec.loads(args);
+        // No node would tell a tracking client about the row's next change.
+        let may_load = session.db == 0 && session.tracks.is_none() && !session.is_internal && self.node.is_in_touch();
+        if !(is_plain_read && may_load && keys.iter().any(|key| topology.is_lost(key.slot()))) {
+            return None;
+        }
+        if self.node.is_frontend() {
+            return Some(self.ask_a_member(session, args, reply, patience).await);
+        }
+        let origin = self.node.origin.as_ref()?;
+        let groups: Vec<GroupId> = keys.iter().map(|key| group_of_row(origin, key.bytes())).collect::<Option<_>>()?;
+        self.node.telemetry.loads.loads.fetch_add(keys.len() as u64, Relaxed);
+        let loads = groups.into_iter().zip(&keys).map(|(group, key)| (group, Bytes::copy_from_slice(key.bytes())));
+        let loads: Vec<_> = loads.map(|(group, key)| origin.load_at_primary(group, key)).collect();
+        match try_join_all(loads).await {
+            Ok(rows) => Some(scratch::read(&self.node, session, (command, args), keys.iter().zip(&rows), reply)),
+            Err(forebay_origin::LoadError::Replaced) => None,
+            Err(error) => Some(Err(CommandError::Origin(error.reply()))),
+        }
+    }
+}
+
+/// `None` if the key's newest value may exist only in the cache.
+fn group_of_row(origin: &Origin, key: &[u8]) -> Option<GroupId> {
+    let groups = origin.groups();
+    let (rules, kind) = groups.classify(key)?;
+    (kind == KeyKind::Row && rules.group.write != WriteStrategy::Behind).then_some(groups.matches(key)?.group)
+}

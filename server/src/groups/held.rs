@@ -1,0 +1,111 @@
+//! Holds back the group of a new table while keys exist that could be its rows. The group's first
+//! invalidation would delete them, so an operator must release it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use forebay_cluster::membership::groups::HELD_TABLE;
+use forebay_cluster::state::{ClusterState, StateChange};
+use forebay_origin::{GroupConfig, shown_key};
+use tracing::error;
+
+use super::follow::replace;
+use crate::client::clients::Client;
+use crate::engine::{Engine, bulks, number, take_reply};
+use crate::node::Node;
+use crate::node::groups::Sources;
+
+/// The held groups, each with one of the keys.
+pub fn agreed(state: &ClusterState) -> BTreeMap<String, String> {
+    let held = state.invalidations().with_prefix(HELD_TABLE).filter(|(_, key)| !key.is_empty());
+    held.map(|(group, key)| (group.to_owned(), key.to_owned())).collect()
+}
+
+pub fn release(group: &str) -> StateChange {
+    mark(group, "")
+}
+
+fn mark(group: &str, key: &str) -> StateChange {
+    StateChange::CallIn { groups: Vec::new(), memories: vec![(format!("{HELD_TABLE}{group}"), key.to_owned())] }
+}
+
+/// Searches all nodes for keys of the `new` groups, and holds back the groups that have any.
+///
+/// # Errors
+/// When a node or the cluster does not answer.
+pub(super) async fn check(engine: &Engine, mut new: Vec<&GroupConfig>) -> Result<(), String> {
+    let (node, pattern) = (engine.node(), glob(&new));
+    let (client, mut cursor) = (Arc::new(Client::of_peers(node.clock.unix_millis())), Bytes::from("0"));
+    while !new.is_empty() {
+        let page = engine.run_internal(&client, &[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", b"1000"]).await?;
+        let (next, keys) = read_page(page).ok_or("the reply to SCAN is malformed")?;
+        for key in keys.iter().filter(|key| !node.is_in_group(key)) {
+            // EXISTS does not count an entry that a dropped table's group has loaded.
+            if let Some(at) = new.iter().position(|group| could_be_row(group, key))
+                && engine.run_internal(&client, &[b"EXISTS", key]).await?.starts_with(b":1")
+            {
+                node.groups.contested.lock().insert(new.swap_remove(at).name.clone(), shown_key(key));
+            }
+        }
+        if next == "0" {
+            break;
+        }
+        cursor = next;
+        tokio::task::yield_now().await;
+    }
+    if hold_contested(node).await { Ok(()) } else { Err("the cluster has no majority".to_owned()) }
+}
+
+/// A pattern for SCAN with the common prefix of the groups' keys.
+fn glob(groups: &[&GroupConfig]) -> Vec<u8> {
+    let first = groups.first().map_or(&[][..], |group| group.key.prefix());
+    let is_common = |(at, byte): &(usize, &u8)| groups.iter().all(|group| group.key.prefix().get(*at) == Some(byte));
+    first.iter().enumerate().take_while(is_common).flat_map(|(_, byte)| [b'\\', *byte]).chain([b'*']).collect()
+}
+
+fn read_page(mut page: Bytes) -> Option<(Bytes, Vec<Bytes>)> {
+    number(&mut page, b'*')?;
+    let mut cursor = take_reply(&mut page)?;
+    let length = usize::try_from(number(&mut cursor, b'$')?).ok()?;
+    Some((cursor.split_to(length), bulks(page)?))
+}
+
+fn could_be_row(group: &GroupConfig, key: &[u8]) -> bool {
+    group.key.matches(key).is_some_and(|captures| group.key_types.as_ref().is_none_or(|it| it.admit(key, &captures)))
+}
+
+/// Holds back the groups that keys were found for. Returns true when this node no longer uses them.
+pub async fn hold_contested(node: &Node) -> bool {
+    let contested = node.groups.contested.lock().clone();
+    for (group, key) in contested {
+        if !hold(node, &group, &key).await {
+            return false;
+        }
+        node.groups.contested.lock().remove(&group);
+    }
+    true
+}
+
+async fn hold(node: &Node, group: &str, key: &str) -> bool {
+    if let Some(member) = node.member() {
+        let Ok(Some(epoch)) = member.agree(mark(group, key)).await else { return false };
+        return node.changes.subscribe().wait_for(|applied| *applied >= epoch).await.is_ok();
+    }
+    let (Some(origin), mut sources) = (&node.origin, node.groups.sources.lock().await) else { return true };
+    sources.held.insert(group.to_owned(), key.to_owned());
+    replace(node, origin, &sources).await.is_ok()
+}
+
+/// Logs the newly held groups, and notes all for the console and the metrics.
+pub(super) fn report(node: &Node, sources: &Sources) {
+    let mut held = sources.held.clone();
+    held.retain(|group, _| sources.tables.iter().any(|table| table.name == *group));
+    let former = std::mem::replace(&mut *node.groups.held.lock(), held.clone());
+    for (group, key) in held.iter().filter(|(group, _)| !former.contains_key(*group)) {
+        error!(
+            "the new table {group:?} is not served, because that would delete keys such as {key}. Rename these keys \
+             and run `forebay groups release` with the table's name, or leave the table out of --tables"
+        );
+    }
+}

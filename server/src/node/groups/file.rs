@@ -1,0 +1,48 @@
+//! The groups of this node's configuration. All members use the file that has changed last, so that
+//! they serve the same groups during a rolling restart, and the feed leader follows them.
+
+use crc::{CRC_64_XZ, Crc};
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
+use forebay_origin::{GroupConfig, to_toml};
+
+use crate::member::settings::{GROUPS, UNSET};
+
+#[derive(Default)]
+pub struct OwnFile {
+    pub groups: Vec<GroupConfig>,
+    /// [`UNSET`] without groups.
+    pub hash: String,
+}
+
+impl OwnFile {
+    pub(super) fn of(groups: Vec<GroupConfig>) -> OwnFile {
+        let hash = Crc::<u64>::new(&CRC_64_XZ).checksum(to_toml(&groups).as_bytes());
+        OwnFile { hash: if groups.is_empty() { UNSET.to_owned() } else { format!("{hash:x}") }, groups }
+    }
+
+    /// The text to store, if this file should replace the shared one: it has changed since the node's
+    /// last start, or no member has the shared one any more. A restart with a former file changes
+    /// nothing, and neither does a single node without a file.
+    pub fn to_share(&self, state: &ClusterState, here: NodeNumber) -> Option<String> {
+        let shared = shared(state).map_or(UNSET, |(hash, _)| hash);
+        if shared == self.hash || state.groups().is_some() {
+            return None;
+        }
+        let others = state
+            .members()
+            .filter(|it| it.number != here && !matches!(it.standing, Standing::Lost | Standing::Drained));
+        let others: Vec<&str> = others.filter_map(|member| state.setting(member.number, GROUPS)).collect();
+        let replaces = match state.setting(here, GROUPS) {
+            _ if self.groups.is_empty() => others.iter().all(|hash| *hash == UNSET),
+            _ if shared == UNSET || !others.contains(&shared) => true,
+            Some(former) => former != self.hash,
+            None => !others.contains(&self.hash.as_str()),
+        };
+        replaces.then(|| format!("{}\n{}", self.hash, to_toml(&self.groups)))
+    }
+}
+
+/// The hash and the text of the shared file.
+pub fn shared(state: &ClusterState) -> Option<(&str, &str)> {
+    state.groups_file()?.split_once('\n')
+}

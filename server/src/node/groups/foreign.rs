@@ -1,0 +1,71 @@
+//! The keys that other members load, and that this node may not know, because its `--origin` or
+//! `--tables` differs. It refuses them, since it would reply nil for rows and OK for lost writes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
+use forebay_origin::{Groups, KeyPattern, KeyTypes, shown_key};
+use forebay_store::Key;
+
+use crate::error::CommandError;
+use crate::member::settings::{KEYS, ORIGIN, TABLES};
+use crate::node::Node;
+
+#[derive(Default)]
+pub struct ForeignKeys {
+    exist: AtomicBool,
+    patterns: ArcSwap<Vec<(KeyPattern, KeyTypes)>>,
+}
+
+impl ForeignKeys {
+    /// False while all members have the same settings.
+    #[inline]
+    pub fn exist(&self) -> bool {
+        self.exist.load(Relaxed)
+    }
+
+    /// Call it before the node takes the slots of `state`.
+    pub fn follow(&self, state: &ClusterState, here: NodeNumber) {
+        let sources = |number| [ORIGIN, TABLES].map(|name| state.setting(number, name));
+        let members = state.members().filter(|member| !matches!(member.standing, Standing::Lost | Standing::Drained));
+        let unlike = members.filter(|member| sources(member.number) != sources(here));
+        let mut lines: Vec<_> = unlike.filter_map(|it| state.setting(it.number, KEYS)).flat_map(str::lines).collect();
+        lines.sort_unstable();
+        lines.dedup();
+        let read = lines.into_iter().flat_map(serde_json::from_str::<(String, KeyTypes)>);
+        let patterns: Vec<_> = read.filter_map(|(text, types)| Some((KeyPattern::parse(&text).ok()?, types))).collect();
+        let exist = !patterns.is_empty();
+        self.patterns.store(Arc::new(patterns));
+        self.exist.store(exist, Relaxed);
+    }
+
+    fn contain(&self, key: &[u8]) -> bool {
+        self.patterns.load().iter().any(|(pattern, types)| pattern.matches(key).is_some_and(|it| types.admit(key, &it)))
+    }
+}
+
+impl Node {
+    /// # Errors
+    /// When only other members have a group for one of the keys.
+    #[cold]
+    pub fn refuse_foreign<'k>(&self, keys: impl Iterator<Item = &'k Key<'k>>) -> Result<(), CommandError> {
+        let mut names = keys.filter(|key| key.db() == 0).map(Key::bytes);
+        let Some(name) = names.find(|name| !self.is_in_group(name) && self.groups.foreign.contain(name)) else {
+            return Ok(());
+        };
+        Err(CommandError::from(format!(
+            "ORIGINDOWN the owner of {} lacks its group: give all nodes the same --origin and --tables",
+            shown_key(name)
+        )))
+    }
+}
+
+/// A line for each group, as the setting [`KEYS`].
+pub fn describe(groups: &Groups) -> String {
+    let lines = groups
+        .with_key_types()
+        .flat_map(|(group, types)| serde_json::to_string(&(group.key.to_string(), &*types.unwrap_or_default())));
+    lines.collect::<Vec<_>>().join("\n")
+}

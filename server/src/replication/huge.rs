@@ -1,0 +1,119 @@
+//! Huge collections in full syncs. A whole record would take as much memory again on both nodes, and
+//! so evict other keys.
+//!
+//! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the feed
+//! reaches the gap, it sends the value in pieces. So the replica gets the value as it was at that place
+//! among the effects. Writes of the key wait meanwhile.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use forebay_cluster::peer::MAX_PIECE;
+use forebay_store::{ArrivingEntry, Key, Keyspace, LentEntry, Malformed, ObjectType, VisitedEntry};
+use tokio::sync::mpsc;
+
+use super::effect::Record;
+use super::slot_log::ReplicaState;
+use super::{Host, Replication};
+use crate::system::pieces::{self, Piece};
+
+/// A value that waits for its gap.
+pub(super) struct Departure {
+    slot: u16,
+    db: u16,
+    key: Vec<u8>,
+    pieces: mpsc::Receiver<Piece>,
+}
+
+/// The value whose pieces a feed is receiving.
+pub(super) struct Arrival<'r> {
+    entry: ArrivingEntry,
+    superseded: Superseded<'r>,
+}
+
+/// Leaves an old value out of the memory that causes evictions, until this is dropped.
+pub(super) struct Superseded<'r> {
+    bytes: u64,
+    total: &'r AtomicU64,
+}
+
+/// Strings are shared with the outbox, so they need no pieces.
+pub(super) fn is_huge(entry: &VisitedEntry<'_>) -> bool {
+    entry.object_type().is_some_and(|it| it != ObjectType::String)
+        && entry.allocated(LentEntry::SAMPLES) >= LentEntry::HUGE
+}
+
+impl Departure {
+    /// `None` if the key has no entry.
+    pub(super) fn begin(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Departure> {
+        let lent = keyspace.lend_entry(key)?;
+        // Without a thread, there are no pieces, and the feed starts again.
+        let pieces =
+            pieces::produce(move |out, goes_on| lent.encode(out, goes_on)).unwrap_or_else(|_| mpsc::channel(1).1);
+        Some(Departure { slot: key.slot(), db: key.db(), key: key.bytes().to_vec(), pieces })
+    }
+
+    /// Returns false if the value was not sent completely, so that the feed must end.
+    pub(super) async fn send(mut self, outgoing: &mpsc::Sender<Bytes>, steps: &AtomicU64) -> bool {
+        while let Some(Piece { bytes, is_last }) = self.pieces.recv().await {
+            let mut record = Vec::new();
+            Record::Piece { slot: self.slot, db: self.db, key: &self.key, piece: &bytes }.write(&mut record);
+            let mut rest = Bytes::from(record);
+            while !rest.is_empty() {
+                if outgoing.send(rest.split_to(rest.len().min(MAX_PIECE))).await.is_err() {
+                    return false;
+                }
+            }
+            steps.fetch_add(1, Relaxed);
+            if is_last {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Replication {
+    /// Adds a piece to the value that is arriving in a feed, or begins one.
+    pub(super) fn take_piece<'r>(
+        &'r self,
+        host: &dyn Host,
+        (feed, arrival): (u64, &mut Option<Arrival<'r>>),
+        key: &Key<'_>,
+        piece: &[u8],
+    ) -> Result<(), Malformed> {
+        match arrival {
+            Some(arrival) => arrival.entry.add(host.store(), piece)?,
+            None => {
+                let superseded = self.supersede(host, feed, key);
+                *arrival = Some(Arrival { entry: ArrivingEntry::begin(host.store(), piece)?, superseded });
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes room for a new value. A replica that can be promoted must keep the old one meanwhile.
+    fn supersede(&self, host: &dyn Host, feed: u64, key: &Key<'_>) -> Superseded<'_> {
+        let mut keyspace = host.store().lock(key.slot(), host.now());
+        let log = self.log(key.slot()).lock();
+        if !log.is_in_sync && matches!(log.state, ReplicaState::Receiving { feed: own, .. } if own == feed) {
+            keyspace.uninstall(key);
+        }
+        let bytes = keyspace.peek(key).map_or(0, |old| old.memory_usage(Some(LentEntry::SAMPLES)) as u64);
+        self.superseded_bytes.fetch_add(bytes, Relaxed);
+        Superseded { bytes, total: &self.superseded_bytes }
+    }
+}
+
+impl<'r> Arrival<'r> {
+    /// The caller frees the old value before it drops the second part.
+    pub(super) fn into_parts(self) -> (ArrivingEntry, Superseded<'r>) {
+        (self.entry, self.superseded)
+    }
+}
+
+impl Drop for Superseded<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+    }
+}
