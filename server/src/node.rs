@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use forebay_cluster::peer::arrivals::Arrivals;
+use forebay_cluster::state::SETTINGS_SINCE;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
 use forebay_origin::{KeyKind, Origin};
 use forebay_store::{EvictionPolicy, Store, UnixMillis};
@@ -266,6 +267,12 @@ impl Node {
     /// True if the key belongs to a group, unless it is known that no row can have it.
     pub fn may_be_row(&self, key: &[u8]) -> bool {
         matches!(self.kind_of(key), Some(KeyKind::Row | KeyKind::Unknown))
+    }
+
+    /// False while a member of an earlier release would serve a table that the others hold back.
+    pub fn may_hold_tables(&self) -> bool {
+        let oldest = |member: &LocalMember| Some(member.membership.state().borrow().oldest_member()?.release());
+        self.member().and_then(oldest).is_none_or(|oldest| oldest >= SETTINGS_SINCE)
     }
 
     /// `None` if the key belongs to no group.

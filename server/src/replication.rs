@@ -81,7 +81,7 @@ use slot_log::SlotLog;
 pub use ack::Recorded;
 pub use effect::Shortage;
 pub use feed::Opener;
-pub use slot_log::Duty;
+pub use slot_log::{Duty, Missed};
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
 /// a cluster has one.
@@ -179,13 +179,9 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// Removes the slot's entries whose true values are in the database. Pending writes stay.
-    fn drop_rows(&self, _keyspace: &mut Keyspace<'_>, _slot: u16) {}
-
-    /// `--maxmemory`, or 0.
-    fn maxmemory(&self) -> u64 {
-        0
-    }
+    /// Removes the slot's entries whose true values are in the database. Pending writes stay, unless
+    /// later ones were missed. Their journals still have those that count.
+    fn drop_rows(&self, _keyspace: &mut Keyspace<'_>, _slot: u16, _missed: Missed) {}
 
     /// Frees large values on another thread.
     fn reclaim(&self, garbage: Garbage);

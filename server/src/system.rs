@@ -1,6 +1,7 @@
 //! The process and its machine: clocks, memory, threads, and the ECS task that it may run in.
 
 pub mod beat;
+pub mod budget;
 pub mod clock;
 pub mod ecs;
 pub mod log_limit;

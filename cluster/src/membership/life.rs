@@ -250,6 +250,7 @@ impl LocalNode {
                 self.joined_epoch.store(state.epoch(), Ordering::Release);
                 return Ok(());
             }
+            join_limit.limit = join_limit.limit.max(self.timing.longest_in(&state).join_limit);
             // A node that forms the cluster has a log before it is a member. If the proposal named
             // the number of this log (`log_of`), the leader would take the node for a removed
             // member, and refuse it.

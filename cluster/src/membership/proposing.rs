@@ -220,8 +220,16 @@ impl LocalNode {
         match outcome {
             Some(outcome) => outcome,
             None => {
-                self.write(raft_node, Command::Change { id: proposal.id, change: proposal.change.clone() }, timeout)
-                    .await
+                let command = Command::Change { id: proposal.id, change: proposal.change.clone() };
+                let outcome = self.write(raft_node, command, timeout).await;
+                // The node exits, so no slot must wait for its memory.
+                if let StateChange::Down { number, incarnation } = proposal.change
+                    && !self.state().kept_by(number).is_empty()
+                {
+                    let change = StateChange::GiveUp { number, incarnation };
+                    self.write(raft_node, Command::Change { id: rand::random(), change }, timeout).await;
+                }
+                outcome
             }
         }
     }

@@ -87,6 +87,28 @@ fn changes_loads_and_scripts_evict_no_session() {
 }
 
 #[test]
+fn the_index_tracked_keys_and_pending_writes_evict_no_session() {
+    let mut database = Database::start("CREATE TABLE items (id int PRIMARY KEY, name text)");
+    let groups = "[[group]]\nname = 'page'\nkey = 'page:{id}:{skip}'\nas = 'string'\ninvalidated_by = 'auto'\n\
+                  load = 'SELECT count(*) + $2::int FROM items WHERE id = $1'\n\
+                  [[group]]\nname = 'name'\nkey = 'name:{id}'\nload = 'SELECT name FROM items WHERE id = $1'\n\
+                  as = 'string'\nwrite = 'behind'\nsave = 'UPDATE items SET name = $2 WHERE id = $1'\n";
+    let cluster = Cluster::start(options(1, 64, "").in_front_of(&database.url(), groups));
+    let (_cap, mut client, scale) = (cap(&cluster.nodes[0]), cluster.nodes[0].connect(), memory_scale());
+    add_sessions(&mut client, 1000);
+    client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
+    assert_eq!(client.command("CLIENT TRACKING ON"), Reply::ok());
+    client.run_all((0..200_000 * scale).map(|id| format!("GET page:{id}:0")));
+    assert!((1..170_000 * scale as u64).contains(&client.figure("forebay", "keys_indexed_by_part")));
+    assert!(eventually(TIMEOUT, || client.figure("stats", "tracking_total_keys") < 33_000 * scale as u64));
+    database.stop();
+    let value = "v".repeat(50_000);
+    assert!((0..1000 * scale).any(|id| client.command(&format!("SET name:{id} {value}")).is_error("ORIGINBEHIND")));
+    let found = client.run_all((0..1000 * scale).map(|number| format!("EXISTS session:{number}")));
+    assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), 1000 * scale);
+}
+
+#[test]
 fn an_export_with_huge_values_evicts_nothing_and_is_complete() {
     let mut cluster = Cluster::start(options(1, 256, ""));
     let (_cap, mut client) =
@@ -100,6 +122,7 @@ fn an_export_with_huge_values_evicts_nothing_and_is_complete() {
     cluster.run(&["export", file.to_str().unwrap(), "--from", &url]).unwrap();
     assert_no_eviction(&cluster);
     restored.nodes[0].restart();
+    assert_no_eviction(&restored);
     let mut other = Connection::open_within(restored.nodes[0].address(), TIMEOUT).unwrap();
     for line in
         ["DBSIZE", "DEBUG DIGEST", "PEXPIRETIME list", "HPEXPIRETIME timed FIELDS 1 7", "XPENDING stream workers"]

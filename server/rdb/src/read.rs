@@ -8,7 +8,7 @@ mod values;
 
 use std::io::Read;
 
-use forebay_store::{ObjectType, UnixMillis};
+use forebay_store::{ObjectType, Store, UnixMillis};
 
 use crate::error::{Outcome, RdbError, RdbProblem, require};
 use crate::format::{FIELD_DEADLINES, RdbVersion, kind, opcode};
@@ -48,7 +48,7 @@ pub enum RdbItem<'i> {
         /// The key's deadline, which may have passed.
         deadline: Option<UnixMillis>,
         /// The key's value.
-        value: &'i RdbValue,
+        value: &'i mut RdbValue,
     },
     /// A key whose value only a module of Redis can read.
     Module {
@@ -82,6 +82,12 @@ impl<'r> RdbReader<'r> {
         Ok(RdbReader { values, db: 0, name: Vec::new(), aux: Vec::new(), has_ended: false })
     }
 
+    /// Builds large collections in the form of `store` while it reads them. The values are then only
+    /// fit for [`RdbValue::move_to`].
+    pub fn build_for(&mut self, store: &'r Store) {
+        self.values.store = Some(store);
+    }
+
     /// The file's version.
     pub fn version(&self) -> RdbVersion {
         self.values.version
@@ -103,7 +109,7 @@ impl<'r> RdbReader<'r> {
         Ok(match found {
             Found::Aux => Some(RdbItem::Aux { name, value: &self.aux }),
             Found::Function => Some(RdbItem::Function(name)),
-            Found::Key(deadline) => Some(RdbItem::Key { db, key: name, deadline, value: &self.values.value }),
+            Found::Key(deadline) => Some(RdbItem::Key { db, key: name, deadline, value: &mut self.values.value }),
             Found::Module(type_name) => Some(RdbItem::Module { db, key: name, type_name }),
             Found::End => None,
         })

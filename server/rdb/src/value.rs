@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 
-use forebay_store::{Expiry, Key, Keyspace, LATEST_FIELD_DEADLINE, ObjectType, Stream, UnixMillis};
+use forebay_store::{
+    Expiry, GrowingCollection, Key, Keyspace, LATEST_FIELD_DEADLINE, ObjectType, Store, Stream, UnixMillis,
+};
 
 use crate::error::{Outcome, RdbProblem, require};
 
@@ -15,6 +17,8 @@ pub struct RdbValue {
     pub(crate) object_type: ObjectType,
     /// The string, or the parts of all elements. A score has eight bytes, and is never NaN.
     pub(crate) parts: Strings,
+    /// The elements before `parts`, which only [`RdbValue::move_to`] uses.
+    begun: Option<GrowingCollection>,
     pub(crate) stream: Stream,
     pub(crate) field_deadlines: FieldDeadlineList,
 }
@@ -39,6 +43,7 @@ impl RdbValue {
         RdbValue {
             object_type: ObjectType::String,
             parts: Strings::default(),
+            begun: None,
             stream: Stream::default(),
             field_deadlines: FieldDeadlineList::default(),
         }
@@ -77,6 +82,39 @@ impl RdbValue {
         }
     }
 
+    /// As [`Self::store`], but needs no memory for a copy of a large value. Call it only once.
+    pub fn move_to(&mut self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, deadline: Option<UnixMillis>) {
+        let expiry = deadline.map_or(Expiry::None, Expiry::At);
+        match (self.object_type, self.begun.take()) {
+            _ if deadline.is_some_and(|deadline| deadline <= keyspace.now()) => self.store(keyspace, key, deadline),
+            (ObjectType::Stream, _) => keyspace.set_stream(key, std::mem::take(&mut self.stream), expiry),
+            (ObjectType::String, _) if self.parts.size() > KEPT_BYTES => {
+                keyspace.set_string_shared(
+                    key,
+                    &std::mem::take(&mut self.parts).bytes.into_boxed_slice().into(),
+                    expiry,
+                );
+            }
+            (_, Some(begun)) => {
+                keyspace.complete_collection(key, begun, &mut self.elements(), expiry);
+                if self.has_field_deadlines() {
+                    self.store_field_deadlines(keyspace, key);
+                }
+            }
+            (_, None) => self.store(keyspace, key, deadline),
+        }
+    }
+
+    /// Converts the elements so far to the form of `store`, if they take much memory.
+    pub(crate) fn convert_if_large(&mut self, store: &Store) {
+        if self.parts.size() > KEPT_BYTES / 2 && !matches!(self.object_type, ObjectType::String | ObjectType::Stream) {
+            let mut begun = self.begun.take().unwrap_or_else(|| GrowingCollection::new(self.object_type));
+            begun.extend(store, &mut self.elements());
+            self.begun = Some(begun);
+            self.parts.clear();
+        }
+    }
+
     /// True if a client cannot tell the values apart from `now` on. The order of a hash or set does
     /// not count, and neither do the times at which a stream's consumers were last seen.
     pub fn is_same(&self, other: &RdbValue, now: UnixMillis) -> bool {
@@ -90,6 +128,7 @@ impl RdbValue {
 
     pub(crate) fn clear(&mut self) {
         self.parts.clear();
+        self.begun = None;
         self.field_deadlines.clear();
         if self.object_type == ObjectType::Stream {
             self.stream = Stream::default();
@@ -98,7 +137,7 @@ impl RdbValue {
 
     /// True for a collection without elements. Some releases of Redis have saved those by mistake.
     pub(crate) fn is_empty(&self) -> bool {
-        self.object_type != ObjectType::Stream && self.parts.ends.is_empty()
+        self.object_type != ObjectType::Stream && self.parts.ends.is_empty() && self.begun.is_none()
     }
 
     /// The number of elements of a hash, list, set or sorted set.

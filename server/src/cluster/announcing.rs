@@ -28,6 +28,7 @@ pub async fn keep_announced(node: Arc<Node>) -> Infallible {
         let state = Arc::clone(&here.membership.state().borrow());
         let Some(number) = node.topology.load().number_here().filter(|_| node.is_taking_part()) else { continue };
         announce(&node, &state, number).await;
+        unfollow_lacked_groups(&node, here, &state, number).await;
         if node.groups.foreign.exist() && here.membership.leads().is_some() {
             leave_the_feed_to_another(here, &state, number).await;
         }
@@ -79,5 +80,16 @@ async fn leave_the_feed_to_another(here: &LocalMember, state: &ClusterState, own
     if let Some(best) = best.filter(|best| count(best) > count(&own)) {
         info!("node {best} has groups that this node lacks, so it takes over as the leader, and follows their changes");
         here.membership.hand_leadership_to(best).await;
+    }
+}
+
+/// Gives the groups that the leader lacks a short TTL. Their invalidation makes this node apply it.
+async fn unfollow_lacked_groups(node: &Node, here: &LocalMember, state: &ClusterState, own: NodeNumber) {
+    let Some((origin, leader)) = node.origin.as_ref().zip(here.membership.leader()) else { return };
+    let lacked = foreign::lacked_by(state, leader, own, &origin.groups());
+    let former = std::mem::replace(&mut *node.groups.lacked_by_leader.lock(), lacked.clone());
+    let groups: Vec<String> = lacked.symmetric_difference(&former).cloned().collect();
+    if !groups.is_empty() {
+        here.membership.see_through(StateChange::CallIn { groups, memories: Vec::new() }).await;
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use super::Engine;
 use super::patience::Patience;
 use crate::call::spec::Flags;
-use crate::client::session::Session;
+use crate::client::session::{EntryPort, Session};
 use crate::error::CommandError;
 use crate::writes::scratch;
 
@@ -31,13 +31,15 @@ impl Engine {
             && !spec.is_wrapper()
             && spec.code.is_none()
             && spec.loads(args);
+        let is_for_client = !session.is_internal || session.entry_port == EntryPort::Peer;
         // No node would tell a tracking client about the row's next change.
-        let may_load = session.db == 0 && session.tracks.is_none() && !session.is_internal && self.node.is_in_touch();
+        let may_load = session.db == 0 && session.tracks.is_none() && is_for_client && self.node.is_in_touch();
         if !(is_plain_read && may_load && keys.iter().any(|key| topology.is_lost(key.slot()))) {
             return None;
         }
         if self.node.is_frontend() {
-            return Some(self.ask_a_member(session, args, reply, patience).await);
+            patience.begin();
+            return self.try_a_member(session, args, reply, &topology).await.break_value();
         }
         let origin = self.node.origin.as_ref()?;
         let groups: Vec<GroupId> = keys.iter().map(|key| group_of_row(origin, key.bytes())).collect::<Option<_>>()?;
@@ -56,5 +58,9 @@ impl Engine {
 fn group_of_row(origin: &Origin, key: &[u8]) -> Option<GroupId> {
     let groups = origin.groups();
     let (rules, kind) = groups.classify(key)?;
-    (kind == KeyKind::Row && rules.group.write != WriteStrategy::Behind).then_some(groups.matches(key)?.group)
+    let is_in_database = match rules.group.write {
+        WriteStrategy::None => rules.group.change_feed().is_some() || rules.group.is_read_only,
+        strategy => strategy != WriteStrategy::Behind,
+    };
+    (kind == KeyKind::Row && is_in_database).then_some(groups.matches(key)?.group)
 }

@@ -1,5 +1,7 @@
 //! Requests without keys that only a member of the cluster can run.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use forebay_cluster::{Standing, Topology, TopologyNode};
 use forebay_resp::{Args, Reply};
 
@@ -22,17 +24,29 @@ impl Engine {
         patience: &mut Patience,
     ) -> Result<(), CommandError> {
         loop {
-            let topology = self.node.topology.load_full();
-            let mut next = topology.epoch() + 1;
-            if let Some(member) = member_for(session, &topology) {
-                match self.run_on_members(session, args, reply.protocol(), &topology, &[member]).await? {
-                    Parts::Again { epoch, .. } => next = next.max(epoch),
-                    Parts::Answered(mut parts) => {
-                        return forward::error_in(&parts[0]).map(|()| forward::conclude(reply, parts.remove(0)));
-                    }
-                }
+            match self.try_a_member(session, args, reply, &self.node.topology.load_full()).await {
+                Break(done) => return done,
+                Continue(epoch) => self.wait_for_epoch_or_fail(epoch, patience).await?,
             }
-            self.wait_for_epoch_or_fail(next, patience).await?;
+        }
+    }
+
+    /// Asks a member once. Without a reply, continues with the epoch to wait for.
+    pub(super) async fn try_a_member(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut Reply,
+        topology: &Topology,
+    ) -> ControlFlow<Result<(), CommandError>, u64> {
+        let next = topology.epoch() + 1;
+        let Some(member) = member_for(session, topology) else { return Continue(next) };
+        match self.run_on_members(session, args, reply.protocol(), topology, &[member]).await {
+            Ok(Parts::Again { epoch, .. }) => Continue(next.max(epoch)),
+            Ok(Parts::Answered(mut parts)) => {
+                Break(forward::error_in(&parts[0]).map(|()| forward::conclude(reply, parts.remove(0))))
+            }
+            Err(error) => Break(Err(error)),
         }
     }
 

@@ -51,6 +51,11 @@ impl Patience {
         *self.attempt_ends.get_or_insert_with(|| Instant::now() + ATTEMPT)
     }
 
+    /// Starts the time limit, because the request is about to wait at another node.
+    pub(super) fn begin(&mut self) {
+        self.since.get_or_insert_with(Instant::now);
+    }
+
     /// Counts another run after loads. False if the request has had too many.
     pub(super) fn another_run(&mut self) -> bool {
         self.runs += 1;

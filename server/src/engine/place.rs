@@ -15,6 +15,7 @@ use crate::error::CommandError;
 use crate::freshness::sweep;
 use crate::hot::Found;
 use crate::member::LocalMember;
+use crate::node::Node;
 use crate::replication::clocks;
 
 impl Engine {
@@ -60,7 +61,7 @@ impl Engine {
         }
         if flags.contains(Flags::WRITE)
             && (self.node.snapshots.may_delay_writes(session.now) || self.node.store.has_lent())
-            && waits_for_save(request, keyspace)
+            && waits_for_save(&self.node, request, keyspace)
         {
             return Ok(Some(Step::Wait(Wait::SaveStep)));
         }
@@ -229,10 +230,12 @@ impl Engine {
 
 /// True if a write should let a save or a transfer read its keys first.
 #[cold]
-fn waits_for_save(request: &Request<'_>, keyspace: &mut Keyspace<'_>) -> bool {
+fn waits_for_save(node: &Node, request: &Request<'_>, keyspace: &mut Keyspace<'_>) -> bool {
     // No key is skipped, so that the save reads all of them in its next round.
     let keys = request.keys.unwrap_or_default().iter();
-    keys.filter(|key| keyspace.should_wait_for_snapshot(key)).count() > 0
+    let sending = node.member().filter(|_| node.store.has_lent());
+    let is_pressed = |slot| sending.is_some_and(|member| member.replication.is_pressed(slot));
+    keys.filter(|key| keyspace.should_wait_for_snapshot(key) || is_pressed(key.slot())).count() > 0
 }
 
 fn has_one_owner(topology: &Topology) -> bool {

@@ -1,12 +1,11 @@
 //! Gives replication access to the node's store and commands.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::{NodeNumber, Standing};
 use forebay_resp::{Args, Reply};
-use forebay_store::{Garbage, Keyspace, SlotCursor, Store, UnixMillis};
+use forebay_store::{Garbage, KEPT, Keyspace, SlotCursor, Store, UnixMillis};
 use tracing::debug;
 
 use crate::call::KeyedRequest;
@@ -17,7 +16,7 @@ use crate::command::table::Table;
 use crate::member::level::READ_LEASES;
 use crate::node::Node;
 use crate::replication::read_leases::ReplicaReads;
-use crate::replication::{Host, Shortage};
+use crate::replication::{Host, Missed, Shortage};
 use crate::snapshot::belongs_to_the_database;
 use crate::upkeep::eviction;
 
@@ -66,17 +65,14 @@ impl Host for ReplicationHost {
         self.node.snapshots.may_delay_writes(self.now()) || self.node.store.has_lent()
     }
 
-    fn maxmemory(&self) -> u64 {
-        self.node.settings.maxmemory.load(Relaxed)
-    }
-
-    fn drop_rows(&self, keyspace: &mut Keyspace<'_>, slot: u16) {
+    fn drop_rows(&self, keyspace: &mut Keyspace<'_>, slot: u16, missed: Missed) {
         let groups = self.node.origin.as_ref().map(|origin| origin.groups());
         let is_row =
             |db, key: &[u8]| groups.as_ref().is_some_and(|it| belongs_to_the_database(&self.node, it, db, key));
         let mut rows = Vec::new();
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
-            if entry.filled_by().is_some() || is_row(entry.db(), entry.key()) {
+            let is_outdated_write = entry.db() == KEPT && missed == Missed::Writes;
+            if is_outdated_write || entry.filled_by().is_some() || is_row(entry.db(), entry.key()) {
                 rows.push((entry.db(), entry.key().to_vec()));
             }
             true

@@ -22,8 +22,8 @@ use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
-use crate::node::Node;
 use crate::node::groups::one_line;
+use crate::system::budget;
 
 /// Pause before another attempt to follow a feed whose configuration does not work, or whose
 /// reader has failed.
@@ -37,10 +37,6 @@ const MAX_EVENTS_AT_ONCE: usize = 256;
 /// The most memory of unconfirmed events, in bytes. They are confirmed in order, so those of several
 /// seconds gather behind a slow reverse query.
 const MAX_UNCONFIRMED: usize = 32 << 20;
-
-/// Waiting events and unconfirmed ones may each take one part in this many of `maxmemory`, so that a
-/// burst of commits evicts no key. The database keeps the later changes meanwhile.
-const SHARE: u64 = 16;
 
 /// The approximate memory of an event under way, besides its keys.
 const BYTES_OF_EVENT: usize = 4096;
@@ -79,7 +75,7 @@ impl Follower {
         }
         loop {
             let mut config = origin.feed_config(self.term, self.checkpoint());
-            config.max_bytes = within_share(node, config.max_bytes);
+            config.max_bytes = budget::QUEUE.up_to(config.max_bytes);
             match origin.follow(feed, config) {
                 Ok(followed) => {
                     node.freshness.follows(feed, Some(followed.view()));
@@ -122,13 +118,6 @@ impl Follower {
     }
 }
 
-fn within_share(node: &Node, bytes: usize) -> usize {
-    match node.settings.maxmemory.load(Relaxed) {
-        0 => bytes,
-        limit => limit.div_ceil(SHARE).min(bytes as u64) as usize,
-    }
-}
-
 /// Applies the events of a feed, several at a time, and confirms them in order.
 async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeFeed) {
     let (mut handling, mut rules) = (FuturesOrdered::new(), events.derived());
@@ -146,7 +135,7 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
                 }
             }
             Ok(()) = rules.changed() => handling.push_back(agree(rules.clone())),
-            next = next, if unconfirmed < within_share(handler.engine.node(), MAX_UNCONFIRMED) => {
+            next = next, if unconfirmed < budget::QUEUE.up_to(MAX_UNCONFIRMED) => {
                 let Some((place, event)) = next else { return };
                 // New rules come before the events that follow them, so that a barrier waits for them.
                 if rules.has_changed().unwrap_or_default() {

@@ -18,6 +18,8 @@
 //!
 //! The *roster* of a group is the part with all its keys. It has a limit. If a key does not fit, the node
 //! answers that there are too many, until the group gets a new generation.
+//!
+//! The index has a budget. Near it, a purge drops loaded entries. At it, loaded values are not stored.
 
 use std::convert::Infallible;
 use std::hash::BuildHasher;
@@ -34,7 +36,7 @@ use forebay_store::Key;
 use crate::error::CommandError;
 use crate::node::Node;
 use crate::node::freshness::memory::LoadFacts;
-use crate::node::freshness::parts::{Member, Parts};
+use crate::node::freshness::parts::{DROPPED_SHARE, Member, Parts, is_nearly_full};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses};
 
 /// The time for which a missing key stays in the index. Meanwhile, a replica may still have its entry,
@@ -62,10 +64,12 @@ pub(crate) enum Listed {
     TooMany,
 }
 
-/// Enters the key of a load, and returns true if the load has seen the changes of the key's parts.
-/// Call it under the lock of the key's shard.
-pub fn admits(node: &Node, rules: &Rules, key: &[u8], load: LoadFacts<'_>, now: Instant) -> bool {
-    enter(node, rules, key).iter().all(|part| node.freshness.memory.admits_part(slot_of(part), part, load, now))
+/// Enters the key of a load if it `fits`, and returns true if the load has seen the changes of the key's
+/// parts. Call it under the lock of the key's shard.
+pub fn admits(node: &Node, rules: &Rules, key: &[u8], fits: bool, load: LoadFacts<'_>, now: Instant) -> bool {
+    let unlisted = || rules.keying().iter().flat_map(|keying| keying.parts_of(&rules.group, key)).collect();
+    let parts = if fits { enter(node, rules, key) } else { unlisted() };
+    parts.iter().all(|part| node.freshness.memory.admits_part(slot_of(part), part, load, now))
 }
 
 /// See [`Parts::enter`].
@@ -164,12 +168,13 @@ pub async fn purge(node: &Node) -> Infallible {
         }
         parts.index.lock().limit = usize::MAX;
         // The first pass marks the missing keys, and the second one removes them.
-        for _pass in 0..2 {
+        for pass in 0..2 {
             tokio::time::sleep(MISSING_FOR).await;
-            let mut last = purge_some(node, None);
+            let makes_room = pass == 0 && is_nearly_full(parts.size());
+            let mut last = purge_some(node, None, makes_room);
             while last.is_some() {
                 pauses.pause().await;
-                last = purge_some(node, last);
+                last = purge_some(node, last, makes_room);
             }
         }
         let mut index = parts.index.lock();
@@ -179,11 +184,18 @@ pub async fn purge(node: &Node) -> Infallible {
 }
 
 /// Checks the members after `last`, and returns the last one that it has checked.
-fn purge_some(node: &Node, last: Option<Member>) -> Option<Member> {
+fn purge_some(node: &Node, last: Option<Member>, makes_room: bool) -> Option<Member> {
     let index = &node.freshness.parts.index;
     let rest = (last.map_or(Unbounded, Excluded), Unbounded);
     let mut members: Vec<Member> =
         index.lock().members.range(rest).take(PURGE_STEP).map(|(it, _)| it.clone()).collect();
+    for (_, name) in members.iter().filter(|_| makes_room && rand::random_ratio(1, DROPPED_SHARE as u32)) {
+        let key = node.store.key(0, slot_of(name), name);
+        let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+        if node.roles.get(key.slot()).serves() && keyspace.filled_by(&key).is_some() {
+            super::sweep::drop_entry(node, &mut keyspace, &key);
+        }
+    }
     purge_members(node, &members);
     members.pop()
 }

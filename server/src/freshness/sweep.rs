@@ -116,7 +116,7 @@ fn invalidated_rules<'g>(node: &Node, groups: &'g Groups, slot: u16, (db, key): 
     (group.change_feed().is_some() && node.groups.invalidated.concerns(slot, &group.name)).then_some(rules)
 }
 
-fn drop_entry(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
+pub(super) fn drop_entry(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) {
     keyspace.discard(key);
     if let Some(member) = node.member() {
         member.replication.record_eviction(key.slot(), key.db(), key.bytes());

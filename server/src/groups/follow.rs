@@ -92,7 +92,8 @@ impl Follower {
         let Some(origin) = &self.node.origin else { return };
         origin.set_older_cluster(state.formed_by().is_none());
         // These come first, so that each entry of a new generation is stored by the new rules.
-        origin.set_unfollowed(unfollowed::agreed(state)).await;
+        let unfollowed = &unfollowed::agreed(state) | &self.node.groups.lacked_by_leader.lock();
+        origin.set_unfollowed(unfollowed).await;
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let (used, agreed) = (&mut self.derived[feed as usize], derived::agreed(state, feed));
             if used != agreed {

@@ -139,7 +139,7 @@ async fn list(engine: &Engine, origin: &Origin, announced: Option<&str>) -> Resu
     let own = node.groups.sources.lock().await.own.clone();
     let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
     *selection = selection.after(&served);
-    if announced.is_none() {
+    if announced.is_none() && node.may_hold_tables() {
         let known: HashSet<String> = node.groups.sources.lock().await.tables.iter().map(|it| it.name.clone()).collect();
         let new = served.groups.iter().filter(|group| !known.contains(&group.name)).collect();
         let unchecked =

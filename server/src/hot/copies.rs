@@ -12,6 +12,7 @@ use parking_lot::RwLock;
 use smallvec::SmallVec;
 
 use super::{Grant, LONGEST, MAX_BYTES, MAX_COPIES_OF_KEY, MAX_KEYS, MAX_REPLY};
+use crate::system::budget;
 
 /// The number of revocation times that are remembered. Each key has an index that follows from its
 /// hash. Keys with the same index share one time, the latest.
@@ -153,10 +154,11 @@ impl CachedReplies {
             return;
         }
         let _served = self.drop_from(&mut cache, hash, |copy| copy.answers(wanted) || copy.end <= now);
-        if cache.by_key.len() >= MAX_KEYS || cache.bytes >= MAX_BYTES {
+        let most_bytes = budget::HOT_REPLIES.up_to(MAX_BYTES);
+        if cache.by_key.len() >= MAX_KEYS || cache.bytes >= most_bytes {
             self.drop_ended(&mut cache, now);
         }
-        let has_room = cache.by_key.len() < MAX_KEYS && cache.bytes < MAX_BYTES;
+        let has_room = cache.by_key.len() < MAX_KEYS && cache.bytes < most_bytes;
         if has_room && cache.by_key.get(&hash).is_none_or(|copies| copies.len() < MAX_COPIES_OF_KEY) {
             let copy = CachedReply::new(wanted, reply, (grant.sent, now, end));
             cache.bytes += copy.bytes();

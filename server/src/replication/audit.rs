@@ -40,7 +40,6 @@ impl Replication {
             ticks.tick().await;
             for peer in self.peers.read().values() {
                 self.clocks.send(peer, host.now());
-                peer.outbox.set_maxmemory(host.maxmemory());
             }
             let mut began = Instant::now();
             for slot in slots.by_ref().take(at_once as usize) {

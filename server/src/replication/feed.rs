@@ -18,6 +18,7 @@ use super::full_sync::FullSyncs;
 use super::peer::Peer;
 use super::read_leases::ReadLease;
 use super::{EffectStream, Host, Replication};
+use crate::system::pieces::LONGEST_WAIT;
 
 /// The pause before a feed is opened again, after it could not be opened or has ended. The pause
 /// doubles each time, up to the longest one. After a feed that lasted longer than
@@ -105,6 +106,12 @@ impl Replication {
                             peer = peer.number.0,
                             "a peer has not taken a large value in time, and gets it again"
                         );
+                        return;
+                    }
+                }
+                // Writes wait for the lent values, so the peer must not hang.
+                Some(frame) if !full_syncs.departures.is_empty() => {
+                    if outgoing.send_timeout(frame, LONGEST_WAIT).await.is_err() {
                         return;
                     }
                 }

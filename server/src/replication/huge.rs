@@ -3,7 +3,7 @@
 //!
 //! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the feed
 //! reaches the gap, it sends the value in pieces. So the replica gets the value as it was at that place
-//! among the effects. Writes of the key wait meanwhile.
+//! among the effects. Writes of the key wait meanwhile, and so do others before the outbox overflows.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -15,14 +15,14 @@ use tokio::sync::mpsc;
 use super::effect::Record;
 use super::slot_log::ReplicaState;
 use super::{Host, Replication};
-use crate::system::pieces::{self, Piece};
+use crate::system::pieces::{self, LONGEST_WAIT, Piece};
 
 /// A value that waits for its gap.
 pub(super) struct Departure {
     slot: u16,
     db: u16,
     key: Vec<u8>,
-    pieces: mpsc::Receiver<Piece>,
+    lent: LentEntry,
 }
 
 /// The value whose pieces a feed is receiving.
@@ -46,21 +46,18 @@ pub(super) fn is_huge(entry: &VisitedEntry<'_>) -> bool {
 impl Departure {
     /// `None` if the key has no entry.
     pub(super) fn begin(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<Departure> {
-        let lent = keyspace.lend_entry(key)?;
-        // Without a thread, there are no pieces, and the feed starts again.
-        let pieces =
-            pieces::produce(move |out, goes_on| lent.encode(out, goes_on)).unwrap_or_else(|_| mpsc::channel(1).1);
-        Some(Departure { slot: key.slot(), db: key.db(), key: key.bytes().to_vec(), pieces })
+        Some(Departure { slot: key.slot(), db: key.db(), key: key.bytes().to_vec(), lent: keyspace.lend_entry(key)? })
     }
 
     /// Returns false if the value was not sent completely, so that the feed must end.
-    pub(super) async fn send(mut self, outgoing: &mpsc::Sender<Bytes>, steps: &AtomicU64) -> bool {
-        while let Some(Piece { bytes, is_last }) = self.pieces.recv().await {
+    pub(super) async fn send(self, outgoing: &mpsc::Sender<Bytes>, steps: &AtomicU64) -> bool {
+        let Ok(mut pieces) = pieces::produce(move |out, goes_on| self.lent.encode(out, goes_on)) else { return false };
+        while let Some(Piece { bytes, is_last }) = pieces.recv().await {
             let mut record = Vec::new();
             Record::Piece { slot: self.slot, db: self.db, key: &self.key, piece: &bytes }.write(&mut record);
             let mut rest = Bytes::from(record);
             while !rest.is_empty() {
-                if outgoing.send(rest.split_to(rest.len().min(MAX_PIECE))).await.is_err() {
+                if outgoing.send_timeout(rest.split_to(rest.len().min(MAX_PIECE)), LONGEST_WAIT).await.is_err() {
                     return false;
                 }
             }
@@ -74,6 +71,11 @@ impl Departure {
 }
 
 impl Replication {
+    /// True if a replica of the slot is far behind.
+    pub fn is_pressed(&self, slot: u16) -> bool {
+        self.log(slot).lock().is_pressed()
+    }
+
     /// Adds a piece to the value that is arriving in a feed, or begins one.
     pub(super) fn take_piece<'r>(
         &'r self,

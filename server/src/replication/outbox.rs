@@ -8,14 +8,14 @@ use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::system::budget;
+
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
 /// and the feed to the peer ends. The next feed begins with the owner's position of each slot, and
 /// replicas at another position request a full sync.
 pub(super) const LIMIT: usize = 64 * 1024 * 1024;
 
-/// With `maxmemory`, the limit is one part in this many of it, so that a paused peer evicts no key.
-/// The least limit leaves room for the entries of full syncs.
-const SHARE: u64 = 16;
+/// With a small `maxmemory`, the limit still leaves room for the entries of full syncs.
 const LEAST_LIMIT: usize = 8 * 1024 * 1024;
 
 /// While more bytes than this or than half the limit wait, values loaded from the database are not
@@ -62,7 +62,6 @@ struct State {
     open: BytesMut,
     closed: VecDeque<Bytes>,
     queued: usize,
-    limit: usize,
     /// The number of bytes that have ever been taken.
     taken: u64,
     /// The records of at least [`LARGE_RECORD`] bytes that are not taken completely, the oldest
@@ -126,7 +125,6 @@ impl Outbox {
             open: BytesMut::new(),
             closed: VecDeque::new(),
             queued: 0,
-            limit: LIMIT,
             taken: 0,
             large: VecDeque::new(),
             is_cut: false,
@@ -148,7 +146,7 @@ impl Outbox {
         // Neither the new record nor the largest one that waits counts towards the limit.
         // Otherwise, an entry that is larger than the limit could not be sent while other entries
         // are written.
-        if state.queued > state.limit && state.queued - state.largest() > state.limit {
+        if state.queued > LEAST_LIMIT && state.queued - state.largest() > limit() {
             state.restart();
             state.is_cut = true;
             self.wake.notify_one();
@@ -174,10 +172,6 @@ impl Outbox {
     /// Notes whether clients read from the peer's replicas.
     pub(super) fn set_has_readers(&self, has_readers: bool) {
         self.state.lock().has_readers = has_readers;
-    }
-
-    pub(super) fn set_maxmemory(&self, bytes: u64) {
-        self.state.lock().limit = if bytes == 0 { LIMIT } else { ((bytes / SHARE) as usize).clamp(LEAST_LIMIT, LIMIT) };
     }
 
     /// The current generation.
@@ -210,8 +204,7 @@ impl Outbox {
     /// True if the peer is far behind. Loaded values are then not sent, because they can be loaded
     /// again from the database.
     pub(super) fn is_pressed(&self) -> bool {
-        let state = self.state.lock();
-        state.queued > PRESSED.min(state.limit / 2)
+        self.queued() > PRESSED.min(limit() / 2)
     }
 
     /// True if the records were dropped because the peer was too far behind. Nothing is sent then
@@ -303,6 +296,10 @@ impl State {
         self.queued = 0;
         self.large.clear();
     }
+}
+
+fn limit() -> usize {
+    budget::QUEUE.up_to(LIMIT).max(LEAST_LIMIT)
 }
 
 #[cfg(test)]

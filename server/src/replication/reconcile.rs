@@ -8,7 +8,7 @@ use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
 use forebay_store::{Garbage, Keyspace};
 
 use super::peer::Peer;
-use super::slot_log::{Duty, Replica, ReplicaState, SlotLog};
+use super::slot_log::{Duty, Missed, Replica, ReplicaState, SlotLog};
 use super::{Host, Replication};
 use crate::guards::Guard;
 
@@ -29,17 +29,19 @@ impl Replication {
         changed: &mut dyn FnMut(&mut Keyspace<'_>, u16, Duty),
     ) {
         let mut garbage = Garbage::default();
-        let (kept, incarnation) = (new.kept_by(here), new.member(here).map(|member| member.incarnation));
+        let copies: Vec<_> = new.kept_copies().filter(|copy| copy.member == here).collect();
+        let incarnation = new.member(here).map(|member| member.incarnation);
         // The node may have skipped the state in which it was down.
         let was_down =
             std::mem::replace(&mut *self.incarnation.lock(), incarnation).is_some_and(|it| Some(it) != incarnation);
         for slot in self.slots_to_apply(old.filter(|_| !was_down), new).iter() {
             let listed = new.slot(slot);
             let mut keyspace = host.store().lock(slot, host.now());
-            if was_down || kept.contains(slot) {
-                self.set_aside(slot, here, listed);
+            let kept = copies.iter().filter(|copy| copy.slots.contains(slot)).max_by_key(|copy| copy.epoch);
+            if was_down || kept.is_some() {
+                self.set_aside(slot, here, listed, kept.is_some_and(|copy| copy.is_current(listed)));
             }
-            if !kept.contains(slot) {
+            if kept.is_none() {
                 self.apply_slot(host, &mut keyspace, slot, here, new);
             }
             let duty = self.log(slot).lock().duty;
@@ -94,13 +96,14 @@ impl Replication {
     }
 
     /// Ends the node's role in a slot after it was declared down. The data stays as if it were restored.
-    fn set_aside(&self, slot: u16, here: NodeNumber, listed: &Slot) {
+    fn set_aside(&self, slot: u16, here: NodeNumber, listed: &Slot, is_current: bool) {
         let mut log = self.log(slot).lock();
         self.end_read_leases(&mut log, slot, here, listed);
-        if log.duty != Duty::Away {
+        if log.duty != Duty::Away || log.is_restored {
             log.replicas.clear();
             (log.duty, log.state) = (Duty::Away, ReplicaState::default());
-            (log.is_restored, log.has_old_rows) = (true, true);
+            log.is_restored = true;
+            log.missed = Some(if is_current { Missed::Invalidations } else { Missed::Writes });
             self.maybe_unsettled.lock().insert(slot);
         }
     }
@@ -121,9 +124,16 @@ impl Replication {
             keyspace.forget_slot(slot);
             *log = SlotLog::default();
         }
+        // A syncing node may take over a lost slot, even without having seen the state with the loss.
+        let follows_loss =
+            || listed.owner == Some(here) && listed.replicas.is_empty() && state.losses().epoch >= listed.owned_since;
+        if matches!(log.duty, Duty::Replica { .. }) && (holds && listed.is_lost() || follows_loss()) {
+            log.is_restored = true;
+            log.missed.get_or_insert(Missed::Invalidations);
+        }
         if listed.owner == Some(here) {
-            if std::mem::take(&mut log.has_old_rows) {
-                host.drop_rows(keyspace, slot);
+            if let Some(missed) = log.missed.take() {
+                host.drop_rows(keyspace, slot, missed);
             }
             log.become_owner(keyspace, slot, listed.owned_since);
             self.update_replicas(&mut log, slot, here, listed, epoch);

@@ -46,8 +46,15 @@ pub(super) struct SlotLog {
     pub(super) skips_digests: bool,
     /// The data comes from this node's snapshot, or from before the node was declared down.
     pub(super) is_restored: bool,
-    /// The node has missed invalidations of the slot while it was down.
-    pub(super) has_old_rows: bool,
+    pub(super) missed: Option<Missed>,
+}
+
+/// The changes that a node's data of a slot may lack, because the node was down or the slot was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missed {
+    Invalidations,
+    /// Another node has served the slot since. It may have sent later writes to the database.
+    Writes,
 }
 
 /// A node's role for a slot.

@@ -139,9 +139,11 @@ struct Contents {
 fn read(node: &Node, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadable> {
     let (mut reader, mut contents) = (RdbReader::new(File::open(path)?)?, Contents::default());
     let (store, now, member) = (&node.store, node.clock.unix_millis(), node.member());
+    reader.build_for(store);
     let groups = node.origin.as_ref().map(|origin| origin.groups());
     let cluster = member.and_then(|member| member.membership.cluster());
     let is_own = node.snapshots.file.lock().as_ref().is_some_and(|head| head.cluster == cluster);
+    let may_hold = is_own && node.may_hold_tables();
     let mut lacks_functions = node.snapshots.file.lock().as_ref().is_some_and(|head| head.libraries.is_empty());
     while let Some(item) = reader.next_item()? {
         match item {
@@ -159,14 +161,14 @@ fn read(node: &Node, path: &Path, wanted: &SlotSet) -> Result<Contents, Unreadab
                 }
                 // The groups may have changed since the save.
                 if let Some(groups) = groups.as_ref().filter(|it| belongs_to_the_database(node, it, db, key)) {
-                    let Some(table) = groups.rules_of(key).filter(|it| is_own && it.group.is_of_table) else {
+                    let Some(table) = groups.rules_of(key).filter(|it| may_hold && it.group.is_of_table) else {
                         continue;
                     };
                     node.groups.contested.lock().entry(table.group.name.clone()).or_insert_with(|| shown_key(key));
                 }
                 let mut keyspace = store.lock(slot, now);
                 if member.is_none_or(|member| member.replication.is_being_restored(slot)) {
-                    value.store(&mut keyspace, &store.key(db, slot, key), deadline);
+                    value.move_to(&mut keyspace, &store.key(db, slot, key), deadline);
                     contents.keys += 1;
                 }
             }

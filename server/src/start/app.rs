@@ -48,7 +48,7 @@ use crate::start::node_address::NodeAddress;
 use crate::start::{data_files, descriptors};
 use crate::system::clock::Clock;
 use crate::system::reclaim::Reclaimer;
-use crate::system::stall;
+use crate::system::{budget, stall};
 use crate::telemetry::Telemetry;
 use crate::telemetry::logins::Logins;
 use crate::tracking;
@@ -361,6 +361,7 @@ fn settings(config: &Config, access: &Access) -> Settings {
     let mut settings = Settings::default();
     settings.requirepass = Arc::clone(&access.password);
     settings.maxmemory.store(config.maxmemory, Relaxed);
+    budget::set_maxmemory(config.maxmemory);
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.replica_reads.store(config.replica_reads);

@@ -13,7 +13,7 @@ const AHEAD: usize = 4;
 
 /// Writes of the value wait for the reader. So it must take a piece within the first time, and needs
 /// at most the second on average, which is about 1 MB a second.
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
+pub const LONGEST_WAIT: Duration = Duration::from_secs(5);
 const MEAN_WAIT: Duration = Duration::from_millis(100);
 
 const PAUSE: Duration = Duration::from_millis(1);

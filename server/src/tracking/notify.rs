@@ -15,6 +15,7 @@ use crate::client::tracking::terms::Terms;
 use crate::client::tracking::{ReaderId, WRITER, Writer};
 use crate::events::Classes;
 use crate::node::Node;
+use crate::system::budget;
 
 thread_local! {
     /// Connections with messages of the present [`Burst`]. `None` outside of one.
@@ -161,7 +162,13 @@ fn enter(node: &Node, slot: u16, key: &[u8], reader: ReaderId) {
 /// Removes keys from the table while it has more than `tracking-table-max-keys`. Their readers
 /// get invalidations.
 pub fn shrink_table(node: &Node) {
-    let limit = node.settings.tracking_table_max_keys.load(Relaxed);
+    /// The approximate memory of a key in the table.
+    const BYTES_OF_KEY: usize = 128;
+    let fitting = budget::QUEUE.up_to(usize::MAX).div_ceil(BYTES_OF_KEY);
+    let limit = match node.settings.tracking_table_max_keys.load(Relaxed) {
+        0 => fitting,
+        limit => limit.min(fitting),
+    };
     while let Some((key, readers)) = node.tracking.table.take_surplus(limit) {
         readers.into_iter().for_each(|reader| invalidate(node, reader, &key, None));
     }

@@ -31,6 +31,7 @@ use changed_keys::Listing;
 pub use errors::{AddError, NotLoaded, UpdateError, WrongType};
 pub use fills::{Fill, FillOutcome, FillValue};
 use load_first::Loadable;
+pub use restore::GrowingCollection;
 pub use slots::{SlotCursor, Stamp, VisitedEntry};
 pub use transfer::OwnedEntry;
 

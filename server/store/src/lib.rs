@@ -78,8 +78,8 @@ pub use hash::{HashMut, HashRef, LATEST_FIELD_DEADLINE, Pairs};
 pub use integer::{LONGEST_INTEGER, parse_integer};
 pub use key::Key;
 pub use keyspace::{
-    AddError, ChangedKeys, Expiry, Fill, FillOutcome, FillValue, Keyspace, NotLoaded, OwnedEntry, Presence,
-    ReadOptions, SlotCursor, Stamp, UpdateError, VisitedEntry, WrongType,
+    AddError, ChangedKeys, Expiry, Fill, FillOutcome, FillValue, GrowingCollection, Keyspace, NotLoaded, OwnedEntry,
+    Presence, ReadOptions, SlotCursor, Stamp, UpdateError, VisitedEntry, WrongType,
 };
 pub use list::{Elements, ListMut, ListRef};
 pub use loads::Fence;

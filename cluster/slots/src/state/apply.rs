@@ -134,18 +134,14 @@ impl ClusterState {
     }
 
     fn down(&mut self, number: NodeNumber, incarnation: Incarnation) -> Effect {
-        let before = self.expect_incarnation(number, incarnation)?.standing;
-        let standing = match before {
+        let standing = match self.expect_incarnation(number, incarnation)?.standing {
             Standing::Up | Standing::Leaving => Standing::Down,
             // The member stores nothing any more, so the drain is complete. With the standing
             // `Down` it would be eligible for slots again.
             Standing::Draining => Standing::Drained,
             Standing::Down | Standing::Lost | Standing::Drained => return Ok(false),
         };
-        // A leaving member exits in any case.
-        if before != Standing::Leaving {
-            self.keep_copy(number);
-        }
+        self.keep_copy(number);
         self.take_all_from(number);
         self.set_standing(number, standing);
         self.assign_and_settle();
@@ -283,7 +279,7 @@ impl ClusterState {
         let mut reported_slots = SlotSet::new();
         for (slot, position) in positions.iter().filter(|(slot, _)| *slot < SLOT_COUNT) {
             let state = self.slots.get(*slot);
-            let has_claim = state.replicas.contains(&number) || (is_awaited || kept.contains(*slot)) && state.is_lost();
+            let has_claim = state.replicas.contains(&number) || kept.contains(*slot) || is_awaited && state.is_lost();
             if state.owner.is_some() || !has_claim || state.owned_since > epoch {
                 continue;
             }

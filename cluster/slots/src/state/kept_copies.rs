@@ -31,6 +31,7 @@ pub struct KeptCopy {
     pub member: NodeNumber,
     /// The epoch at which the member was declared down.
     pub epoch: u64,
+    pub has_returned: bool,
     pub slots: SlotSet,
 }
 
@@ -58,15 +59,15 @@ impl ClusterState {
         slots
     }
 
-    /// The lost slots that wait for this member's memory or snapshot.
+    /// The slots that wait for this member's memory or snapshot.
     pub fn slots_waiting_for(&self, number: NodeNumber) -> SlotSet {
-        let mut lost = self.lost_slots().peekable();
-        if lost.peek().is_none() {
+        let mut orphaned = self.orphaned().peekable();
+        if orphaned.peek().is_none() {
             return SlotSet::new();
         }
         let kept: Vec<_> = self.kept_copies().collect();
         let awaited: Vec<_> = self.awaited_members().map(|member| member.number).filter(|it| *it == number).collect();
-        lost.filter(|slot| claimants(*slot, self.slot(*slot), &kept, &awaited).contains(&number)).collect()
+        orphaned.filter(|slot| claimants(*slot, self.slot(*slot), &kept, &awaited).contains(&number)).collect()
     }
 
     pub fn losses(&self) -> Losses {
@@ -88,7 +89,7 @@ impl ClusterState {
         if self.level() >= SINCE {
             let held = self.slots().filter(|(_, slot)| slot.holders().any(|holder| holder == member));
             let slots = held.map(|(slot, _)| slot).collect();
-            self.store_copy(&KeptCopy { member, epoch: self.epoch, slots });
+            self.store_copy(&KeptCopy { member, has_returned: false, epoch: self.epoch, slots });
         }
     }
 
@@ -113,30 +114,33 @@ impl ClusterState {
     fn copies_of(&self, is_wanted: impl Fn(&Member) -> bool) -> impl Iterator<Item = KeptCopy> {
         self.invalidations.with_prefix(PREFIX).filter_map(move |(name, slots)| {
             let (number, epoch) = name.split_once('/')?;
-            let member = self.member(NodeNumber(number.parse().ok()?)).filter(|member| is_wanted(member))?.number;
-            Some(KeptCopy { member, epoch: epoch.parse().ok()?, slots: SlotSet::from_text(slots)? })
+            let member = self.member(NodeNumber(number.parse().ok()?)).filter(|member| is_wanted(member))?;
+            let (has_returned, member) = (member.may_store_slots(), member.number);
+            Some(KeptCopy { member, has_returned, epoch: epoch.parse().ok()?, slots: SlotSet::from_text(slots)? })
         })
     }
 
-    fn store_copy(&mut self, KeptCopy { member, epoch, slots }: &KeptCopy) {
+    fn store_copy(&mut self, KeptCopy { member, epoch, slots, .. }: &KeptCopy) {
         let (name, stored) = (format!("{PREFIX}{member}/{epoch}"), Arc::make_mut(&mut self.invalidations));
         if slots.is_empty() { stored.remove(&name) } else { stored.insert(name, slots.to_text()) }
     }
 }
 
 impl KeptCopy {
-    /// True if no node has served the lost slot since this copy was kept.
-    pub(super) fn is_current(&self, slot: &Slot) -> bool {
-        slot.owned_since <= self.epoch
+    /// True if no node has served the slot since this copy was kept.
+    pub fn is_current(&self, slot: &Slot) -> bool {
+        slot.owner.is_none() && slot.owned_since <= self.epoch
     }
 }
 
-/// The members whose reports a lost slot needs. Older copies and snapshots count only without a
-/// current copy, so that the slot does not wait for a dead node when its last owner is back.
+/// The members whose reports a slot without an owner needs, besides its replicas. Older copies and
+/// snapshots count only without a current copy, so that the slot does not wait for a dead node when
+/// its last owner is back. A slot with a replica waits for no member that is away.
 pub(super) fn claimants(number: u16, slot: &Slot, kept: &[KeptCopy], awaited: &[NodeNumber]) -> Vec<NodeNumber> {
     let copies = || kept.iter().filter(|copy| copy.slots.contains(number));
-    let mut claimants: Vec<_> = copies().filter(|copy| copy.is_current(slot)).map(|copy| copy.member).collect();
-    if claimants.is_empty() {
+    let current = copies().filter(|copy| copy.is_current(slot) && (copy.has_returned || slot.is_lost()));
+    let mut claimants: Vec<_> = current.map(|copy| copy.member).collect();
+    if claimants.is_empty() && slot.is_lost() {
         claimants.extend(copies().map(|copy| copy.member).filter(|member| !awaited.contains(member)));
         claimants.extend(awaited);
     }

@@ -30,7 +30,7 @@ impl ClusterState {
     /// As [`Self::settle`], after a change that has affected only these slots.
     pub(super) fn settle_slots(&mut self, slots: &SlotSet) {
         let mut running = RunningMembers::new(&self.members, self.copies(), self.epoch);
-        if slots.iter().any(|slot| self.slot(slot).is_lost()) {
+        if slots.iter().any(|slot| self.slot(slot).owner.is_none()) {
             running.awaited = self.awaited_members().map(|member| member.number).collect();
             running.kept = self.kept_copies().collect();
         }

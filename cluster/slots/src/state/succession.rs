@@ -20,8 +20,8 @@ impl RunningMembers {
         target: &Holders,
         reports: Option<&Vec<(NodeNumber, Position)>>,
     ) -> bool {
-        let of_lost = slot.is_lost().then(|| kept_copies::claimants(number, slot, &self.kept, &self.awaited));
-        let claimants = of_lost.as_deref().unwrap_or(&slot.replicas);
+        let mut claimants = slot.replicas.to_vec();
+        claimants.extend(kept_copies::claimants(number, slot, &self.kept, &self.awaited));
         // All members may be claimants of a lost slot. The search below runs only for the last one.
         if reports.map_or(0, Vec::len) < claimants.len() {
             return false;
@@ -34,7 +34,13 @@ impl RunningMembers {
         let rank = |claimant: NodeNumber| target.iter().position(|wanted| *wanted == claimant).unwrap_or(usize::MAX);
         let claims = claimants.iter().zip(&positions).map(|(claimant, position)| (*claimant, *position));
         let best = claims.max_by_key(|(claimant, position)| {
-            (*position, self.is_up(*claimant), Reverse(rank(*claimant)), Reverse(*claimant))
+            (
+                *position,
+                slot.replicas.contains(claimant),
+                self.is_up(*claimant),
+                Reverse(rank(*claimant)),
+                Reverse(*claimant),
+            )
         });
         if slot.is_lost() {
             let with_data = best.filter(|(_, position)| *position != Position::default());
@@ -47,7 +53,11 @@ impl RunningMembers {
         // and synced anew if the planned placement (`target`) names them.
         let mut positions = positions.into_iter();
         slot.replicas.retain(|_| positions.next() == Some(furthest));
-        slot.hand_over(successor, self.epoch);
+        if slot.replicas.contains(&successor) {
+            slot.hand_over(successor, self.epoch);
+        } else {
+            slot.give_to(successor, self.epoch);
+        }
         true
     }
 

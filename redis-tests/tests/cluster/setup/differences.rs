@@ -31,7 +31,8 @@ fn restart(cluster: &mut Cluster, node: usize, change: impl FnOnce(&mut NodeProc
 #[test]
 fn a_new_node_with_a_clone_of_the_database_does_not_join_unless_it_is_told_to() {
     let database = Database::start(SCHEMA);
-    let staging = database.disk_snapshot();
+    let mut staging = database.disk_snapshot();
+    staging.start_again();
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options.in_front_of(&database.url(), &group("item", "items it")));
     cluster.prepare_node();

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::{ErrorKind, Read};
 
-use forebay_store::UnixMillis;
+use forebay_store::{LentEntry, UnixMillis};
 
 use super::lzf;
 use crate::checksum::Checksum;
@@ -111,8 +111,13 @@ impl<'r> RdbInput<'r> {
 
     /// `out` grows only with the bytes that arrive.
     pub(super) fn append_bytes(&mut self, out: &mut Vec<u8>, mut len: usize) -> Outcome<()> {
+        let is_huge = out.is_empty() && len > LentEntry::HUGE;
         loop {
             let taken = len.min(self.end - self.at);
+            // A huge string ends with no spare capacity. Its stated length may be wrong, so it grows in steps.
+            if out.capacity() - out.len() < taken && is_huge {
+                out.reserve_exact(len.min(taken.max(out.len())));
+            }
             out.extend_from_slice(&self.window[self.at..self.at + taken]);
             self.at += taken;
             len -= taken;

@@ -1,6 +1,6 @@
 //! Reads the value of each type.
 
-use forebay_store::ObjectType;
+use forebay_store::{ObjectType, Store};
 
 use super::input::RdbInput;
 use super::packs::{Pack, PackedElement, Packing};
@@ -19,6 +19,8 @@ pub(crate) struct ValueReader<'r> {
     pub(super) limit: usize,
     /// The last string that is not itself a part of the value, such as a listpack.
     pub(super) scratch: Vec<u8>,
+    /// The store into which the values move.
+    pub(super) store: Option<&'r Store>,
 }
 
 /// Adds one element of a packed collection to the value.
@@ -26,7 +28,7 @@ type Unpack = fn(&mut Pack<'_>, &mut RdbValue) -> Outcome<()>;
 
 impl<'r> ValueReader<'r> {
     pub(crate) fn new(input: RdbInput<'r>, version: RdbVersion, limit: usize) -> Self {
-        ValueReader { input, value: RdbValue::new(), version, limit, scratch: Vec::new() }
+        ValueReader { input, value: RdbValue::new(), version, limit, scratch: Vec::new(), store: None }
     }
 
     /// Sets the type of the next value. Fails for an unknown number.
@@ -112,7 +114,13 @@ impl<'r> ValueReader<'r> {
 
     /// Reads a count, and calls `read` so many times. Each call must consume input.
     pub(super) fn repeat(&mut self, mut read: impl FnMut(&mut Self) -> Outcome<()>) -> Outcome<()> {
-        (0..self.input.length()?).try_for_each(|_| read(self))
+        for _ in 0..self.input.length()? {
+            read(self)?;
+            if let Some(store) = self.store {
+                self.value.convert_if_large(store);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn read_scratch(&mut self) -> Outcome<()> {

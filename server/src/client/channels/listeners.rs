@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::wire::{InterestUpdate, Publication};
 use super::{ChannelKind, Channels, Registry};
+use crate::system::budget;
 
 /// Far more than a cluster has nodes and frontends.
 const MAX_LISTENERS: usize = 4096;
@@ -68,6 +69,11 @@ impl Channels {
     /// The listener with this token, unless it has ended.
     pub fn listener(&self, token: u64) -> Option<Arc<RemoteListener>> {
         self.registry.read().listeners.iter().find(|listener| listener.token == token && !listener.has_ended()).cloned()
+    }
+
+    /// The bytes of the messages that wait for other processes.
+    pub fn queued_bytes(&self) -> usize {
+        self.registry.read().listeners.iter().map(|listener| listener.queue.lock().bytes).sum()
     }
 
     /// Adds a listener. `None` if there are too many.
@@ -203,7 +209,7 @@ impl RemoteListener {
     pub(super) fn push(&self, message: &Publication) {
         let queue = &mut *self.queue.lock();
         match &mut queue.messages {
-            Some(_) if queue.bytes >= MAX_QUEUED => self.end(queue),
+            Some(_) if queue.bytes >= budget::QUEUE.up_to(MAX_QUEUED).max(BACKLOG_BYTES) => self.end(queue),
             Some(messages) => {
                 messages.push_back(message.clone());
                 queue.bytes += message.size();

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::message::{self, ChangedKeys, TrackedChange, put_change};
 use super::{ReaderId, Writer};
+use crate::system::budget;
 
 /// The longest time that the owner waits for a change before it answers a request for changes. An
 /// answer without changes shows the listening node that the owner is alive.
@@ -100,6 +101,11 @@ impl Subscribers {
         }
     }
 
+    /// The bytes of the keys that wait for other processes.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.all.read().values().map(|one| one.queue.lock().bytes).sum()
+    }
+
     /// Queues an invalidation of everything for all listening nodes.
     pub(crate) fn flushed(&self) {
         for one in self.all.read().values() {
@@ -160,7 +166,7 @@ impl Subscriber {
         let mut queue = self.queue.lock();
         queue.bytes += key_bytes(&what);
         queue.total += 1;
-        queue.is_over |= queue.changes.len() >= MAX_QUEUED || queue.bytes > MAX_QUEUED_BYTES;
+        queue.is_over |= queue.changes.len() >= MAX_QUEUED || queue.bytes > budget::QUEUE.up_to(MAX_QUEUED_BYTES);
         match queue.is_over {
             true => queue.changes = Vec::new(),
             false => queue.changes.push(TrackedChange { what, quiet }),

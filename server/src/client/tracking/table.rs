@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::ReaderId;
+use crate::system::budget;
 
 /// The number of slots that share one lock.
 const SLOTS_OF_PART: u16 = 64;
@@ -53,8 +54,10 @@ impl TrackingTable {
 
     /// Removes a key, and returns its readers.
     pub(crate) fn take(&self, slot: u16, key: &[u8]) -> Readers {
-        let readers = self.part(slot).lock().remove(key).unwrap_or_default();
+        let mut part = self.part(slot).lock();
+        let readers = part.remove(key).unwrap_or_default();
         if !readers.is_empty() {
+            budget::shrink(&mut part);
             self.forget(1, readers.len());
         }
         readers
@@ -73,14 +76,15 @@ impl TrackingTable {
     }
 
     fn take_of(&self, part: &Mutex<TablePart>, selects: impl Fn(u16) -> bool) -> Vec<(Bytes, Readers)> {
-        let mut taken = Vec::new();
-        part.lock().retain(|key, readers| {
+        let (mut part, mut taken) = (part.lock(), Vec::new());
+        part.retain(|key, readers| {
             let is_selected = selects(forebay_cluster::slot_of(key));
             if is_selected {
                 taken.push((Bytes::copy_from_slice(key), std::mem::take(readers)));
             }
             !is_selected
         });
+        budget::shrink(&mut part);
         self.forget(taken.len(), taken.iter().map(|(_, readers)| readers.len()).sum());
         taken
     }

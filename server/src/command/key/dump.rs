@@ -157,8 +157,8 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
         return Err(CommandError::text("BUSYKEY Target key name already exists."));
     }
     let deadline = deadline(call, options.time)?;
-    let value = payload::read_value(call.arg(3), largest_value(call)).map_err(bad_payload)?;
-    value.store(keyspace, key, deadline);
+    let mut value = payload::read_value(call.arg(3), largest_value(call)).map_err(bad_payload)?;
+    value.move_to(keyspace, key, deadline);
     if keyspace.peek(key).is_some() {
         keyspace.set_usage(key, options.idle_seconds, options.frequency);
         call.notify(keyspace, Classes::GENERIC, "restore", key);

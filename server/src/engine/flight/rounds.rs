@@ -141,14 +141,17 @@ impl Inner {
         let Answered { group, ref fence, ref loaded, .. } = answered;
         let room = self.has_room(flight, key, loaded, now);
         let mut keyspace = self.node.store.lock(key.slot(), now);
-        let (group_now, has_seen_all) = match self.admit(flight, key, &answered) {
+        let group_now = match self.admit(key, &answered) {
             Ok(admitted) => admitted,
             Err(outcome) => {
                 let _kept_out = keyspace.end_load(key, fence);
                 return outcome;
             }
         };
-        let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room);
+        let fits = group_now.keying().is_none_or(|it| !it.has_parts()) || self.node.freshness.parts.has_room();
+        let has_seen_all =
+            self.has_seen_all(&group_now, flight, key.slot(), LoadFacts { loaded, began: answered.began }, fits);
+        let rules = fill::rules(&group_now, loaded.value.is_some(), loaded.took, now).kept_if(room && fits);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let was_missing = keyspace.presence(key) == Presence::Missing;
         let stored = match has_seen_all {
@@ -194,19 +197,17 @@ impl Inner {
             && gates::may_store(&self.node, value)
     }
 
-    /// Applies all rules for a loaded value, except the store's own fence. Returns the rules of its
-    /// group, and the result of [`Inner::has_seen_all`]. Call it under the lock of the key's shard.
+    /// The rules of a loaded value's group, if it and this node still serve the key.
+    /// Call it under the lock of the key's shard.
     ///
     /// # Errors
     /// The flight's outcome, when no request may use the value.
-    fn admit(&self, flight: &Flight, key: &Key<'_>, answered: &Answered) -> Result<(Rules, bool), LoadOutcome> {
+    fn admit(&self, key: &Key<'_>, answered: &Answered) -> Result<Rules, LoadOutcome> {
         if !answered.is_gone || !self.node.roles.get(key.slot()).serves() {
             // The slot has moved to another node. The waiting requests will be forwarded to it.
             return Err(LoadOutcome::Present);
         }
-        let group = self.origin().rules(answered.group, key.bytes()).ok_or(LoadOutcome::Replaced)?;
-        let has_seen_all = self.has_seen_all(&group, flight, key.slot(), &answered.loaded, answered.began);
-        Ok((group, has_seen_all))
+        self.origin().rules(answered.group, key.bytes()).ok_or(LoadOutcome::Replaced)
     }
 
     /// Removes the old entry before an early refresh is stored. This is necessary only if there are
@@ -257,13 +258,13 @@ impl Inner {
     /// True if a load has seen every change of its key that was reported to this node. The node
     /// forgets old changes, so the load must also be new enough to have seen those
     /// ([`crate::freshness`]). Call it under the lock of the key's shard.
-    fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, loaded: &Loaded, began: Instant) -> bool {
+    fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, load: LoadFacts<'_>, fits: bool) -> bool {
         let Freshness { memory, guards, .. } = &self.node.freshness;
-        let (load, now) = (LoadFacts { loaded, began }, Instant::now());
+        let now = Instant::now();
         let is_invalidated = group.group.change_feed().is_some() || group.group.write != WriteStrategy::None;
         memory.is_after_invalidations(slot, load, now)
             && (!is_invalidated || memory.admits(slot, &flight.key, load, guards, now))
-            && (group.derived.is_none() || parts::admits(&self.node, group, &flight.key, load, now))
+            && (group.derived.is_none() || parts::admits(&self.node, group, &flight.key, fits, load, now))
     }
 }
 

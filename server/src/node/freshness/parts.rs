@@ -10,6 +10,8 @@ use forebay_origin::{Rules, roster_of};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::system::budget;
+
 /// The most keys in a roster. For a larger group, a new generation costs about as much.
 const MAX_KEYS_OF_ROSTER: usize = 10_000;
 
@@ -19,6 +21,9 @@ const BYTES_OF_MEMBER: u64 = 100;
 /// Lists get a member for each element until the index has one part in this many of `maxmemory`.
 /// An eviction does not free the members at once, so they would displace clients' keys.
 const SHARE_FOR_LISTS: u64 = 10;
+
+/// A nearly full index drops the loaded entry of one member in this many.
+pub(crate) const DROPPED_SHARE: usize = 8;
 
 /// The index of the keys that this node stores, by their parts.
 #[derive(Default)]
@@ -114,6 +119,15 @@ impl Parts {
         parts
     }
 
+    /// False if no further loaded value may enter the index. A purge then makes room.
+    pub fn has_room(&self) -> bool {
+        let size = self.size();
+        if is_nearly_full(size) {
+            self.has_grown.notify_one();
+        }
+        size < capacity()
+    }
+
     pub fn has_keys_in(&self, part: &[u8]) -> bool {
         self.index.lock().of_part(self.hasher.hash_one(part)).next().is_some()
     }
@@ -122,4 +136,13 @@ impl Parts {
     pub fn size(&self) -> usize {
         self.index.lock().members.len()
     }
+}
+
+/// True if a purge should drop some loaded entries.
+pub(crate) fn is_nearly_full(size: usize) -> bool {
+    size >= capacity() - capacity() / DROPPED_SHARE
+}
+
+fn capacity() -> usize {
+    budget::INDEX.up_to(usize::MAX) / BYTES_OF_MEMBER as usize
 }

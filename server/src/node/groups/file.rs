@@ -1,9 +1,14 @@
 //! The groups of this node's configuration. All members use the file that has changed last, so that
 //! they serve the same groups during a rolling restart, and the feed leader follows them.
 
+use std::collections::HashMap;
+use std::time::Instant;
+
 use crc::{CRC_64_XZ, Crc};
+use forebay_cluster::membership::Timing;
 use forebay_cluster::{ClusterState, NodeNumber, Standing};
 use forebay_origin::{GroupConfig, to_toml};
+use parking_lot::Mutex;
 
 use crate::member::settings::{GROUPS, UNSET};
 
@@ -12,12 +17,17 @@ pub struct OwnFile {
     pub groups: Vec<GroupConfig>,
     /// [`UNSET`] without groups.
     pub hash: String,
+    lost_since: Mutex<HashMap<NodeNumber, Instant>>,
 }
 
 impl OwnFile {
     pub(super) fn of(groups: Vec<GroupConfig>) -> OwnFile {
         let hash = Crc::<u64>::new(&CRC_64_XZ).checksum(to_toml(&groups).as_bytes());
-        OwnFile { hash: if groups.is_empty() { UNSET.to_owned() } else { format!("{hash:x}") }, groups }
+        OwnFile {
+            hash: if groups.is_empty() { UNSET.to_owned() } else { format!("{hash:x}") },
+            groups,
+            ..OwnFile::default()
+        }
     }
 
     /// The text to store, if this file should replace the shared one: it has changed since the node's
@@ -28,9 +38,16 @@ impl OwnFile {
         if shared == self.hash || state.groups().is_some() {
             return None;
         }
-        let others = state
-            .members()
-            .filter(|it| it.number != here && !matches!(it.standing, Standing::Lost | Standing::Drained));
+        let mut lost_since = self.lost_since.lock();
+        let is_lost = |number| state.member(number).is_some_and(|member| member.standing == Standing::Lost);
+        lost_since.retain(|number, _| is_lost(*number));
+        // With `--min-acks`, a member can be lost during its restart.
+        let mut is_gone = |number| {
+            is_lost(number)
+                && lost_since.entry(number).or_insert_with(Instant::now).elapsed() > Timing::default().lose_after
+        };
+        let others =
+            state.members().filter(|it| it.number != here && it.standing != Standing::Drained && !is_gone(it.number));
         let others: Vec<&str> = others.filter_map(|member| state.setting(member.number, GROUPS)).collect();
         let replaces = match state.setting(here, GROUPS) {
             _ if self.groups.is_empty() => others.iter().all(|hash| *hash == UNSET),

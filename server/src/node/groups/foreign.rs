@@ -1,6 +1,7 @@
 //! The keys that other members load, and that this node may not know, because its `--origin` or
 //! `--tables` differs. It refuses them, since it would reply nil for rows and OK for lost writes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -28,14 +29,14 @@ impl ForeignKeys {
 
     /// Call it before the node takes the slots of `state`.
     pub fn follow(&self, state: &ClusterState, here: NodeNumber) {
-        let sources = |number| [ORIGIN, TABLES].map(|name| state.setting(number, name));
-        let members = state.members().filter(|member| !matches!(member.standing, Standing::Lost | Standing::Drained));
-        let unlike = members.filter(|member| sources(member.number) != sources(here));
-        let mut lines: Vec<_> = unlike.filter_map(|it| state.setting(it.number, KEYS)).flat_map(str::lines).collect();
-        lines.sort_unstable();
-        lines.dedup();
-        let read = lines.into_iter().flat_map(serde_json::from_str::<(String, KeyTypes)>);
-        let patterns: Vec<_> = read.filter_map(|(text, types)| Some((KeyPattern::parse(&text).ok()?, types))).collect();
+        let unlike = state.members().filter(|it| it.standing != Standing::Drained && differ(state, it.number, here));
+        let mut keys: BTreeMap<_, _> = unlike.flat_map(|member| keys_of(state, member.number)).collect();
+        if !keys.is_empty() {
+            let own = keys_of(state, here);
+            keys.retain(|pattern, _| !own.contains_key(pattern));
+        }
+        let patterns: Vec<_> =
+            keys.into_iter().filter_map(|(text, types)| Some((KeyPattern::parse(&text).ok()?, types))).collect();
         let exist = !patterns.is_empty();
         self.patterns.store(Arc::new(patterns));
         self.exist.store(exist, Relaxed);
@@ -68,4 +69,23 @@ pub fn describe(groups: &Groups) -> String {
         .with_key_types()
         .flat_map(|(group, types)| serde_json::to_string(&(group.key.to_string(), &*types.unwrap_or_default())));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// The groups with a feed that the member `other` lacks.
+pub fn lacked_by(state: &ClusterState, other: NodeNumber, here: NodeNumber, groups: &Groups) -> BTreeSet<String> {
+    if !differ(state, other, here) {
+        return BTreeSet::new();
+    }
+    let theirs = keys_of(state, other);
+    let lacked = groups.iter().filter(|it| it.change_feed().is_some() && !theirs.contains_key(&it.key.to_string()));
+    lacked.map(|group| group.name.clone()).collect()
+}
+
+fn differ(state: &ClusterState, one: NodeNumber, other: NodeNumber) -> bool {
+    let values = |name| state.setting(one, name).zip(state.setting(other, name));
+    [ORIGIN, TABLES].into_iter().filter_map(values).any(|(one, other)| one != other)
+}
+
+fn keys_of(state: &ClusterState, number: NodeNumber) -> BTreeMap<String, KeyTypes> {
+    state.setting(number, KEYS).unwrap_or_default().lines().flat_map(serde_json::from_str::<(_, _)>).collect()
 }

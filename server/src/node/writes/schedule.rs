@@ -8,6 +8,7 @@ use bytes::Bytes;
 use forebay_store::Keyspace;
 
 use super::behind::MAX_KEYS;
+use crate::system::budget;
 
 /// A record of more bytes is written alone, so that it delays no other key.
 const LARGE: u64 = 4 << 20;
@@ -116,15 +117,19 @@ impl Schedule {
     /// # Errors
     /// The reason, as a part of a sentence.
     pub(crate) fn check_room(&self, key: &[u8], bytes: u64) -> Result<(), String> {
-        let Schedule { max_bytes, .. } = *self;
+        /// The approximate memory of a pending key besides its value, in the store and the journal.
+        const BYTES_OF_KEY: usize = 256;
+        let budget = budget::PENDING_WRITES.up_to(usize::MAX);
+        let (max_bytes, max_keys) = (self.max_bytes.min(budget as u64), MAX_KEYS.min(budget.div_ceil(BYTES_OF_KEY)));
         let before = self.by_key.get(key).map(|planned| planned.bytes);
         let total = self.bytes - self.oversized_bytes + bytes;
         let fits = match before {
             Some(before) => bytes <= before || total.saturating_sub(before) <= max_bytes.saturating_mul(2),
-            None => total <= max_bytes && self.len() < MAX_KEYS,
+            None => total <= max_bytes && self.len() < max_keys,
         };
         if bytes > max_bytes && before.is_none_or(|before| bytes > before) {
-            Err(format!("it has {bytes} bytes, and --write-behind-max allows {max_bytes}"))
+            let setting = if max_bytes < self.max_bytes { "--maxmemory" } else { "--write-behind-max" };
+            Err(format!("it has {bytes} bytes, and {setting} allows {max_bytes}"))
         } else if fits {
             Ok(())
         } else {
@@ -216,6 +221,7 @@ impl Schedule {
         if let Some(planned) = self.by_key.remove(key) {
             self.count(planned.bytes, 0);
             planned.at.map(|at| self.by_time.remove(&at));
+            budget::shrink(&mut self.by_key);
         }
     }
 

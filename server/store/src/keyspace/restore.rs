@@ -5,7 +5,26 @@ use crate::collection::{Edit, NewCollection};
 use crate::eviction::AccessContext;
 use crate::key::Key;
 use crate::object_type::ObjectType;
+use crate::store::Store;
 use crate::stream::Stream;
+
+/// A hash, list, set or sorted set that is built without a lock, a few elements at a time.
+pub struct GrowingCollection(ObjectType, NewCollection);
+
+impl GrowingCollection {
+    /// An empty collection of this type.
+    pub fn new(object_type: ObjectType) -> Self {
+        GrowingCollection(object_type, NewCollection::empty(object_type.empty_form(), Vec::new()))
+    }
+
+    /// Adds elements, as [`Keyspace::set_collection`] takes them.
+    pub fn extend(&mut self, store: &Store, elements: &mut dyn Iterator<Item = [&[u8]; 2]>) {
+        let mut edit = Edit::of_new(&mut self.1, store.settings(), store.seed());
+        for element in elements {
+            self.0.add(&mut edit, element);
+        }
+    }
+}
 
 impl Keyspace<'_> {
     /// Sets the key to a hash, list, set or sorted set, and replaces any old value. An element has
@@ -21,11 +40,20 @@ impl Keyspace<'_> {
         elements: &mut dyn Iterator<Item = [&[u8]; 2]>,
         expiry: Expiry,
     ) {
-        let mut new = NewCollection::empty(object_type.empty_form(), std::mem::take(&mut self.shard_mut(key).scratch));
-        let mut edit = Edit::of_new(&mut new, self.settings(), self.store.seed());
-        for element in elements {
-            object_type.add(&mut edit, element);
-        }
+        let new = NewCollection::empty(object_type.empty_form(), std::mem::take(&mut self.shard_mut(key).scratch));
+        self.complete_collection(key, GrowingCollection(object_type, new), elements, expiry);
+    }
+
+    /// As [`Self::set_collection`], for the last elements of a collection.
+    pub fn complete_collection(
+        &mut self,
+        key: &Key<'_>,
+        mut begun: GrowingCollection,
+        elements: &mut dyn Iterator<Item = [&[u8]; 2]>,
+        expiry: Expiry,
+    ) {
+        begun.extend(self.store, elements);
+        let new = begun.1;
         if new.is_empty() {
             self.remove(key);
         } else {

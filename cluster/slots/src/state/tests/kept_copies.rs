@@ -100,3 +100,19 @@ fn no_slot_waits_with_a_replica_or_before_the_upgrade_is_finished() {
         assert_eq!((world.state.orphaned().count(), world.state.losses().total), (0, 0));
     }
 }
+
+#[test]
+fn an_owner_that_returns_during_its_failover_beats_a_lagging_replica() {
+    let (mut world, holders) = cluster(3, Release::current());
+    world.crash(holders[0]);
+    let (number, positions) = (holders[2], vec![(0, Position { epoch: 1, sequence: 0 })]);
+    world.apply(StateChange::Report {
+        number,
+        incarnation: world.incarnation(number),
+        positions,
+        epoch: world.state.epoch(),
+    });
+    resume(&mut world, holders[0]);
+    world.crash(holders[1]);
+    assert_eq!(Vec::from_iter(world.state.slot(0).holders()), [holders[0]]);
+}

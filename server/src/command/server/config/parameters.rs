@@ -26,7 +26,7 @@ use crate::node::Node;
 use crate::node::freshness::meter::MOST_SAMPLES;
 use crate::node::identity::DebugCommands;
 use crate::replication::read_leases::ReplicaReads;
-use crate::system::memory;
+use crate::system::{budget, memory};
 
 /// The limits of the C types that Redis uses for numbers.
 pub(super) const INT: i64 = i32::MAX as i64;
@@ -480,6 +480,7 @@ fn policy(node: &Node) -> String {
 
 fn set_maxmemory(node: &Node, limit: u64) {
     node.settings.maxmemory.store(limit, Relaxed);
+    budget::set_maxmemory(limit);
     if let Some(origin) = &node.origin {
         origin.set_maxmemory(limit);
     }

@@ -24,6 +24,8 @@ pub(super) fn forebay(report: &mut Report<'_>) {
         ("refreshed", counts.refreshed.load(Relaxed)),
         ("failed_loads", counts.failed.load(Relaxed)),
         ("waiting", counts.waiting.load(Relaxed)),
+        ("pubsub_queue_bytes", report.node.channels.queued_bytes() as u64),
+        ("tracking_queue_bytes", report.node.tracking.subscribers.queued_bytes() as u64),
         ("feed_lag_ms", report.node.freshness.lag_ms()),
     ]);
     freshness(report);

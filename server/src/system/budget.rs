@@ -1,0 +1,49 @@
+//! The shares of `maxmemory` that the node's own buffers may take, so that they evict no client's key.
+//! Like the used memory, the limit belongs to the whole process.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+static MAXMEMORY: AtomicUsize = AtomicUsize::new(0);
+
+/// One part in this many of `maxmemory`.
+#[derive(Clone, Copy)]
+pub struct Budget(usize);
+
+/// The index of keys by their parts.
+pub const INDEX: Budget = Budget(4);
+
+/// Writes that the database does not have yet.
+pub const PENDING_WRITES: Budget = Budget(8);
+
+/// Each queue of changes or messages, and the table of tracked keys.
+pub const QUEUE: Budget = Budget(16);
+
+/// The cached replies of other nodes' hot keys.
+pub const HOT_REPLIES: Budget = Budget(32);
+
+/// Sets the limit, or 0 for none.
+pub fn set_maxmemory(bytes: u64) {
+    MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+}
+
+impl Budget {
+    /// The budget in bytes, but no more than `most`.
+    #[inline]
+    pub fn up_to(self, most: usize) -> usize {
+        match MAXMEMORY.load(Relaxed) {
+            0 => most,
+            limit => limit.div_ceil(self.0).min(most),
+        }
+    }
+}
+
+/// Frees the memory of a map that a burst has left nearly empty.
+pub fn shrink<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
+    /// A map for so few keys stays, so that a steady load does not allocate it again and again.
+    const KEPT: usize = 32;
+    if map.capacity() > KEPT.max(8 * map.len()) {
+        map.shrink_to(2 * map.len());
+    }
+}
