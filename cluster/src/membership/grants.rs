@@ -505,7 +505,7 @@ mod tests {
     #[test]
     fn a_loss_is_proposed_again_only_after_a_pause_or_for_a_new_failure() {
         let (mut scene, number) = (Scene::new(), NodeNumber(2));
-        scene.grants.timing.lose_after = Duration::ZERO;
+        scene.grants.shortest.lose_after = Duration::ZERO;
         let proposals = |scene: &mut Scene| {
             scene.pass(Timing::default().heartbeat);
             let changes = scene.grants.due_changes(&scene.state, 1, scene.now);
@@ -537,7 +537,7 @@ mod tests {
     fn a_member_that_is_lost_for_long_is_removed_unless_it_returns() {
         let mut scene = Scene::new();
         let wait = Duration::from_secs(2);
-        scene.grants.timing.remove_after = wait;
+        scene.grants.shortest.remove_after = wait;
         let lose = |scene: &mut Scene| {
             scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
             scene.state.apply(StateChange::Lose { number: NodeNumber(2) });
@@ -559,7 +559,7 @@ mod tests {
     fn a_drained_member_is_removed_only_after_it_has_stopped() {
         let mut scene = Scene::new();
         let wait = Duration::from_secs(2);
-        scene.grants.timing.remove_after = wait;
+        scene.grants.shortest.remove_after = wait;
         scene.state.apply(StateChange::Drain { number: NodeNumber(2) });
         scene.state.apply(StateChange::Down { number: NodeNumber(2), incarnation: FIRST });
         scene.pass(wait);

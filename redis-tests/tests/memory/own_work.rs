@@ -132,6 +132,21 @@ fn an_export_with_huge_values_evicts_nothing_and_is_complete() {
 }
 
 #[test]
+fn a_full_node_without_writers_is_exported_whole() {
+    let mut cluster = Cluster::start(options(1, 64, ""));
+    let mut client = cluster.nodes[0].connect();
+    add_sessions(&mut client, 70_000);
+    add_huge_values(&mut client, 10);
+    let mut keys = None;
+    assert!(eventually(TIMEOUT, || {
+        thread::sleep(Duration::from_secs(1));
+        keys.replace(client.command("DBSIZE")) == keys
+    }));
+    let (file, url) = (cluster.nodes[0].data().join("backup.rdb"), format!("redis://{}", cluster.nodes[0].address()));
+    cluster.run(&["export", file.to_str().unwrap(), "--from", &url]).unwrap();
+}
+
+#[test]
 fn an_export_fails_if_keys_are_evicted_meanwhile() {
     let mut cluster = Cluster::start(options(1, 32, ""));
     let (mut client, is_done) = (cluster.nodes[0].connect(), AtomicBool::new(false));
@@ -139,7 +154,7 @@ fn an_export_fails_if_keys_are_evicted_meanwhile() {
     let (file, url) = (cluster.nodes[0].data().join("backup.rdb"), format!("redis://{}", cluster.nodes[0].address()));
     let result = thread::scope(|scope| {
         scope.spawn(|| {
-            client.run_all((0..).take_while(|_| !is_done.load(Relaxed)).map(|at| format!("SET {at} {at:0999}")))
+            client.run_all((0..).take_while(|_| !is_done.load(Relaxed)).map(|at| format!("SET {at} {at:09999}")))
         });
         let result = cluster.run(&["export", file.to_str().unwrap(), "--from", &url]);
         is_done.store(true, Relaxed);

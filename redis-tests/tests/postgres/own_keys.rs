@@ -1,7 +1,9 @@
 //! The application's own keys whose names match a group, such as `jobs:queue` for `jobs:{id}`.
 
+use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 use crate::postgres::feeds::sync::SYNC;
@@ -74,7 +76,7 @@ fn a_new_table_is_held_back_while_existing_keys_could_be_its_rows() {
     let mut cluster = start(&database, "--tables all", "");
     cluster.nodes[0].connect().run_all(["RPUSH jobs:queue one", "SET locks:mail 1"].map(str::to_owned));
     create("jobs");
-    cluster.nodes[0].await_words(&["the new table \"jobs\" is not served", "jobs:queue"]);
+    cluster.nodes[0].await_words(&["the table \"jobs\" is not served", "jobs:queue"]);
     restart(&mut cluster, || create("locks"));
     let mut client = cluster.nodes[0].connect();
     client.await_reply(SYNC, &Reply::ok());
@@ -85,4 +87,13 @@ fn a_new_table_is_held_back_while_existing_keys_could_be_its_rows() {
     cluster.forebay(0, &["groups", "release", "jobs"]).unwrap();
     client.await_reply("GET jobs:a", &Reply::bulk(r#"{"id":"a"}"#));
     client.await_reply("EXISTS jobs:queue locks:mail", &Reply::Integer(1));
+
+    assert_eq!(client.command("SET users:own mine"), Reply::ok());
+    database.sql("ALTER TABLE users ALTER id TYPE text");
+    assert!(eventually(TIMEOUT, || {
+        client.command("GET users:1");
+        client.command("FOREBAY.EXPLAIN users:1").to_string().contains("held back")
+    }));
+    client.await_reply(SYNC, &Reply::ok());
+    assert_eq!(client.command("GET users:own"), Reply::bulk("mine"));
 }

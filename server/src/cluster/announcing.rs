@@ -45,6 +45,9 @@ pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumb
     if settings.is_empty() && groups.is_none() {
         return false;
     }
+    if groups.is_some() && state.groups_file().is_some() && state.members().nth(1).is_some() {
+        info!(file = node.groups.file.hash, "this node's groups file replaces the former one on all nodes");
+    }
     let change = StateChange::Describe { number, incarnation: here.membership.incarnation(), settings, groups };
     let result = here.membership.propose(change).await;
     debug!(?result, "this node has announced its settings");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::state::{ClusterState, Member, StateChange};
-use tracing::{debug, error, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::member::LocalMember;
 use crate::node::Node;
@@ -30,7 +30,11 @@ pub async fn watch(node: Arc<Node>) -> Infallible {
         report_losses(here, &state, &mut reported);
         let keepers = state.kept_copies().filter_map(|copy| state.member(copy.member));
         let keepers: Vec<&Member> = keepers.filter(|member| !member.may_store_slots()).collect();
-        away.retain(|known, _| keepers.iter().any(|member| (member.number, member.incarnation) == *known));
+        let has_ended =
+            |known: &_, _: &mut Away| keepers.iter().all(|member| (member.number, member.incarnation) != *known);
+        for ((number, _), _) in away.extract_if(has_ended).filter(|(_, away)| away.is_logged) {
+            info!("the wait for the memory of node {number} has ended");
+        }
         for member in &keepers {
             let known = (member.number, member.incarnation);
             let away = away.entry(known).or_insert_with(|| Away { since: Instant::now(), is_logged: false });
@@ -63,8 +67,8 @@ impl Away {
         {
             self.is_logged = true;
             warn!(
-                "{slots} slots wait for node {number} ({}), which has their only copy. The wait ends when the node \
-                 returns or restarts, after {limit:?} (--last-copy-wait), or with `forebay cluster drain {number}`",
+                "{slots} slots wait for node {number} ({}), which has their only copy. The wait for its memory ends \
+                 when it returns or restarts, after {limit:?} (--last-copy-wait), or with `forebay cluster drain {number}`",
                 member.description.peer_address()
             );
         }
@@ -81,7 +85,7 @@ fn report_losses(here: &LocalMember, state: &ClusterState, reported: &mut Option
         here.health.note_loss(slots);
         error!(
             "{slots} slots have lost their last up-to-date copy, so keys that clients wrote there are gone or older. \
-             Rows are loaded again. More --copies, --save or a longer --last-copy-wait prevent this"
+             Rows are loaded again. More --copies make this less likely"
         );
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use forebay_cluster::Standing;
 use forebay_cluster::membership::{OriginCheck, OriginComparison};
-use forebay_cluster::state::SETTINGS_SINCE;
+use forebay_cluster::state::{SETTINGS_SINCE, StateChange};
 use futures_util::future::BoxFuture;
 use tracing::{error, info};
 
@@ -54,18 +54,21 @@ pub async fn compare(node: Arc<Node>) -> Infallible {
     loop {
         let next = next_member(here);
         let Some((address, _)) = next.as_ref().filter(|_| next != same_as) else {
-            note(here, None);
+            if here.health.other_origin.lock().take().is_some() {
+                remove_wrong_rows(&node, here).await;
+            }
             let _never_closed = changes.changed().await;
             continue;
         };
         match here.membership.compare_origin(address).await {
             Some(OriginComparison::Same) => (same_as, pause) = (next, PAUSE),
             Some(OriginComparison::Different(difference)) => {
-                note(here, Some(difference));
+                note(here, &difference);
                 tokio::time::sleep(PAUSE).await;
             }
             None => {
-                tokio::time::sleep(pause).await;
+                let _either =
+                    tokio::time::timeout(pause, changes.wait_for(|_| next_member(here) != next)).await.is_ok();
                 pause = LONGEST_PAUSE.min(2 * pause);
             }
         }
@@ -76,17 +79,26 @@ pub async fn compare(node: Arc<Node>) -> Infallible {
 fn next_member(here: &LocalMember) -> Option<(String, u64)> {
     let own = (*here.membership.number().borrow())?;
     let state = Arc::clone(&here.membership.state().borrow());
-    let others = state.members().filter(|it| it.number != own && it.standing == Standing::Up);
+    // A member with another database loads rows until it has left.
+    let differs = here.health.other_origin.lock().is_some();
+    let others = state
+        .members()
+        .filter(|it| it.number != own && (it.standing == Standing::Up || differs && it.may_store_slots()));
     let able = others.filter(|it| it.release() >= SETTINGS_SINCE && state.setting(it.number, ORIGIN) != Some(UNSET));
     let next = able.min_by_key(|member| (member.number < own, member.number))?;
     Some((next.description.peer_address(), next.since_epoch))
 }
 
-fn note(here: &LocalMember, difference: Option<String>) {
-    let former = std::mem::replace(&mut *here.health.other_origin.lock(), difference.clone());
-    match difference {
-        _ if difference == former => {}
-        Some(difference) => error!("members use different databases: {difference}. Give all nodes the same --origin"),
-        None => info!("this node no longer finds a member with another database"),
+fn note(here: &LocalMember, difference: &str) {
+    if here.health.other_origin.lock().replace(difference.to_owned()).as_deref() != Some(difference) {
+        error!("members use different databases: {difference}. Give all nodes the same --origin");
     }
+}
+
+/// Invalidates all groups, because replicas keep the rows of the other database.
+async fn remove_wrong_rows(node: &Node, here: &LocalMember) {
+    let Some(origin) = &node.origin else { return };
+    let groups = origin.groups().iter().map(|group| group.name.clone()).collect();
+    here.membership.see_through(StateChange::CallIn { groups, memories: Vec::new() }).await;
+    info!("this node no longer finds a member with another database, so all rows are loaded again");
 }

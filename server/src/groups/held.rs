@@ -1,5 +1,6 @@
 //! Holds back the group of a new table while keys exist that could be its rows. The group's first
-//! invalidation would delete them, so an operator must release it.
+//! invalidation would delete them, so an operator must release it. A table with a new type of key
+//! counts as new.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub(super) async fn check(engine: &Engine, mut new: Vec<&GroupConfig>) -> Result
     while !new.is_empty() {
         let page = engine.run_internal(&client, &[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", b"1000"]).await?;
         let (next, keys) = read_page(page).ok_or("the reply to SCAN is malformed")?;
-        for key in keys.iter().filter(|key| !node.is_in_group(key)) {
+        for key in keys.iter().filter(|key| !node.may_be_row(key)) {
             // EXISTS does not count an entry that a dropped table's group has loaded.
             if let Some(at) = new.iter().position(|group| could_be_row(group, key))
                 && engine.run_internal(&client, &[b"EXISTS", key]).await?.starts_with(b":1")
@@ -97,15 +98,20 @@ async fn hold(node: &Node, group: &str, key: &str) -> bool {
     replace(node, origin, &sources).await.is_ok()
 }
 
-/// Logs the newly held groups, and notes all for the console and the metrics.
+/// Notes the held groups for the console and the metrics.
 pub(super) fn report(node: &Node, sources: &Sources) {
     let mut held = sources.held.clone();
     held.retain(|group, _| sources.tables.iter().any(|table| table.name == *group));
-    let former = std::mem::replace(&mut *node.groups.held.lock(), held.clone());
-    for (group, key) in held.iter().filter(|(group, _)| !former.contains_key(*group)) {
+    *node.groups.held.lock() = held;
+}
+
+/// Logs the newly held groups. The feed leader does this, because a node that starts sees former states.
+pub(super) fn log(node: &Node, logged: &mut BTreeMap<String, String>) {
+    let former = std::mem::replace(logged, node.groups.held.lock().clone());
+    for (group, key) in logged.iter().filter(|(group, _)| !former.contains_key(*group)) {
         error!(
-            "the new table {group:?} is not served, because that would delete keys such as {key}. Rename these keys \
-             and run `forebay groups release` with the table's name, or leave the table out of --tables"
+            "the table {group:?} is not served, because that would delete keys such as {key}. Rename these keys \
+             and run `forebay groups release {group:?}`, or leave the table out of --tables"
         );
     }
 }

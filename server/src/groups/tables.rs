@@ -7,7 +7,7 @@
 //! **Invariant.** *A running node begins to use a table's group only after the feed leader does.* So
 //! the feed's next barrier covers the group.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use super::follow::replace;
 use crate::engine::Engine;
 use crate::node::Node;
+use crate::node::groups::Sources;
 
 /// The name under which the cluster stores the announcement, beside the feeds' checkpoints.
 const CHECKPOINT: &str = "tables";
@@ -44,9 +45,10 @@ pub async fn watch(engine: &Engine) -> Infallible {
         return std::future::pending().await;
     };
     let (mut watch, mut listed, mut last_fault) = (origin.watch_tables(), None, None);
-    let (mut pause, mut checked_at) = (INTERVAL, [None; 2]);
+    let (mut pause, mut checked_at, mut held) = (INTERVAL, [None; 2], BTreeMap::new());
     loop {
         tokio::time::sleep(pause).await;
+        super::held::log(node, &mut held);
         // A group of the cluster may have replaced that of a table.
         let (groups, began) = (origin.groups().version(), Instant::now());
         let position = end_of_log(node).map(|position| (position, groups));
@@ -140,16 +142,18 @@ async fn list(engine: &Engine, origin: &Origin, announced: Option<&str>) -> Resu
     let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
     *selection = selection.after(&served);
     if announced.is_none() && node.may_hold_tables() {
-        let known: HashSet<String> = node.groups.sources.lock().await.tables.iter().map(|it| it.name.clone()).collect();
-        let new = served.groups.iter().filter(|group| !known.contains(&group.name)).collect();
+        let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());
+        let known: HashMap<_, _> =
+            node.groups.sources.lock().await.tables.iter().map(|it| (it.name.clone(), keys(it))).collect();
+        let new = served.groups.iter().filter(|group| known.get(&group.name) != Some(&keys(group))).collect();
         let unchecked =
             |why| vec![Fault::unplaced("tables", format!("the existing keys cannot be checked: {why}"), "")];
         Box::pin(super::held::check(engine, new)).await.map_err(unchecked)?;
     }
     let mut sources = node.groups.sources.lock().await;
     let tables = usable(&served.groups, &sources.tables, announced);
-    if log_differences(&sources.tables, &tables) {
-        let changed = crate::node::groups::Sources { tables, ..sources.clone() };
+    if log_differences(&sources, &tables) {
+        let changed = Sources { tables, ..sources.clone() };
         replace(node, origin, &changed).await?;
         *sources = changed;
     }
@@ -168,14 +172,16 @@ fn usable(listed: &[GroupConfig], former: &[GroupConfig], announced: Option<&str
 }
 
 /// Returns true if there are any.
-fn log_differences(before: &[GroupConfig], after: &[GroupConfig]) -> bool {
+fn log_differences(Sources { tables: before, held, .. }: &Sources, after: &[GroupConfig]) -> bool {
     let mut before: HashMap<&str, String> = before.iter().map(|group| (&*group.name, group.to_toml())).collect();
     let mut differs = false;
     for group in after {
         let former = before.remove(&*group.name);
         if former != Some(group.to_toml()) {
             let what = if former.is_some() { "an altered table" } else { "a new table" };
-            info!(group = group.name, key = group.key.to_string(), "--tables serves {what}");
+            if !held.contains_key(&group.name) {
+                info!(group = group.name, key = group.key.to_string(), "--tables serves {what}");
+            }
             differs = true;
         }
     }

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use super::effect::Record;
 use super::slot_log::ReplicaState;
 use super::{Host, Replication};
+use crate::system::budget;
 use crate::system::pieces::{self, LONGEST_WAIT, Piece};
 
 /// A value that waits for its gap.
@@ -84,6 +85,7 @@ impl Replication {
         key: &Key<'_>,
         piece: &[u8],
     ) -> Result<(), Malformed> {
+        budget::note_transfer();
         match arrival {
             Some(arrival) => arrival.entry.add(host.store(), piece)?,
             None => {

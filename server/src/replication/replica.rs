@@ -22,6 +22,7 @@ use super::outbox::{FEW_BYTES, FEW_RECORDS};
 use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
 use super::{EffectStream, Host, Replication};
+use crate::system::budget;
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the feed ends, and the owner opens a new one.
@@ -364,6 +365,7 @@ fn apply_to_slot(
                 None => keyspace.install_shared(&key, &bytes.slice_ref(entry))?,
             }
             log.received(&key);
+            budget::note_transfer();
         }
         Record::End { position, .. } => {
             let ReplicaState::Receiving { at, .. } = log.state_in(feed)? else { return Err(DIVERGED) };

@@ -175,7 +175,9 @@ async fn leave(node: &Node) {
             info!("other nodes own this node's slots now");
             tokio::time::sleep(TOPOLOGY_DELAY).await;
         }
-        Err(_) => warn!("some slots of this node could not be handed to other nodes in time"),
+        Err(_) => warn!(
+            "some slots of this node could not be handed to other nodes in time. Slots without a replica need `forebay cluster drain` first"
+        ),
     }
 }
 

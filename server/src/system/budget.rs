@@ -7,6 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 static MAXMEMORY: AtomicUsize = AtomicUsize::new(0);
 
+/// The rounds of housekeeping for which the buffers of the last transfer may still exist.
+static TRANSFER_ROUNDS: AtomicUsize = AtomicUsize::new(0);
+const ROUNDS_AFTER_TRANSFER: usize = 10;
+
+/// The most bytes by which transfers may exceed the limit.
+const MOST_FOR_TRANSFERS: usize = 16 << 20;
+
 /// One part in this many of `maxmemory`.
 #[derive(Clone, Copy)]
 pub struct Budget(usize);
@@ -26,6 +33,21 @@ pub const HOT_REPLIES: Budget = Budget(32);
 /// Sets the limit, or 0 for none.
 pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+}
+
+/// Notes a step of an export or a full sync.
+pub fn note_transfer() {
+    TRANSFER_ROUNDS.store(ROUNDS_AFTER_TRANSFER, Relaxed);
+}
+
+/// Counts a round of housekeeping.
+pub fn end_round() {
+    let _none_left = TRANSFER_ROUNDS.fetch_update(Relaxed, Relaxed, |rounds| rounds.checked_sub(1));
+}
+
+/// The bytes above the limit that cause no eviction now, so that a full node can be copied.
+pub fn for_transfers() -> usize {
+    if TRANSFER_ROUNDS.load(Relaxed) > 0 { QUEUE.up_to(MOST_FOR_TRANSFERS) } else { 0 }
 }
 
 impl Budget {

@@ -25,7 +25,7 @@ use crate::events::Classes;
 use crate::node::Node;
 use crate::node::evictions::Shares;
 use crate::replication::{Replication, Shortage};
-use crate::system::{memory, stall};
+use crate::system::{budget, memory, stall};
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
 
 /// Entries that are evicted between two checks of the clock.
@@ -75,11 +75,11 @@ fn turn(node: &Node) -> bool {
     false
 }
 
-/// The allocated bytes, without those that a save or a full sync is about to free. An entry that is
+/// The allocated bytes, without those that a save or a transfer is about to free. An entry that is
 /// evicted during a save stays in memory until it is written.
 pub(super) fn used(node: &Node) -> u64 {
     let superseded = node.member().map_or(0, |member| member.replication.superseded_bytes());
-    memory::used().saturating_sub(node.store.snapshot_bytes() as u64 + superseded)
+    memory::used().saturating_sub((node.store.snapshot_bytes() + budget::for_transfers()) as u64 + superseded)
 }
 
 fn is_short(node: &Node) -> bool {

@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::client::clients::Order;
 use crate::node::Node;
 use crate::pubsub;
-use crate::system::{memory, stall};
+use crate::system::{budget, memory, stall};
 use crate::tracking::{self, listen};
 use crate::upkeep::{eviction, expiry, history, resident};
 
@@ -61,6 +61,9 @@ fn check_periodically(node: &Node, stopped: &Receiver<Infallible>) {
             tracking::shrink_table(node);
             close_idle(node);
             close_stalled(node);
+        }
+        if !node.store.has_lent() {
+            budget::end_round();
         }
         tracking::clear_up(node);
         pubsub::clear_up(node);

@@ -14,6 +14,7 @@ use std::time::Duration;
 use forebay_store::EvictionPolicy;
 
 use crate::node::Node;
+use crate::system::budget;
 use crate::system::memory::{self, Resident};
 use crate::upkeep::compaction;
 use crate::upkeep::turns::TURN;
@@ -130,6 +131,7 @@ fn help(node: &Node, evicted: u64) {
 /// Adjusts the part of `maxmemory` that may not be allocated.
 fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
     if !node.settings.lowering.is_recent(node.clock.unix_millis()) {
+        let resident = &Resident { total: resident.total.saturating_sub(budget::for_transfers() as u64), ..*resident };
         let before = node.settings.withheld.load(Relaxed);
         node.settings.withheld.store(room.map_or(0, |room| room.withheld(resident, before)), Relaxed);
     }

@@ -33,6 +33,7 @@ fn a_new_node_with_a_clone_of_the_database_does_not_join_unless_it_is_told_to() 
     let database = Database::start(SCHEMA);
     let mut staging = database.disk_snapshot();
     staging.start_again();
+    staging.sql("UPDATE items SET name = 'staging'");
     let options = ClusterOptions { nodes: 1, ..ClusterOptions::default() };
     let mut cluster = Cluster::start(options.in_front_of(&database.url(), &group("item", "items it")));
     cluster.prepare_node();
@@ -44,7 +45,11 @@ fn a_new_node_with_a_clone_of_the_database_does_not_join_unless_it_is_told_to() 
     restart(&mut cluster, 1, |node| node.add_args(&["--allow-other-origin"]));
     cluster.nodes[0].await_words(&["members use different databases"]);
     assert!(cluster.nodes[0].page("/metrics").contains("forebay_origin_mismatch 1"));
+    let mut client = cluster.nodes[0].connect();
+    let mut rows = || client.run_all((1..=30).map(|id| format!("GET item:{id}")));
+    assert!(rows().contains(&Reply::bulk("staging")));
     restart(&mut cluster, 1, |node| node.replace_arg("--origin", &database.url()));
+    assert!(eventually(TIMEOUT, || rows() == vec![Reply::bulk("item"); 30]));
     assert!(eventually(TIMEOUT, || cluster.nodes[0].page("/metrics").contains("forebay_origin_mismatch 0")));
 }
 
@@ -88,6 +93,19 @@ fn all_nodes_serve_and_follow_a_changed_groups_file_after_the_first_restart() {
             assert_eq!(client.run_all(reads), vec![Reply::bulk(name); 60]);
         }
     }
+}
+
+#[test]
+fn a_new_node_with_a_replaced_groups_file_does_not_bring_it_back() {
+    let (database, options) = (Database::start(SCHEMA), ClusterOptions { nodes: 1, ..ClusterOptions::default() });
+    let mut cluster = Cluster::start(options.in_front_of(&database.url(), &group("item", "items it")));
+    fs::write(cluster.nodes[0].data().with_file_name("forebay.toml"), group("item", "brands it")).unwrap();
+    restart(&mut cluster, 0, |_| ());
+    cluster.prepare_node();
+    cluster.nodes[1].start();
+    cluster.await_settled();
+    let rows = cluster.nodes[1].connect().run_all((1..=30).map(|id| format!("GET item:{id}")));
+    assert_eq!(rows, vec![Reply::bulk("brand"); 30]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The start time tells servers apart, even copies of one another, and needs no privilege.
 const IDENTITY: &str = "SELECT current_database()::text, current_schemas(false)::text, \
-    CASE WHEN NOT pg_is_in_recovery() THEN extract(epoch FROM pg_postmaster_start_time())::text END";
+    CASE WHEN NOT pg_is_in_recovery() THEN to_json(pg_postmaster_start_time() AT TIME ZONE 'UTC') #>> '{}' END";
 
 /// The place that a URL leads to.
 struct Identity {
@@ -56,7 +56,7 @@ pub(crate) async fn warn(config: OriginConfig) {
 pub fn identify(url: &str) -> BoxFuture<'_, Option<String>> {
     Box::pin(async move {
         let Identity { database, started, .. } = Identity::of(url).await?;
-        Some(format!("the database {database:?} of a server that started at {} (Unix time)", started?))
+        Some(format!("the database {database:?} of a server that started at {} UTC", started?))
     })
 }
 

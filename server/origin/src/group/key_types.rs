@@ -39,6 +39,14 @@ impl KeyTypes {
         KeyTypes(names.map(CaptureType::of).collect())
     }
 
+    /// These types, except for the captures that `known` restricts.
+    pub(crate) fn within(mut self, known: &KeyTypes) -> KeyTypes {
+        for (own, known) in self.0.iter_mut().zip(&known.0).filter(|(_, known)| **known != CaptureType::Text) {
+            *own = *known;
+        }
+        self
+    }
+
     /// False if a capture cannot be a value of its type, in any spelling.
     pub fn admit(&self, key: &[u8], captures: &Captures) -> bool {
         self.0.iter().zip(captures.of(key)).all(|(kind, text)| kind.admits(text))

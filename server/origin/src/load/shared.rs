@@ -42,6 +42,8 @@ pub(crate) struct GroupLoad {
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
     /// The types of the last plan. They outlast it, because they are needed during outages, too.
     pub(crate) key_types: ArcSwapOption<KeyTypes>,
+    /// True if only a new definition may widen the types, after a check of the existing keys.
+    is_of_table: bool,
     /// The time of the group's last invalidation, whose cause may be a migration. At first, the time
     /// of its creation, because a former group may have prepared the same statements.
     pub(crate) invalidated_at: Mutex<Instant>,
@@ -70,6 +72,7 @@ impl GroupLoad {
             load: load_query(group)?,
             plan: Mutex::new(None),
             key_types: ArcSwapOption::from_pointee(group.key_types.clone()),
+            is_of_table: group.key_types.is_some(),
             invalidated_at: Mutex::new(Instant::now()),
             warned_of_single_queries: AtomicBool::new(false),
             memory,
@@ -130,7 +133,11 @@ impl GroupLoad {
 
     fn take_key_types(&self, plan: &Plan) {
         if let Plan::Postgres(plan) = plan {
-            self.key_types.store(Some(Arc::new(plan.key_types())));
+            let types = match self.key_types.load_full() {
+                Some(known) if self.is_of_table => plan.key_types().within(&known),
+                _ => plan.key_types(),
+            };
+            self.key_types.store(Some(Arc::new(types)));
         } else if self.key_types.load().is_none() {
             // SQLite's parameters have no types.
             self.key_types.store(Some(Arc::default()));

@@ -26,9 +26,14 @@ const REPEAT: Duration = Duration::from_secs(5);
 /// Drains the node, and returns when it holds no slots.
 pub(super) async fn drain(admin: &Admin, node: &str) -> Result<(), AdministerError> {
     let number = admin.find(node).await?.number;
+    let state = admin.status().await?.state;
+    let is_away = state.member(number).is_some_and(|member| !member.may_store_slots());
     let applied = admin.drain(node).await?;
     let mut watch = Watch::new(number, applied, Instant::now());
     let mut out = io::stdout();
+    if is_away && let slots @ 1.. = state.slots_waiting_for(number).len() {
+        writeln!(out, "{slots} slots no longer wait for node {number}: the keys that only it had are lost")?;
+    }
     loop {
         match cluster_state(admin).await {
             Ok(state) => {

@@ -44,7 +44,8 @@ async fn release(admin: &Admin, name: &str) -> Result<(), AdministerError> {
             "{name:?} is not among the tables that are held back: {names:?}"
         )));
     }
-    super::print_result(&admin.propose(held::release(name)).await?)
+    super::print_result(&admin.propose(held::release(name)).await?)?;
+    Ok(writeln!(io::stdout(), "the nodes now remove the keys that could be rows of {name:?}, which takes a moment")?)
 }
 
 /// Prints a groups file for the tables of the configured database.
@@ -127,7 +128,7 @@ async fn list(admin: &Admin, node: &str) -> Result<(), AdministerError> {
     match agreed {
         0 => writeln!(
             out,
-            "no groups were applied to the cluster, so each node uses the groups in its own configuration; these are the groups of {node}"
+            "no groups were applied to the cluster, so the nodes use those of their configuration; these are the groups of {node}"
         )?,
         _ => writeln!(
             out,

@@ -56,6 +56,19 @@ impl Facts {
         let groups = origin.groups();
         match groups.rules_of(key.bytes()) {
             Some(rules) => self.group(origin, rules),
+            None if call
+                .node
+                .groups
+                .held
+                .lock()
+                .keys()
+                .any(|table| key.bytes().starts_with(format!("{table}:").as_bytes())) =>
+            {
+                self.no_group(
+                    "its table is held back, because existing keys could be its rows",
+                    "see `forebay groups release`",
+                );
+            }
             None => self.nearest_group(&groups, key),
         }
     }

@@ -17,6 +17,7 @@ use crate::command::argument::expire_options::TimeForm;
 use crate::error::CommandError;
 use crate::events::Classes;
 use crate::member::level::MOVING_IN;
+use crate::system::budget;
 
 /// A restored value may take this many times `proto-max-bulk-len`, because its payload can be
 /// compressed. It never takes more than `maxmemory`.
@@ -99,6 +100,7 @@ fn dump(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 
 fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let key = &call.keys[0];
+    budget::note_transfer();
     let id = match call.args.len() {
         2 => None,
         3 if call.is(2, "SMALL") => None,
@@ -144,6 +146,8 @@ fn next_piece(call: &mut Call<'_>) -> Result<(), CommandError> {
 }
 
 fn losses(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    // An export begins with this command.
+    budget::note_transfer();
     let slots = call.node.member().map_or(0, |member| member.health.lost_slots());
     call.reply.integer((call.node.store.counters().evicted_persistent + slots) as i64);
     Ok(Flow::Continue)

@@ -12,6 +12,9 @@ use parking_lot::Mutex;
 
 use crate::member::settings::{GROUPS, UNSET};
 
+/// The number of replaced files that the cluster recognizes when a new node brings one.
+const FORMER_FILES: usize = 8;
+
 #[derive(Default)]
 pub struct OwnFile {
     pub groups: Vec<GroupConfig>,
@@ -31,7 +34,7 @@ impl OwnFile {
     }
 
     /// The text to store, if this file should replace the shared one: it has changed since the node's
-    /// last start, or no member has the shared one any more. A restart with a former file changes
+    /// last start, or no member has the shared one any more. A new node with a replaced file changes
     /// nothing, and neither does a single node without a file.
     pub fn to_share(&self, state: &ClusterState, here: NodeNumber) -> Option<String> {
         let shared = shared(state).map_or(UNSET, |(hash, _)| hash);
@@ -53,13 +56,19 @@ impl OwnFile {
             _ if self.groups.is_empty() => others.iter().all(|hash| *hash == UNSET),
             _ if shared == UNSET || !others.contains(&shared) => true,
             Some(former) => former != self.hash,
-            None => !others.contains(&self.hash.as_str()),
+            None => !others.iter().copied().chain(hashes(state)).any(|hash| hash == self.hash),
         };
-        replaces.then(|| format!("{}\n{}", self.hash, to_toml(&self.groups)))
+        let hashes = Vec::from_iter(std::iter::once(&*self.hash).chain(hashes(state).take(FORMER_FILES)));
+        replaces.then(|| format!("{}\n{}", hashes.join(" "), to_toml(&self.groups)))
     }
 }
 
 /// The hash and the text of the shared file.
 pub fn shared(state: &ClusterState) -> Option<(&str, &str)> {
-    state.groups_file()?.split_once('\n')
+    Some((hashes(state).next()?, state.groups_file()?.split_once('\n')?.1))
+}
+
+/// The hashes of the shared file, and of the files before it.
+fn hashes(state: &ClusterState) -> impl Iterator<Item = &str> {
+    state.groups_file().and_then(|text| text.lines().next()).unwrap_or_default().split_whitespace()
 }

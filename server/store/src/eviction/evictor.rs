@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::{AccessContext, EvictionObserver, EvictionPolicy, EvictionScope};
 use crate::UnixMillis;
+use crate::encoded::LentEntry;
 use crate::garbage::Garbage;
 use crate::locking::ShardCell;
 use crate::store::Store;
@@ -41,6 +42,13 @@ pub struct EvictStep {
     pub exhausted: bool,
 }
 
+impl EvictStep {
+    /// True if the step should end early, because its caller may have enough room by now.
+    pub(super) fn has_freed_much(&self) -> bool {
+        self.bytes >= LentEntry::HUGE
+    }
+}
+
 impl Store {
     /// The entries among which the policy chooses at present, with a memory limit of `limit` bytes.
     pub fn eviction_scope(&self, limit: u64) -> EvictionScope {
@@ -71,7 +79,7 @@ impl Store {
         let scope = scope.min(policy.scope());
         let context = AccessContext { now, settings: self.settings(), seed: 0 };
         let mut failed_tries = 0;
-        while step.evicted < budget && failed_tries < MAX_FAILED_TRIES {
+        while step.evicted < budget && !step.has_freed_much() && failed_tries < MAX_FAILED_TRIES {
             let Some(picked) = self.pick_shard(scope, random()) else {
                 step.exhausted = true;
                 return step;

@@ -84,12 +84,19 @@ impl Shard {
         sweep.buckets_passed = 0;
         for _ in 0..budget {
             let Some(victim) = sweep.choose(self, context, &|slot| observer.may_evict(slot)) else { break };
+            // A transfer or a save would keep the value in memory.
+            if self.entry_at(&victim).is_shared() {
+                continue;
+            }
             sweep.ghosts.remember(victim.hash, policy.ghost_uses(victim.access, context));
             let evicted = self.evict_located(&victim, observer);
             step.evicted += 1;
             step.persistent += usize::from(victim.scope == EvictionScope::All);
             step.bytes += evicted.weight();
             garbage.add(evicted);
+            if step.has_freed_much() {
+                break;
+            }
         }
         self.set_due(sweep.probation.due(self.evictable(scope)));
         self.sweep = Some(sweep);
@@ -142,8 +149,12 @@ impl Shard {
     }
 
     fn score(&self, policy: EvictionPolicy, located: &LocatedEntry, context: &AccessContext<'_>) -> u64 {
+        policy.score(self.entry_at(located), context)
+    }
+
+    fn entry_at(&self, located: &LocatedEntry) -> &Entry {
         let entry = self.database(located.db).and_then(|database| database.table(located.slot).at(located.place));
-        policy.score(entry.expect(PLACE_IS_VALID), context)
+        entry.expect(PLACE_IS_VALID)
     }
 
     /// Locates an entry by the [`TRACE`] of its hash. If another entry has the same trace, either

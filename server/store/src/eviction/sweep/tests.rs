@@ -43,6 +43,20 @@ fn an_unused_newcomer_is_evicted_after_its_probation() {
 }
 
 #[test]
+fn a_step_ends_after_a_huge_value_and_spares_a_lent_one() {
+    let (store, element) = (one_shard(), vec![b'v'; 4000]);
+    let keys = [b"a", b"b", b"c"].map(|name| store.key(0, SLOT, name));
+    for key in &keys {
+        let mut elements = std::iter::repeat_n([&element[..], &[]], 500);
+        store.lock(SLOT, NOW).set_collection(key, crate::ObjectType::List, &mut elements, Expiry::None);
+    }
+    let lent = store.lock(SLOT, NOW).lend_entry(&keys[0]);
+    assert_eq!([(); 3].map(|()| store.evict_step(NOW, 16, &mut || 1).evicted), [1, 1, 0]);
+    drop(lent);
+    assert_eq!(evict(&store, 1, NOW), 1);
+}
+
+#[test]
 fn keys_that_return_often_stay() {
     let store = one_shard();
     (0..1_000).for_each(|number| set(&store, 0, number, NOW));
