@@ -38,7 +38,9 @@ fn a_miss_reads_as_few_pages_as_the_application() {
             assert_eq!(client.command(&format!("GET g:{capture}")), *value);
         }
         assert_eq!(client.command(&format!("MGET g:{}", captures[10..].join(" g:"))).items(), Some(&values[10..]));
-        let [own, loads] = ["^PREPARE own", "^(WITH|SELECT).*pg_current_snapshot"].map(|it| pages(&database, it));
+        // The node describes the same query at its start, which can give the entry its text.
+        let [own, loads] =
+            ["^(PREPARE own|SELECT badge)", "^(WITH|SELECT).*pg_current_snapshot"].map(|it| pages(&database, it));
         println!("{condition}: {loads} pages for 20 keys, and {own} in the application");
         assert!(2 * loads <= 3 * own, "{condition}: {loads} pages, and {own} in the application");
         assert_eq!(database.statement_count("%__forebay_q"), statements, "{condition}");

@@ -58,7 +58,11 @@ fn each_move_of_a_join_costs_steps_and_memory_only_for_its_own_slots() {
 fn the_loss_of_a_zone_costs_few_steps_for_each_slot_and_member() {
     let mut world = cluster();
     let downs: Vec<_> = first_zone().map(|number| steps::of(|| world.crash(number))).collect();
-    assert_eq!(downs.last(), Some(&SLOTS), "a `Down` only settles the slots: {downs:?}");
+    assert_eq!(
+        downs.last(),
+        Some(&(SLOTS + MEMBERS as usize)),
+        "a `Down` finds the level, and settles the slots: {downs:?}"
+    );
     assert!(world.state.fixed_point.is(&world.state.target, &world.state.assignable_nodes()));
     assert_eq!(steps::of(|| world.state.missed_members(3)), SLOTS);
     assert_eq!(world.state.missed_members(3), Vec::from_iter(first_zone()));
