@@ -147,8 +147,8 @@ impl NodeProcess {
     /// # Panics
     /// When the process ends, or the time limit is over, before the node is ready.
     pub fn await_ready(&self) {
-        eventually(TIMEOUT, || self.is_ready() || self.is_dead());
-        assert!(self.is_ready(), "{self} does not become ready:\n{}", self.output_tail());
+        let is_ready = eventually(TIMEOUT, || self.is_ready() || self.is_dead()) && !self.is_dead();
+        assert!(is_ready, "{self} does not become ready:\n{}", self.output_tail());
     }
 
     /// Waits until the node is ready, and asserts that it writes and reads keys of all nodes.

@@ -51,7 +51,9 @@ impl Bench {
         let url = database.url().replace("postgres@", "app@");
         let options = ClusterOptions::with(&format!("--origin {url} --origin-load-timeout 30s"));
         let cluster = Cluster::start(ClusterOptions { nodes, ..options });
-        let clients = cluster.nodes.iter().map(|node| node.connect()).collect();
+        // A sync can wait until the rules of 50 queries are derived.
+        let clients =
+            cluster.nodes.iter().map(|node| Connection::open_within(node.address(), 2 * TIMEOUT).unwrap()).collect();
         let (admin, app) = (Psql::open(&database.url()), Psql::open(&url));
         Bench {
             cluster,
