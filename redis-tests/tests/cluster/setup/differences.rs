@@ -60,7 +60,7 @@ fn nodes_without_the_origin_refuse_rows_while_a_rolling_restart_adds_it() {
     for node in 0..3 {
         restart(&mut cluster, node, |node| node.add_args(&["--origin", &database.url(), "--tables", "all"]));
         let mut client = cluster.nodes[0].connect();
-        for key in keys.iter().filter(|key| cluster.owner_of(key) > node) {
+        for key in (node + 1..3).flat_map(|owner| cluster.owned_of(owner, &keys)).map(|at| &keys[at]) {
             assert!(client.command(&format!("GET {key}")).is_error("ORIGINDOWN"), "{key}");
             assert!(client.command(&format!("SET {key} lost")).is_error("ORIGINDOWN"), "{key}");
         }
