@@ -21,8 +21,8 @@ pub struct Budget(usize);
 /// The index of keys by their parts.
 pub const INDEX: Budget = Budget(4);
 
-/// Writes that the database does not have yet.
-pub const PENDING_WRITES: Budget = Budget(8);
+/// Writes that the database does not have yet. Their batches take several times as much.
+pub const PENDING_WRITES: Budget = Budget(16);
 
 /// Each queue of changes or messages, and the table of tracked keys.
 pub const QUEUE: Budget = Budget(16);
