@@ -273,7 +273,8 @@ fn write_until(mut client: Connection, until: Instant) -> Vec<String> {
     for at in (0..).take_while(|_| Instant::now() < until) {
         let write = [format!("SET {at} 1"), format!("HSET hash new{at} 1"), "XADD stream * new 1".to_owned()];
         let reply = client.command(&write[at % 3]);
-        let read = [format!("GET {at}"), format!("HGET hash new{at}"), format!("XRANGE stream {0} {0}", reply.words())];
+        let id = String::from_utf8_lossy(reply.text().unwrap_or_default());
+        let read = [format!("GET {at}"), format!("HGET hash new{at}"), format!("XRANGE stream {id} {id}")];
         checks.extend(read.into_iter().nth(at % 3).filter(|_| !reply.is_error("")));
         // The pace keeps the data near its size.
         thread::sleep(Duration::from_millis(5));
