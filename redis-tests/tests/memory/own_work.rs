@@ -86,8 +86,8 @@ fn changes_loads_and_scripts_evict_no_session() {
     assert!(client.figure("forebay", "fence_bytes") <= (4 << 20) * scale as u64);
 }
 
-/// Lets `fill` use a node with sessions, which must all stay.
-fn fill_beside_sessions(fill: impl FnOnce(&mut Connection, &mut Database, usize)) {
+#[test]
+fn the_index_tracked_keys_and_pending_writes_together_evict_no_session() {
     let mut database = Database::start("CREATE TABLE items (id int PRIMARY KEY, name text)");
     let groups = "[[group]]\nname = 'page'\nkey = 'page:{id}:{skip}'\nas = 'string'\ninvalidated_by = 'auto'\n\
                   load = 'SELECT count(*) + $2::int FROM items WHERE id = $1'\n\
@@ -97,7 +97,14 @@ fn fill_beside_sessions(fill: impl FnOnce(&mut Connection, &mut Database, usize)
     let (_cap, mut client, scale) = (cap(&cluster.nodes[0]), cluster.nodes[0].connect(), memory_scale());
     add_sessions(&mut client, 1000);
     client.await_reply("FOREBAY.SYNC 0", &Reply::ok());
-    fill(&mut client, &mut database, scale);
+    client.run_all((0..180_000 * scale).map(|id| format!("GET page:{id}:0")));
+    assert!((1..170_000 * scale as u64).contains(&client.figure("forebay", "keys_indexed_by_part")));
+    assert_eq!(client.command("CLIENT TRACKING ON"), Reply::ok());
+    client.run_all((0..100_000 * scale).map(|id| format!("GET absent:{id}")));
+    assert!(eventually(TIMEOUT, || client.figure("stats", "tracking_total_keys") < 33_000 * scale as u64));
+    database.stop();
+    let value = "v".repeat(50_000);
+    assert!((0..1000 * scale).any(|id| client.command(&format!("SET name:{id} {value}")).is_error("ORIGINBEHIND")));
     println!(
         "{} bytes were used, {} keys evicted",
         client.figure("memory", "used_memory_peak"),
@@ -105,26 +112,6 @@ fn fill_beside_sessions(fill: impl FnOnce(&mut Connection, &mut Database, usize)
     );
     let found = client.run_all((0..1000 * scale).map(|number| format!("EXISTS session:{number}")));
     assert_eq!(found.iter().filter(|found| **found == Reply::Integer(1)).count(), 1000 * scale);
-}
-
-#[test]
-fn the_index_evicts_no_session() {
-    fill_beside_sessions(|client, _, scale| {
-        client.run_all((0..180_000 * scale).map(|id| format!("GET page:{id}:0")));
-        assert!((1..170_000 * scale as u64).contains(&client.figure("forebay", "keys_indexed_by_part")));
-    });
-}
-
-#[test]
-fn tracked_keys_and_pending_writes_evict_no_session() {
-    fill_beside_sessions(|client, database, scale| {
-        assert_eq!(client.command("CLIENT TRACKING ON"), Reply::ok());
-        client.run_all((0..100_000 * scale).map(|id| format!("GET absent:{id}")));
-        assert!(eventually(TIMEOUT, || client.figure("stats", "tracking_total_keys") < 33_000 * scale as u64));
-        database.stop();
-        let value = "v".repeat(50_000);
-        assert!((0..1000 * scale).any(|id| client.command(&format!("SET name:{id} {value}")).is_error("ORIGINBEHIND")));
-    });
 }
 
 #[test]

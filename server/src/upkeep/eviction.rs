@@ -141,7 +141,8 @@ pub fn relieve(node: &Node, peer: NodeNumber, shortage: Shortage) {
 }
 
 fn scope(node: &Node) -> EvictionScope {
-    node.store.eviction_scope(node.settings.maxmemory.load(Relaxed))
+    let index = if node.has_parts() { node.freshness.parts.bytes() } else { 0 };
+    node.store.eviction_scope(node.settings.maxmemory.load(Relaxed), index)
 }
 
 /// The owners' recent shares of this node's memory. `None` if the node has no peers.

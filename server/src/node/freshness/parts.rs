@@ -132,6 +132,11 @@ impl Parts {
         self.index.lock().of_part(self.hasher.hash_one(part)).next().is_some()
     }
 
+    /// The approximate memory of the index.
+    pub fn bytes(&self) -> u64 {
+        self.size() as u64 * BYTES_OF_MEMBER
+    }
+
     /// The number of keys in the index. A key counts once for each of its parts.
     pub fn size(&self) -> usize {
         self.index.lock().members.len()

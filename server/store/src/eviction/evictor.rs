@@ -51,10 +51,13 @@ impl EvictStep {
 
 impl Store {
     /// The entries among which the policy chooses at present, with a memory limit of `limit` bytes.
-    pub fn eviction_scope(&self, limit: u64) -> EvictionScope {
+    /// `attached` are the bytes outside the store that the expendable entries cause.
+    pub fn eviction_scope(&self, limit: u64, attached: u64) -> EvictionScope {
         let expendable = || self.cells().iter().map(ShardCell::expendable_bytes).sum::<u64>();
         match self.settings().policy() {
-            EvictionPolicy::AllKeysLrfu if expendable() > limit / EXPENDABLE_SHARE => EvictionScope::Expendable,
+            EvictionPolicy::AllKeysLrfu if expendable() > (limit / EXPENDABLE_SHARE).saturating_sub(attached) => {
+                EvictionScope::Expendable
+            }
             policy => policy.scope(),
         }
     }

@@ -164,13 +164,13 @@ fn the_default_policy_spares_persistent_keys_until_the_others_have_a_tenth_of_th
     (0..KEYS).for_each(|n| set(&store, n, START, Expiry::None));
     (KEYS..KEYS + 200).for_each(|n| load(&store, n, &[b'v'; 10_000]));
     let (limit, mut random) = (4_000_000, Random::new(9));
-    while let scope @ EvictionScope::Expendable = store.eviction_scope(limit) {
+    while let scope @ EvictionScope::Expendable = store.eviction_scope(limit, 0) {
         store.evict_step_with(scope, START, 1, &mut || random.next(), &mut ());
     }
     assert_eq!(percent_left(&store, 0..KEYS, START), 100);
     assert_eq!(store.len(0) as u64 - KEYS, 39, "40 rows have more than a tenth");
     store.settings().set_policy(EvictionPolicy::AllKeysLru);
-    assert_eq!(store.eviction_scope(1), EvictionScope::All, "Redis' policies spare no key");
+    assert_eq!(store.eviction_scope(1, 0), EvictionScope::All, "Redis' policies spare no key");
 }
 
 #[test]
