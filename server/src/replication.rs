@@ -68,7 +68,7 @@ use bytes::Bytes;
 use forebay_cluster::state::{Incarnation, Position, SlotSet};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_resp::Args;
-use forebay_store::{Garbage, Keyspace, Store, UnixMillis};
+use forebay_store::{Garbage, Key, Keyspace, Store, UnixMillis};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -177,6 +177,11 @@ pub trait Host: Send + Sync + 'static {
     /// True if a save or a transfer is under way, for which a change of a large value should wait.
     fn is_saving(&self) -> bool {
         false
+    }
+
+    /// True if the save should read the key before it is written.
+    fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        keyspace.should_wait_for_snapshot(key)
     }
 
     /// Removes the slot's entries whose true values are in the database. Pending writes stay, unless
@@ -302,7 +307,7 @@ impl Replication {
 
     /// Prefetches the logs that changes of these keys are recorded in.
     #[inline]
-    pub fn prefetch_logs<'k>(&self, keys: impl IntoIterator<Item = &'k forebay_store::Key<'k>>) {
+    pub fn prefetch_logs<'k>(&self, keys: impl IntoIterator<Item = &'k Key<'k>>) {
         for key in keys {
             forebay_store::prefetch_value(self.log(key.slot()));
         }

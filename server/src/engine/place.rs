@@ -59,9 +59,7 @@ impl Engine {
                 return Ok(Some(step));
             }
         }
-        if flags.contains(Flags::WRITE)
-            && (self.node.snapshots.may_delay_writes(session.now) || self.node.store.has_lent())
-            && waits_for_save(&self.node, request, keyspace)
+        if flags.contains(Flags::WRITE) && self.node.may_delay_writes() && waits_for_save(&self.node, request, keyspace)
         {
             return Ok(Some(Step::Wait(Wait::SaveStep)));
         }
@@ -235,7 +233,7 @@ fn waits_for_save(node: &Node, request: &Request<'_>, keyspace: &mut Keyspace<'_
     let keys = request.keys.unwrap_or_default().iter();
     let sending = node.member().filter(|_| node.store.has_lent());
     let is_pressed = |slot| sending.is_some_and(|member| member.replication.is_pressed(slot));
-    keys.filter(|key| keyspace.should_wait_for_snapshot(key) || is_pressed(key.slot())).count() > 0
+    keys.filter(|key| node.delays_write(keyspace, key) || is_pressed(key.slot())).count() > 0
 }
 
 fn has_one_owner(topology: &Topology) -> bool {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use forebay_cluster::{NodeNumber, Standing};
 use forebay_resp::{Args, Reply};
-use forebay_store::{Garbage, KEPT, Keyspace, SlotCursor, Store, UnixMillis};
+use forebay_store::{Garbage, KEPT, Key, Keyspace, SlotCursor, Store, UnixMillis};
 use tracing::debug;
 
 use crate::call::KeyedRequest;
@@ -62,7 +62,11 @@ impl Host for ReplicationHost {
     }
 
     fn is_saving(&self) -> bool {
-        self.node.snapshots.may_delay_writes(self.now()) || self.node.store.has_lent()
+        self.node.may_delay_writes()
+    }
+
+    fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        self.node.delays_write(keyspace, key)
     }
 
     fn drop_rows(&self, keyspace: &mut Keyspace<'_>, slot: u16, missed: Missed) {

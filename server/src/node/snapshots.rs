@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::state::{ClusterId, Position};
-use forebay_store::UnixMillis;
+use forebay_store::{Key, Keyspace, LentEntry, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Writes stop waiting for a save whose present step has taken this long, because its disk may hang.
+use super::Node;
+use crate::system::memory;
+
+/// A save counts as stalled if it has written nothing for this long, because its disk may hang.
 const LONGEST_STEP_MS: i64 = 2_000;
 
 /// The pause of a write that waits for a save.
@@ -145,7 +148,7 @@ impl Snapshots {
         ended.map_err(|closed| closed.to_string())?.map_or(Ok(()), Err)
     }
 
-    /// See [`Node::check_last_save`](super::Node::check_last_save).
+    /// See [`Node::check_last_save`].
     #[cold]
     pub(super) fn check_last_save(&self) -> Result<(), String> {
         let status = self.status.borrow();
@@ -153,14 +156,40 @@ impl Snapshots {
         Err(format!("MISCONF stop-writes-on-bgsave-error refuses writes until a snapshot is saved: {reason}"))
     }
 
-    /// True if a save is under way and makes progress, so that writes may have to wait for it.
     #[inline]
-    pub fn may_delay_writes(&self, now: UnixMillis) -> bool {
-        now - self.step_began.load(Relaxed) < LONGEST_STEP_MS
+    fn is_saving(&self) -> bool {
+        self.step_began.load(Relaxed) != NO_SAVE
+    }
+
+    fn is_stalled(&self, now: UnixMillis) -> bool {
+        now - self.step_began.load(Relaxed) >= LONGEST_STEP_MS
     }
 
     /// Notes the start of a save's step. `None` at the end of the save.
     pub fn note_step(&self, now: Option<UnixMillis>) {
         self.step_began.store(now.unwrap_or(NO_SAVE), Relaxed);
+    }
+}
+
+impl Node {
+    /// False if no write has to ask [`Self::delays_write`].
+    #[inline]
+    pub fn may_delay_writes(&self) -> bool {
+        self.snapshots.is_saving() || self.store.has_lent()
+    }
+
+    /// True if a write should let a save or a transfer read the key first. Beside a stalled save, the
+    /// write copies the value instead, unless the copy would evict other keys.
+    pub fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        if !keyspace.should_wait_for_snapshot(key) {
+            return false;
+        }
+        if self.store.has_lent() || !self.snapshots.is_stalled(self.clock.unix_millis()) {
+            return true;
+        }
+        let copy = keyspace.peek(key).map_or(0, |entry| entry.memory_usage(Some(LentEntry::SAMPLES)));
+        // The size is an estimate.
+        let needed = memory::used() + 2 * copy as u64;
+        copy >= LentEntry::HUGE && self.settings.memory_budget().is_some_and(|budget| needed > budget)
     }
 }

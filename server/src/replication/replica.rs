@@ -12,7 +12,7 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
-use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED};
+use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED, UnixMillis};
 use smallvec::SmallVec;
 
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
@@ -92,7 +92,7 @@ impl Replication {
             if !has_readers || frame.len() > FEW_BYTES {
                 inline::go_home().await;
             }
-            let mut prefetched = 0usize;
+            let (mut prefetched, now) = (0usize, self.clocks.earliest(host.now()));
             while let Some(bytes) = assembler.next(&mut frame)? {
                 prefetched = prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch(host, &frame));
                 let record = Record::read(&bytes)?;
@@ -118,16 +118,18 @@ impl Replication {
                     continue;
                 }
                 self.catch_up_with(&record).await?;
-                while host.is_saving() && waits_for_save(host, &record) {
-                    inline::go_home().await;
-                    tokio::time::sleep(SAVE_PAUSE).await;
-                }
                 records += 1;
                 let is_latest = || latest.load(Acquire) == feed;
-                for reply in
-                    self.apply_record(host, from, (feed, &is_latest), (records, &record, &bytes), &mut arrival)?
-                {
-                    reply.write(&mut replies);
+                loop {
+                    if let Some(keyspace) = lock_unless_saving(host, &record, now) {
+                        let (feed, record) = ((from, feed, &is_latest as _), (records, &record, &bytes));
+                        for reply in self.apply_record(host, keyspace, feed, record, &mut arrival)? {
+                            reply.write(&mut replies);
+                        }
+                        break;
+                    }
+                    inline::go_home().await;
+                    tokio::time::sleep(SAVE_PAUSE).await;
                 }
             }
             let shortage = host.shortage(from);
@@ -194,19 +196,13 @@ impl Replication {
     fn apply_record(
         &self,
         host: &dyn Host,
-        from: NodeNumber,
-        (feed, is_latest): (u64, &dyn Fn() -> bool),
+        mut keyspace: Keyspace<'_>,
+        (from, feed, is_latest): (NodeNumber, u64, &dyn Fn() -> bool),
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
         arrival: &mut Option<Arrival<'_>>,
     ) -> Result<SmallVec<[ReplicaReply; 1]>, FeedError> {
         let (mut arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
-        // A command runs with the time of the owner's clock, so that both nodes treat the same
-        // entries as expired.
-        let now = record.time().unwrap_or_else(|| host.now());
-        let (records, mut keyspace) = match record {
-            Record::Joint { effects } => (&effects[..], host.store().lock_slots(effects.iter().map(Record::slot), now)),
-            record => (std::slice::from_ref(record), host.store().lock(record.slot(), now)),
-        };
+        let records = records_of_slots(record);
         // Checked under the locks: if a newer feed begins after this check, its records of the
         // slots are applied after this record.
         if !is_latest() {
@@ -305,23 +301,37 @@ fn is_quick(record: &Record<'_>) -> bool {
     }
 }
 
-/// True if the save under way should read a key of the record first.
-fn waits_for_save(host: &dyn Host, record: &Record<'_>) -> bool {
-    fn waits(host: &dyn Host, slot: u16, effect: &Effect<'_>) -> bool {
-        let (db, key) = match effect {
-            Effect::Together { effects } => return effects.iter().any(|effect| waits(host, slot, effect)),
-            Effect::Flush { .. } => return false,
-            Effect::Put { db, key, .. } | Effect::Remove { db, key } => (*db, Some(*key)),
-            Effect::Run { db, key_at, args, .. } => (*db, args.get(*key_at as usize).copied()),
-        };
-        let (store, key) = (host.store(), key.filter(|_| host.store().has_database(db)));
-        key.is_some_and(|key| store.lock(slot, host.now()).should_wait_for_snapshot(&store.key(db, slot, key)))
-    }
+fn records_of_slots<'a, 'r>(record: &'a Record<'r>) -> &'a [Record<'r>] {
     match record {
-        Record::Effect { slot, effect, .. } => waits(host, *slot, effect),
-        Record::Joint { effects } => effects.iter().any(|record| waits_for_save(host, record)),
-        _ => false,
+        Record::Joint { effects } => effects,
+        record => std::slice::from_ref(record),
     }
+}
+
+/// Locks the record's slots. `None` if the save under way should read one of its keys first.
+fn lock_unless_saving<'h>(host: &'h dyn Host, record: &Record<'_>, now: UnixMillis) -> Option<Keyspace<'h>> {
+    // A command runs with the time of the owner's clock, so that both nodes treat the same entries
+    // as expired.
+    let now = record.time().unwrap_or(now);
+    let mut keyspace = match record {
+        Record::Joint { effects } => host.store().lock_slots(effects.iter().map(Record::slot), now),
+        record => host.store().lock(record.slot(), now),
+    };
+    let waits = |record: &Record<'_>| match record {
+        Record::Effect { slot, effect, .. } => waits_for_save(host, &mut keyspace, *slot, effect),
+        _ => false,
+    };
+    (!(host.is_saving() && records_of_slots(record).iter().any(waits))).then_some(keyspace)
+}
+
+fn waits_for_save(host: &dyn Host, keyspace: &mut Keyspace<'_>, slot: u16, effect: &Effect<'_>) -> bool {
+    let (db, key) = match effect {
+        Effect::Together { effects } => return effects.iter().any(|it| waits_for_save(host, keyspace, slot, it)),
+        Effect::Flush { .. } => return false,
+        Effect::Put { db, key, .. } | Effect::Remove { db, key } => (*db, Some(*key)),
+        Effect::Run { db, key_at, args, .. } => (*db, args.get(*key_at as usize).copied()),
+    };
+    key.is_some_and(|key| host.delays_write(keyspace, &host.store().key(db, slot, key)))
 }
 
 fn apply_to_slot(

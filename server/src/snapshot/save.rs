@@ -89,6 +89,7 @@ fn save_to(node: &Node, path: &Path, terms: SaveTerms) -> Result<Saved, SaveErro
         return Ok(Saved::Unchanged);
     }
     let (limit, changes) = ((memory::used() / COPIES_SHARE).max(LEAST_COPIES), node.store.counters().changes);
+    node.snapshots.note_step(Some(node.clock.unix_millis()));
     let (snapshot, head) =
         node.store.snapshot(node.time_of_replicas(node.clock.unix_millis()), limit as usize, || head(node));
     if lacks_slots(node, &head, former.as_deref(), terms) {
@@ -132,10 +133,9 @@ fn write_file(
     mut snapshot: StoreSnapshot<'_>,
     head: &FileHead,
 ) -> Result<(u64, u64), SaveError> {
-    node.snapshots.note_step(Some(node.clock.unix_millis()));
     let mut records = Records::begin(node, head);
     let (_, bytes) = files::replace_with(path, |file| {
-        let mut output = Output { file, checksum: Checksum::default(), bytes: 0, unsynced: 0 };
+        let mut output = Output { node, file, checksum: Checksum::default(), bytes: 0, unsynced: 0 };
         while let Some(unlocked) = snapshot.step(&mut |entry| records.add(entry)).map_err(|_| SaveError::Overrun)? {
             unlocked.try_for_each(|entry| records.add_in_pieces(entry, &mut output))?;
             output.take_if_full(&mut records.buffer)?;
@@ -212,6 +212,7 @@ impl<'h> Records<'h> {
 
 /// The new file.
 struct Output<'f> {
+    node: &'f Node,
     file: &'f mut File,
     checksum: Checksum,
     bytes: u64,
@@ -234,6 +235,7 @@ impl Output<'_> {
             self.unsynced = 0;
             self.file.sync_data()?;
         }
+        self.node.snapshots.note_step(Some(self.node.clock.unix_millis()));
         Ok(())
     }
 

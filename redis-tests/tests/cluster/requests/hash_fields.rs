@@ -35,7 +35,7 @@ fn new_owner_has_the_fields_and_their_deadlines() {
     for (key, fields) in keys.iter().zip([2, 3000]) {
         let pairs: String = (0..fields).map(|field| format!(" {field} 'some text'")).collect();
         client.command(&format!("HSET {key}{pairs}"));
-        change_fields_that_seem_expired_to_replicas(&mut client, key);
+        change_fields_that_seem_expired_to_replicas(&cluster, &mut client, key);
     }
     let values = r#"["11", "21", "30", nil, "51.5", "61", "70", "80", "some text", nil]"#;
     let before = contents(&mut client, &keys);
@@ -56,12 +56,14 @@ fn new_owner_has_the_fields_and_their_deadlines() {
     assert_eq!(contents(&mut cluster.nodes[0].connect(), &keys), before);
 }
 
-fn change_fields_that_seem_expired_to_replicas(client: &mut Connection, key: &str) {
+fn change_fields_that_seem_expired_to_replicas(cluster: &Cluster, client: &mut Connection, key: &str) {
+    let expired = |node: usize| cluster.nodes[node].connect().figure("stats", "expired_subkeys");
     client.command(&SHORT.replace("KEY", key));
     for command in CHANGES.split(['|', '\n']) {
         let reply = client.command(&command.replace("KEY", key));
         assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply}");
     }
+    assert_eq!([1, 2].map(expired), [0, 0], "replicas go by the owner's clock");
 }
 
 /// Once the owner has removed a field, no other node may return it from its copy of the reply.
