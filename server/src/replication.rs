@@ -179,6 +179,11 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// True if memory is full, but a save, a transfer or the reclaimer may hold a removed value.
+    fn awaits_memory(&self) -> bool {
+        false
+    }
+
     /// True if the save should read the key before it is written.
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
         keyspace.should_wait_for_snapshot(key)

@@ -18,6 +18,7 @@ use crate::node::Node;
 use crate::replication::read_leases::ReplicaReads;
 use crate::replication::{Host, Missed, Shortage};
 use crate::snapshot::belongs_to_the_database;
+use crate::system::memory;
 use crate::upkeep::eviction;
 
 /// Gives replication access to the node's store and commands.
@@ -63,6 +64,12 @@ impl Host for ReplicationHost {
 
     fn is_saving(&self) -> bool {
         self.node.may_delay_writes()
+    }
+
+    fn awaits_memory(&self) -> bool {
+        let is_full = |budget| memory::used().saturating_sub(eviction::superseded(&self.node)) > budget;
+        (self.is_saving() || self.node.reclaimer.pending() > 0)
+            && self.node.settings.memory_budget().is_some_and(is_full)
     }
 
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {

@@ -28,7 +28,9 @@ pub(super) struct Departure {
 
 /// The value whose pieces a feed is receiving.
 pub(super) struct Arrival<'r> {
-    entry: ArrivingEntry,
+    slot: u16,
+    /// `None` once the slot has stopped taking this feed's records. Another feed may be sending the value again.
+    entry: Option<ArrivingEntry>,
     superseded: Superseded<'r>,
 }
 
@@ -87,13 +89,23 @@ impl Replication {
     ) -> Result<(), Malformed> {
         budget::note_transfer();
         match arrival {
-            Some(arrival) => arrival.entry.add(host.store(), piece)?,
+            Some(Arrival { entry: Some(entry), .. }) => entry.add(host.store(), piece)?,
+            Some(_) => {}
             None => {
                 let superseded = self.supersede(host, feed, key);
-                *arrival = Some(Arrival { entry: ArrivingEntry::begin(host.store(), piece)?, superseded });
+                let entry = Some(ArrivingEntry::begin(host.store(), piece)?);
+                *arrival = Some(Arrival { slot: key.slot(), entry, superseded });
             }
         }
         Ok(())
+    }
+
+    /// Frees the pieces so far if the replica will refuse the value.
+    pub(super) fn review(&self, feed: u64, arrival: &mut Arrival<'_>) {
+        let state = self.log(arrival.slot).lock().state;
+        if !matches!(state, ReplicaState::Receiving { feed: own, .. } if own == feed) {
+            arrival.entry = None;
+        }
     }
 
     /// Makes room for a new value. A replica that can be promoted must keep the old one meanwhile.
@@ -111,7 +123,7 @@ impl Replication {
 
 impl<'r> Arrival<'r> {
     /// The caller frees the old value before it drops the second part.
-    pub(super) fn into_parts(self) -> (ArrivingEntry, Superseded<'r>) {
+    pub(super) fn into_parts(self) -> (Option<ArrivingEntry>, Superseded<'r>) {
         (self.entry, self.superseded)
     }
 }

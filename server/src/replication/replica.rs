@@ -31,6 +31,9 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause of a record that waits for a save.
 const SAVE_PAUSE: Duration = Duration::from_millis(1);
 
+/// The interval at which a replica checks whether it still needs a value whose sender is silent.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The reason for which a replica ends a feed.
 #[derive(Debug, thiserror::Error)]
 enum FeedError {
@@ -86,7 +89,11 @@ impl Replication {
                 },
                 () = self.has_request.notified() => Bytes::new(),
                 () = &mut renewal, if next_renewal.is_some() => Bytes::new(),
+                () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if arrival.is_some() => Bytes::new(),
             };
+            if let Some(arrival) = &mut arrival {
+                self.review(feed, arrival);
+            }
             let (mut replies, before) = (Vec::new(), records);
             let has_readers = self.has_readers() || holder.is_active();
             if !has_readers || frame.len() > FEW_BYTES {
@@ -115,6 +122,10 @@ impl Replication {
                 if let Record::Piece { slot, db, key, piece } = record {
                     let key = host.store().key(db, slot, key);
                     self.take_piece(host, (feed, &mut arrival), &key, piece).or(Err(MalformedRecord))?;
+                    while host.awaits_memory() {
+                        budget::note_transfer();
+                        tokio::time::sleep(SAVE_PAUSE).await;
+                    }
                     continue;
                 }
                 self.catch_up_with(&record).await?;
@@ -201,7 +212,8 @@ impl Replication {
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
         arrival: &mut Option<Arrival<'_>>,
     ) -> Result<SmallVec<[ReplicaReply; 1]>, FeedError> {
-        let (mut arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
+        let (arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
+        let mut arrived = arrived.flatten();
         let records = records_of_slots(record);
         // Checked under the locks: if a newer feed begins after this check, its records of the
         // slots are applied after this record.

@@ -78,8 +78,12 @@ fn turn(node: &Node) -> bool {
 /// The allocated bytes, without those that a save or a transfer is about to free. An entry that is
 /// evicted during a save stays in memory until it is written.
 pub(super) fn used(node: &Node) -> u64 {
-    let superseded = node.member().map_or(0, |member| member.replication.superseded_bytes());
-    memory::used().saturating_sub((node.store.snapshot_bytes() + budget::for_transfers()) as u64 + superseded)
+    memory::used().saturating_sub((node.store.snapshot_bytes() + budget::for_transfers()) as u64 + superseded(node))
+}
+
+/// The bytes of the values that full syncs are about to replace.
+pub fn superseded(node: &Node) -> u64 {
+    node.member().map_or(0, |member| member.replication.superseded_bytes())
 }
 
 fn is_short(node: &Node) -> bool {

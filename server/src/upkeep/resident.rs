@@ -17,6 +17,7 @@ use crate::node::Node;
 use crate::system::budget;
 use crate::system::memory::{self, Resident};
 use crate::upkeep::compaction;
+use crate::upkeep::eviction::superseded;
 use crate::upkeep::turns::TURN;
 
 /// Resident memory may exceed the limit by this percentage. The target is 10 %, and the last
@@ -131,7 +132,8 @@ fn help(node: &Node, evicted: u64) {
 /// Adjusts the part of `maxmemory` that may not be allocated.
 fn withhold(node: &Node, room: Option<Room>, resident: &Resident) {
     if !node.settings.lowering.is_recent(node.clock.unix_millis()) {
-        let resident = &Resident { total: resident.total.saturating_sub(budget::for_transfers() as u64), ..*resident };
+        let passing = (budget::for_transfers() + node.store.snapshot_bytes()) as u64 + superseded(node);
+        let resident = &Resident { total: resident.total.saturating_sub(passing), ..*resident };
         let before = node.settings.withheld.load(Relaxed);
         node.settings.withheld.store(room.map_or(0, |room| room.withheld(resident, before)), Relaxed);
     }
