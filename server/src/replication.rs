@@ -179,8 +179,8 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// True if memory is full, but a save, a transfer or the reclaimer may hold a removed value.
-    fn awaits_memory(&self) -> bool {
+    /// True if a full sync should wait, because memory is short while dropped entries are about to be freed.
+    fn awaits_memory(&self, _is_huge: bool) -> bool {
         false
     }
 

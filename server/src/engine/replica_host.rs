@@ -66,10 +66,11 @@ impl Host for ReplicationHost {
         self.node.may_delay_writes()
     }
 
-    fn awaits_memory(&self) -> bool {
-        let is_full = |budget| memory::used().saturating_sub(eviction::superseded(&self.node)) > budget;
-        (self.is_saving() || self.node.reclaimer.pending() > 0)
-            && self.node.settings.memory_budget().is_some_and(is_full)
+    fn awaits_memory(&self, is_huge: bool) -> bool {
+        let Some(budget) = self.node.settings.memory_budget() else { return false };
+        let used = || memory::used().saturating_sub(eviction::superseded(&self.node));
+        let may_hold_value = is_huge && (self.is_saving() || self.node.reclaimer.pending() > 0);
+        self.node.store.snapshot_holds_dropped() && used() > budget / 2 || may_hold_value && used() > budget
     }
 
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {

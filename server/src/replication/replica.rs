@@ -119,13 +119,15 @@ impl Replication {
                 if let Some(db) = record.unknown_db(&|db| host.store().has_database(db)) {
                     return Err(FeedError::Databases { db, here: host.store().databases() });
                 }
+                while matches!(record, Record::Entry { .. } | Record::Piece { .. })
+                    && host.awaits_memory(arrival.is_some())
+                {
+                    budget::note_transfer();
+                    tokio::time::sleep(SAVE_PAUSE).await;
+                }
                 if let Record::Piece { slot, db, key, piece } = record {
                     let key = host.store().key(db, slot, key);
                     self.take_piece(host, (feed, &mut arrival), &key, piece).or(Err(MalformedRecord))?;
-                    while host.awaits_memory() {
-                        budget::note_transfer();
-                        tokio::time::sleep(SAVE_PAUSE).await;
-                    }
                     continue;
                 }
                 self.catch_up_with(&record).await?;

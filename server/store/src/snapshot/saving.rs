@@ -46,8 +46,20 @@ pub(crate) struct Saving {
 
 /// Entries that belong to the snapshot.
 pub(super) enum Kept {
-    Entry { db: u16, slot: u16, entry: Entry },
-    Table { db: u16, slot: u16, table: Box<(Table<Entry>, Progress)> },
+    Entry {
+        db: u16,
+        slot: u16,
+        entry: Entry,
+    },
+    Table {
+        db: u16,
+        slot: u16,
+        table: Box<(Table<Entry>, Progress)>,
+    },
+    /// Follows the entries of a slot that was emptied.
+    Dropped {
+        _counted: Arc<()>,
+    },
 }
 
 /// The memory that writes have caused in all shards during a snapshot.
@@ -57,6 +69,8 @@ pub(crate) struct Backlog {
     /// The bytes of [`HEAVY`] values that only the snapshot still has, mostly after their eviction.
     /// They do not count for the limit, because a single one can exceed it.
     removed: AtomicUsize,
+    /// Shared with each [`Kept::Dropped`].
+    dropped: Arc<()>,
     limit: AtomicUsize,
     is_overrun: AtomicBool,
 }
@@ -155,6 +169,14 @@ impl Shard {
     /// Empties a slot's table, if the snapshot still needs it.
     pub(crate) fn hand_table_to_snapshot(&mut self, db: u16, index: usize) {
         self.snapshot.note_change();
+        self.hand_over_unsaved(db, index);
+        if let Some(saving) = self.snapshot.saving.as_mut().filter(|it| !it.kept.is_empty() || it.lent > 0) {
+            saving.kept.pop_if(|last| matches!(last, Kept::Dropped { .. }));
+            saving.kept.push(Kept::Dropped { _counted: Arc::clone(&saving.backlog.dropped) });
+        }
+    }
+
+    fn hand_over_unsaved(&mut self, db: u16, index: usize) {
         let Some((unsaved, _)) = self.database_mut(db).and_then(|database| database.unsaved_table(index)) else {
             return;
         };
@@ -267,6 +289,10 @@ impl Backlog {
 
     pub(super) fn total(&self) -> usize {
         self.bytes.load(Relaxed) + self.removed.load(Relaxed)
+    }
+
+    pub(super) fn has_dropped(&self) -> bool {
+        Arc::strong_count(&self.dropped) > 1
     }
 
     pub(super) fn is_overrun(&self) -> bool {
