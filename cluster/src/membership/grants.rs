@@ -231,6 +231,11 @@ impl Grants {
         !is_under_way
     }
 
+    /// The next time at which a member's silence reaches [`Timing::down_after`].
+    pub(super) fn next_timeout(&self, now: Instant) -> Option<Instant> {
+        self.heard.values().map(|contact| contact.at + self.timing.down_after).filter(|at| *at > now).min()
+    }
+
     /// The members to be declared down: their leases have certainly ended, and they get no new
     /// ones. If the state still shows a member as running after [`Timing::down_after`], this
     /// function lists it again.
@@ -381,6 +386,15 @@ mod tests {
         fn renew(&mut self, leadership: Leadership) -> Verdict {
             self.grants.renew(leadership, &self.state, (NodeNumber(2), FIRST), self.state.epoch(), self.now)
         }
+    }
+
+    #[test]
+    fn a_silent_member_is_due_exactly_at_the_next_timeout() {
+        let (mut scene, down_after) = (Scene::new(), Timing::default().down_after);
+        assert_eq!(scene.grants.next_timeout(scene.now), Some(scene.now + down_after));
+        scene.pass(down_after);
+        assert_eq!(scene.grants.newly_silent(&scene.state, scene.now), [(NodeNumber(2), FIRST)]);
+        assert_eq!(scene.grants.next_timeout(scene.now), None);
     }
 
     #[test]

@@ -52,6 +52,11 @@ impl LocalNode {
             if !leadership.is_sure {
                 continue;
             }
+            // Renewals follow heartbeats, so a timeout would always just miss a round.
+            let timeout = raft_node.grants.lock().next_timeout(now);
+            if let Some(timeout) = timeout.filter(|at| *at < now + self.timing.heartbeat) {
+                ticks.reset_at(timeout.into());
+            }
             let voters: Vec<_> = raft_node.metrics().membership_config.voter_ids().map(number_of).collect();
             let deaf_for = raft_node.grants.lock().deaf_for(&state, &voters, now);
             match deaf_for {
