@@ -97,3 +97,16 @@ fn a_new_table_is_held_back_while_existing_keys_could_be_its_rows() {
     client.await_reply(SYNC, &Reply::ok());
     assert_eq!(client.command("GET users:own"), Reply::bulk("mine"));
 }
+
+#[test]
+fn a_row_that_is_loaded_after_a_change_of_the_key_type_holds_back_no_table() {
+    let database = Database::start(USERS);
+    let cluster = start(&database, "--tables all", "");
+    let mut client = cluster.nodes[0].connect();
+    database.sql("ALTER TABLE users ALTER id TYPE text; INSERT INTO users VALUES ('a'), ('b:c')");
+    assert!(eventually(TIMEOUT, || {
+        client.command("MGET users:1 users:a");
+        // Only the pattern of the new group takes a colon.
+        client.command("GET users:b:c") == Reply::bulk(r#"{"id":"b:c"}"#)
+    }));
+}

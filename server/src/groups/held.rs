@@ -42,9 +42,8 @@ pub(super) async fn check(engine: &Engine, mut new: Vec<&GroupConfig>) -> Result
         let page = engine.run_internal(&client, &[b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", b"1000"]).await?;
         let (next, keys) = read_page(page).ok_or("the reply to SCAN is malformed")?;
         for key in keys.iter().filter(|key| !node.may_be_row(key)) {
-            // EXISTS does not count an entry that a dropped table's group has loaded.
             if let Some(at) = new.iter().position(|group| could_be_row(group, key))
-                && engine.run_internal(&client, &[b"EXISTS", key]).await?.starts_with(b":1")
+                && is_of_client(engine, &client, key).await?
             {
                 node.groups.contested.lock().insert(new.swap_remove(at).name.clone(), shown_key(key));
             }
@@ -56,6 +55,13 @@ pub(super) async fn check(engine: &Engine, mut new: Vec<&GroupConfig>) -> Result
         tokio::task::yield_now().await;
     }
     if hold_contested(node).await { Ok(()) } else { Err("the cluster has no majority".to_owned()) }
+}
+
+/// False for an entry that the table's former group has loaded.
+async fn is_of_client(engine: &Engine, client: &Arc<Client>, key: &[u8]) -> Result<bool, String> {
+    const FACT: &[u8] = b"written_by\r\n$6\r\nclient\r\n";
+    let facts = engine.run_internal(client, &[b"FOREBAY.EXPLAIN", key]).await?;
+    Ok(facts.windows(FACT.len()).any(|fact| fact == FACT))
 }
 
 /// A pattern for SCAN with the common prefix of the groups' keys.
