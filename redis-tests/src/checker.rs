@@ -13,8 +13,10 @@
 //!   stale values, and then the checker must find such values;
 //! - [`transactions`], [`registers`] and [`sequences`] check transactions and plain keys instead,
 //!   in a cluster without a database;
+//! - [`ages`] checks how long a replaced value is served while the database is busy;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
 
+pub mod ages;
 pub mod cache_aside;
 pub mod committers;
 pub mod faults;

@@ -57,6 +57,18 @@ impl Database {
         self.runtime.block_on(self.postgres.catch_up(&standby.postgres));
     }
 
+    /// Runs a client program of Postgres, such as `pg_dump`, and returns its output.
+    ///
+    /// # Panics
+    /// When the program fails.
+    #[track_caller]
+    pub fn run_tool(&self, name: &str, args: &[&str]) -> String {
+        let mut command = std::process::Command::new(forebay_test_postgres::program(name));
+        let done = command.args(["--dbname", &self.url()]).args(args).output().expect("the program can be run");
+        assert!(done.status.success(), "{name}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8_lossy(&done.stdout).into_owned()
+    }
+
     /// Resumes a standby's replay.
     pub fn resume_replay(&self) {
         self.sql("SELECT pg_wal_replay_resume()");

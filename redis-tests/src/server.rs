@@ -198,7 +198,14 @@ impl Forebay {
 impl ForebayOptions {
     /// Options for a node that reads through to the database at `url`, with `groups` in TOML.
     pub fn in_front_of(url: &str, groups: &str) -> Self {
-        Self { args: vec!["--origin".to_owned(), url.to_owned()], config: Some(groups.to_owned()), ..Self::default() }
+        // The audit would add to the queries that tests count, and remove old values before tests find them.
+        let env = vec![("FOREBAY_AUDIT_INTERVAL".to_owned(), "off".to_owned())];
+        Self {
+            args: vec!["--origin".to_owned(), url.to_owned()],
+            config: Some(groups.to_owned()),
+            env,
+            ..Self::default()
+        }
     }
 
     fn command(&self, binary: &Path, directory: &Path, ports: ForebayPorts) -> Command {

@@ -3,6 +3,7 @@
 
 pub(crate) mod check;
 pub(crate) mod feeds;
+mod guest;
 mod hosted;
 pub(crate) mod loads;
 mod own_keys;

@@ -111,6 +111,7 @@ pub struct Config {
     /// The most changes per second for which the cluster checks whether a node still serves the old
     /// value; 0 for none.
     pub freshness_samples: u64,
+    pub audit_interval: Option<Duration>,
     pub notify_keyspace_events: Classes,
     /// When this many bytes of write-behind writes are pending, writes of further keys are refused.
     pub write_behind_max: u64,
@@ -274,6 +275,7 @@ impl Config {
             tables,
             tables_log: Vec::new(),
             warnings,
+            audit_interval: reader.value("audit-interval", parse::interval_or_off),
             freshness_samples: reader.value("freshness-samples", parse::samples),
             notify_keyspace_events: reader.value("notify-keyspace-events", parse::event_classes),
             write_behind_max: reader.value("write-behind-max", parse::size),

@@ -48,8 +48,10 @@
 //!
 //! [`memory`]: crate::node::freshness::memory
 
+pub mod audit;
 mod changed;
 pub mod fill;
+pub mod horizon;
 pub mod meter;
 pub mod parts;
 pub mod sweep;

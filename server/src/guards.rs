@@ -77,11 +77,13 @@ pub enum Guard {
     Filters,
     /// A change of a table that a function reads removes its keys.
     Functions,
+    /// A node stops relying on a feed that is too far behind.
+    Horizon,
 }
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 29] = [
+    pub const ALL: [Guard; 30] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
@@ -111,6 +113,7 @@ impl Guard {
         Guard::LooseTexts,
         Guard::Filters,
         Guard::Functions,
+        Guard::Horizon,
     ];
 
     /// The guard's name in `DEBUG GUARD`.
@@ -145,6 +148,7 @@ impl Guard {
             Guard::LooseTexts => "loose-texts",
             Guard::Filters => "filters",
             Guard::Functions => "functions",
+            Guard::Horizon => "horizon",
         }
     }
 

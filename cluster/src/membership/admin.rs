@@ -9,7 +9,9 @@ use futures_util::{Stream, StreamExt};
 use tonic::transport::Channel;
 
 use super::channels::dial;
-use super::groups::{AppliedGroups, ApplyGroups, GroupsError, ListedGroups, WarmGroup, Warming};
+use super::groups::{
+    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, ListedGroups, VerifyGroups, WarmGroup, Warming,
+};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
@@ -223,6 +225,19 @@ impl Admin {
             let applied: Result<AppliedGroups, GroupsError> =
                 wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))?;
             Ok(applied?)
+        }
+        .boxed()
+    }
+
+    /// Compares the cached rows of some slots with the database.
+    ///
+    /// # Errors
+    /// As [`Admin::status`]. Also when the node has no such group, or an owner does not answer.
+    pub fn verify_groups(&self, wanted: VerifyGroups) -> BoxFuture<'_, Result<AuditedGroups, AdminError>> {
+        async move {
+            let reply = service::client(self.channel.clone()).verify_groups(service::request(None, &wanted)).await;
+            let audited = reply.and_then(|reply| wire::decode::<Result<_, GroupsError>>(&reply.into_inner().content));
+            Ok(audited.map_err(|status| self.unreachable(&status))??)
         }
         .boxed()
     }

@@ -2,6 +2,9 @@
 //! keys are loaded from the database, and by which query. This crate only carries the messages. The
 //! server's [`GroupsHandler`] checks the groups and has the cluster agree on them.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +100,44 @@ pub struct Warming {
     pub error: Option<String>,
 }
 
+/// A request to compare the loaded entries of some slots with the database.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct VerifyGroups {
+    /// `None` for all groups.
+    pub name: Option<String>,
+    pub slots: Range<u16>,
+}
+
+/// The results by the names of the groups.
+pub type AuditedGroups = BTreeMap<String, Audited>;
+
+/// The numbers of entries that were compared with the database.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Audited {
+    pub fresh: u64,
+    pub stale: u64,
+    /// They differed, but their query may return both values for the same rows.
+    pub undefined: u64,
+    /// No feed promises to keep them fresh.
+    pub skipped: u64,
+    pub failed: u64,
+    /// The first stale key, and the first error.
+    pub stale_key: Option<String>,
+    pub error: Option<String>,
+}
+
+impl Audited {
+    pub fn add(&mut self, other: &Audited) {
+        self.fresh += other.fresh;
+        self.stale += other.stale;
+        self.undefined += other.undefined;
+        self.skipped += other.skipped;
+        self.failed += other.failed;
+        self.stale_key = self.stale_key.take().or_else(|| other.stale_key.clone());
+        self.error = self.error.take().or_else(|| other.error.clone());
+    }
+}
+
 /// The part of a node that handles calls about groups.
 pub trait GroupsHandler: Send + Sync + 'static {
     /// Checks the groups and has the cluster agree on them.
@@ -107,6 +148,9 @@ pub trait GroupsHandler: Send + Sync + 'static {
     /// # Errors
     /// When the node has no such group.
     fn warm(&self, wanted: WarmGroup) -> Result<Warming, GroupsError>;
+
+    /// Lets the owners of the slots compare their entries, and remove old ones.
+    fn verify(&self, wanted: VerifyGroups) -> BoxFuture<'_, Result<AuditedGroups, GroupsError>>;
 
     /// The groups that the node uses.
     fn list(&self) -> ListedGroups;

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use super::forming::Greeting;
-use super::groups::{ApplyGroups, GroupsHandler, HELD_TABLE, WarmGroup};
+use super::groups::{ApplyGroups, GroupsHandler, HELD_TABLE, VerifyGroups, WarmGroup};
 use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
@@ -240,6 +240,12 @@ impl MembershipService for MembershipHandler {
         self.check_password(&Credentials::of(&request)?)?;
         let wanted: WarmGroup = wire::decode(&self.open(request)?.content)?;
         Ok(Response::new(reply(&self.groups()?.warm(wanted))))
+    }
+
+    async fn verify_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {
+        self.check_password(&Credentials::of(&request)?)?;
+        let wanted: VerifyGroups = wire::decode(&self.open(request)?.content)?;
+        Ok(Response::new(reply(&self.groups()?.verify(wanted).await)))
     }
 
     async fn list_groups(&self, request: Request<MembershipRequest>) -> Result<Response<Reply>, tonic::Status> {

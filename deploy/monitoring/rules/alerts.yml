@@ -263,6 +263,15 @@ groups:
         annotations:
           summary: "A node had an old value a second or more after the database had replaced it."
           runbook: docs/alerts.md#forebaystalevalues
+      - alert: ForebayAuditFoundStale
+        expr: |-
+          sum by (job) (increase(forebay_audited_entries_total{verdict="stale"}[10m])) > 0
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The audit has found an old value that the rules of its group have missed."
+          runbook: docs/alerts.md#forebayauditfoundstale
       - alert: ForebayGroupEmptied
         expr: |-
           sum by (job, group, table) (rate(forebay_group_emptied_total[5m])) > 0.05 and on (job, group) (sum by (job, group) (rate(forebay_group_loads_total[5m])) > 1) > 0.5 * sum by (job, group) (rate(forebay_group_reads_total[5m]))

@@ -170,6 +170,11 @@ ALERTS = [
           CLUSTER, {on("forebay_freshness_samples_total", 'verdict="stale", age="1s"'): counter(0, 1),
                     on("forebay_freshness_samples_total", 'verdict="stale", age="100ms"'): counter(1, 1),
                     on("forebay_freshness_samples_total", 'verdict="fresh", age="1s"'): counter(900, 900)}),
+    Alert("ForebayAuditFoundStale", "warning",
+          'sum by (job) (increase(forebay_audited_entries_total{verdict="stale"}[10m])) > 0', "0s",
+          "The audit has found an old value that the rules of its group have missed.",
+          CLUSTER, {on("forebay_audited_entries_total", 'verdict="stale"'): counter(0, 1),
+                    on("forebay_audited_entries_total", 'verdict="undefined"'): counter(1, 1)}),
     Alert("ForebayGroupEmptied", "warning",
           "sum by (job, group, table) (rate(forebay_group_emptied_total[5m])) > 0.05 and on (job, group) "
           "(sum by (job, group) (rate(forebay_group_loads_total[5m])) > 1) "

@@ -277,6 +277,30 @@ pub mod membership_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Compares the cached rows of some slots with the database. Nodes before version 0.12 lack this call.
+        pub async fn verify_groups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Request>,
+        ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/forebay.membership.v1.Membership/VerifyGroups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("forebay.membership.v1.Membership", "VerifyGroups"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Lets a node whose cluster has no majority form a new cluster, with its data.
         pub async fn recover(
             &mut self,
@@ -378,6 +402,11 @@ pub mod membership_server {
         ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
         /// Begins to load the keys of a group in advance, or reports the progress.
         async fn warm_group(
+            &self,
+            request: tonic::Request<super::Request>,
+        ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
+        /// Compares the cached rows of some slots with the database. Nodes before version 0.12 lack this call.
+        async fn verify_groups(
             &self,
             request: tonic::Request<super::Request>,
         ) -> std::result::Result<tonic::Response<super::Reply>, tonic::Status>;
@@ -760,6 +789,49 @@ pub mod membership_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WarmGroupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/forebay.membership.v1.Membership/VerifyGroups" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifyGroupsSvc<T: Membership>(pub Arc<T>);
+                    impl<T: Membership> tonic::server::UnaryService<super::Request>
+                    for VerifyGroupsSvc<T> {
+                        type Response = super::Reply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Request>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::verify_groups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifyGroupsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -70,7 +70,9 @@ impl TestPostgres {
 
     /// As [`Self::start`], with settings of `postgresql.conf`, such as `("max_connections", "20")`.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
-        let directory = own_directory();
+        // In memory, a sync would cost nothing.
+        let directory =
+            if settings.contains(&("fsync", "on")) { new_directory_in(&std::env::temp_dir()) } else { own_directory() };
         copy(&template(), &directory.join("data"));
         let [port] = free_ports();
         let mut postgres = TestPostgres { directory, port, server: None };
@@ -260,6 +262,7 @@ impl TestPostgres {
             ("fsync", "off"),
             ("wal_level", "logical"),
             ("max_connections", "100"),
+            ("max_slot_wal_keep_size", "100GB"),
         ]);
         self.set(settings);
     }
@@ -312,9 +315,13 @@ pub async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// A new directory for an instance, writable for the unprivileged user.
 fn own_directory() -> PathBuf {
+    new_directory_in(&parent_directory())
+}
+
+fn new_directory_in(parent: &Path) -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let directory = parent_directory().join(format!("forebay-postgres-{}-{number}", std::process::id()));
+    let directory = parent.join(format!("forebay-postgres-{}-{number}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("a temporary directory can be made");
     std::fs::set_permissions(&directory, std::fs::Permissions::from_mode(0o777)).expect("its permissions can be set");
     directory

@@ -40,6 +40,8 @@ pub struct ClusterOptions {
     /// True if every node gets a `--join` flag for each other node that exists at the start.
     /// Otherwise the test must configure discovery.
     pub has_join_flags: bool,
+    /// If false, the audit adds nothing to the queries that a test counts, unless `--audit-interval` turns it on.
+    pub has_audit: bool,
 }
 
 impl Default for ClusterOptions {
@@ -51,6 +53,7 @@ impl Default for ClusterOptions {
             network: NetworkKind::Loopback,
             has_link_proxies: false,
             has_join_flags: true,
+            has_audit: true,
         }
     }
 }
@@ -69,6 +72,7 @@ impl ClusterOptions {
         let timeout = if groups.contains("behind") { "3s" } else { "10s" };
         self.args.extend(["--origin", url, "--origin-load-timeout", timeout].map(str::to_owned));
         self.config = Some(groups.to_owned());
+        self.has_audit = false;
         self
     }
 }
@@ -127,6 +131,7 @@ impl Cluster {
         let mut command = self.network.command(number, &forebay_binary());
         let arguments = self.arguments(number, &directory);
         command.args(arguments).current_dir(&directory).stdin(Stdio::null());
+        command.envs((!self.options.has_audit).then_some(("FOREBAY_AUDIT_INTERVAL", "off")));
         let address = self.network.address(number);
         let advertised = self.advertised(number);
         if self.options.has_link_proxies {

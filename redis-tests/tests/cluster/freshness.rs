@@ -7,4 +7,5 @@ mod derived;
 mod sqlite;
 mod sync;
 mod tracking;
+mod verify;
 mod writes;

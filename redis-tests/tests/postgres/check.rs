@@ -286,13 +286,6 @@ fn run(command: &mut Command) -> String {
 }
 
 #[test]
-fn check_warns_that_triggers_prevent_two_phase_commits() {
-    let database = Database::start_with(TABLES, &[("max_prepared_transactions", "5")]);
-    let checked = check(&database.url(), &groups("'products(id)'", "notify"));
-    assert!(checked.is_right && checked.complaints.contains("PREPARE TRANSACTION"), "{}", checked.complaints);
-}
-
-#[test]
 fn check_starts_the_feed_for_a_moment_and_leaves_nothing_behind() {
     let groups = groups("'products(id)'", "wal");
     let database = Database::start(TABLES);

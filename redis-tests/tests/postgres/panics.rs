@@ -101,8 +101,10 @@ fn after_a_panic_the_journal_has_exactly_the_acknowledged_writes() {
     let mut client = node.connect();
     client.inject_panics("write-batch", ALWAYS);
     assert_eq!(client.command("SET product:1 before"), Reply::ok());
-    client.inject_panics("journal", 1);
+    // A write of the node's own could take a single panic.
+    client.inject_panics("journal", ALWAYS);
     let refusal = client.command("SET product:2 refused");
+    client.inject_panics("journal", 0);
     assert!(refusal.is_error("") && refusal.words().contains("internal error"), "{refusal}");
     let journal = std::fs::read(data.path().join("pending-writes")).expect("the journal exists");
     assert!(!String::from_utf8_lossy(&journal).contains("refused"), "a crash would bring the refused write back");

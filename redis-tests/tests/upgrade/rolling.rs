@@ -123,17 +123,17 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("version 0.11"), "{finished}");
+    assert!(finished.contains("version 0.12"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend].await_words(&["uses format 0.11", &format!("this frontend has version {old}")]);
+    cluster.frontends[frontend].await_words(&["uses format 0.12", &format!("this frontend has version {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.11\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.12\n")));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["0.11 or a later one", &old]);
+    cluster.nodes[2].await_words(&["0.12 or a later one", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());
@@ -160,7 +160,7 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), &groups.concat()));
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
-    for program in [forebay_binary(), old_forebay_binary()] {
+    for program in [forebay_binary(), old_forebay_binary(), forebay_binary()] {
         for node in 0..cluster.nodes.len() {
             database.await_same_values(&mut cluster.nodes[node].connect(), values);
             database.sql("UPDATE counters SET count = count + 1 WHERE id % 2 = 0");
@@ -171,6 +171,14 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     }
     database.await_same_values(&mut cluster.nodes[0].connect(), values);
     database.await_sql("SELECT count(*) FROM pg_replication_slots", "1");
+    let schemas = "SELECT pronamespace::regnamespace FROM pg_proc WHERE proname ~ '^forebay'";
+    assert_eq!(database.sql(schemas), "public");
+    cluster.command(0, &["finish-upgrade"]).unwrap();
+    database.await_sql(schemas, "forebay_triggers");
+    for node in &cluster.nodes {
+        database.sql("UPDATE counters SET count = count + 1");
+        database.await_same_values(&mut node.connect(), values);
+    }
 }
 
 /// The downgrade shows that the rules which `--tables` derives for a policy do not finish the

@@ -9,10 +9,11 @@
 //! | `tables` | looks up the tables that groups name |
 //! | `definitions`, `storage`, `catalog_watch` | notice altered tables, views, functions and types |
 //! | `identity` | sets and restores the replica identity of tables |
+//! | `ddl`, `restores` | alter tables without disturbing the application or a restore |
 //! | `history` | notices that the database may have gone back in time |
 //! | `wal` | the feed that reads the write-ahead log |
-//! | `notify` | the feed of triggers and NOTIFY |
-//! | `sqlite` | the feed of triggers and a change table, for SQLite |
+//! | `notify` | the feed of triggers and a change table |
+//! | `sqlite` | the same for SQLite |
 //! | `kafka` | the feed that reads Kafka topics |
 //! | `attempts`, `outlet`, `settling`, `lasting`, `log_once`, `pace`, `server_state` | shared by the feeds |
 //! | `visibility` | waits until new snapshots see a transaction |
@@ -27,6 +28,7 @@ mod barrier;
 mod catalog_watch;
 mod change;
 mod config;
+mod ddl;
 mod definitions;
 mod examine;
 mod footprint;
@@ -43,6 +45,7 @@ mod notify;
 mod outlet;
 mod pace;
 mod parents;
+mod restores;
 mod server_state;
 mod settling;
 mod spelling;

@@ -76,7 +76,7 @@ pub use load::preload::MAX_PRELOADED;
 pub use load::request::Recipient;
 pub use load::{LoadError, Loaded, TargetId, Value};
 pub use logging::text::shown_key;
-pub use origin::{CacheOnlyGroup, Origin};
+pub use origin::{CacheOnlyGroup, Origin, SecondLook};
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use sqlite::embedded::{EmbeddedDatabase, EmbeddedError};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, TargetRole, TargetStatus};

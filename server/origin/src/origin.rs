@@ -3,9 +3,11 @@
 mod cache_only;
 mod change_groups;
 mod parsed_config;
+mod second_look;
 
 pub use cache_only::CacheOnlyGroup;
 pub(crate) use parsed_config::ParsedConfig;
+pub use second_look::SecondLook;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +66,8 @@ pub struct Origin {
     has_parts: AtomicBool,
     /// See [`Origin::set_older_cluster`].
     is_of_older_cluster: AtomicBool,
+    /// See [`FeedConfig::is_upgraded`].
+    is_upgraded: Arc<AtomicBool>,
     /// The findings of the latest review of the groups.
     warnings: watch::Sender<Vec<Fault>>,
     waiting: Arc<WaitingLoads>,
@@ -107,6 +111,7 @@ impl Origin {
                 has_read_only: AtomicBool::new(false),
                 has_parts: AtomicBool::new(false),
                 is_of_older_cluster: AtomicBool::new(false),
+                is_upgraded: Arc::new(true.into()),
                 warnings: watch::Sender::default(),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
@@ -149,6 +154,7 @@ impl Origin {
             max_retained: *feed_max_retained,
             kafka,
             replica_identity: self.replica_identity(),
+            is_upgraded: Arc::clone(&self.is_upgraded),
             ..FeedConfig::new(term, memory)
         }
     }
@@ -156,6 +162,11 @@ impl Origin {
     /// Notes whether the cluster was formed before [`ReplicaIdentity::Auto`] altered tables.
     pub fn set_older_cluster(&self, is_older: bool) {
         self.is_of_older_cluster.store(is_older, Relaxed);
+    }
+
+    /// Sets [`FeedConfig::is_upgraded`], also for the feeds that run.
+    pub fn set_upgraded(&self, is_upgraded: bool) {
+        self.current_groups.send_if_modified(|_| self.is_upgraded.swap(is_upgraded, Relaxed) != is_upgraded);
     }
 
     fn replica_identity(&self) -> ReplicaIdentity {
@@ -215,6 +226,11 @@ impl Origin {
             }
         }
         .boxed()
+    }
+
+    /// The number of queries that the primary has answered.
+    pub fn queries_of_primary(&self) -> u64 {
+        self.targets.status().first().map_or(0, |primary| primary.queries)
     }
 
     /// The keys that the group's `preload` names.

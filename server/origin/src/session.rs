@@ -212,6 +212,15 @@ impl Session {
         !matches!(self, Session::Postgres(session) if !session.is_ready())
     }
 
+    /// The same connection, whose statements can change nothing from now on.
+    pub(crate) async fn into_read_only(mut self) -> Result<Session, SessionError> {
+        match &mut self {
+            Session::Postgres(session) => session.make_read_only(),
+            Session::Sqlite(session) => session.make_read_only().await?,
+        }
+        Ok(self)
+    }
+
     /// Checks that the database answers.
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         match self {

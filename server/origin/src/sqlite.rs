@@ -113,6 +113,10 @@ impl SqliteSession {
         Ok(())
     }
 
+    pub(crate) async fn make_read_only(&mut self) -> Result<(), SessionError> {
+        sqlx::raw_sql("PRAGMA query_only = on").execute(&mut self.connection).await.map(drop).map_err(session_error)
+    }
+
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         self.connection.ping().await.map_err(session_error)
     }

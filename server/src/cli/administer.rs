@@ -4,7 +4,9 @@
 mod drain;
 mod groups;
 mod placement;
+mod progress;
 mod recover;
+mod verify;
 mod warm;
 
 use std::io::{self, Write};

@@ -119,6 +119,7 @@ fn groups_task(action: &str, matches: &ArgMatches) -> Task {
             dry_run: matches.get_flag(DRY_RUN),
         },
         "release" => GroupsAction::Release { name: named(GROUP) },
+        "verify" => GroupsAction::Verify { name: matches.get_one(GROUP).cloned() },
         "warm" => GroupsAction::Warm { name: named(GROUP) },
         "show" => GroupsAction::Show { name: named(GROUP) },
         "suggest" => GroupsAction::Suggest,
@@ -248,6 +249,10 @@ fn groups() -> Command {
         .subcommand(
             action("release", "Serve a table that is held back, and delete the keys that could be its rows")
                 .arg(group.clone()),
+        )
+        .subcommand(
+            action("verify", "Compare all cached rows with the database, and remove old ones")
+                .arg(group.clone().required(false)),
         )
         .subcommand(action("warm", "Load the keys that a group's `preload` names").arg(group))
         .subcommand(suggest)

@@ -506,7 +506,7 @@ static SETTINGS: &[Setting] = &[
         "feed-down-ttl",
         "TIME",
         "10s",
-        "If a change feed fails for this long while the database answers, entries of its groups expire after this time",
+        "If a change feed fails or lags for this long while the database answers, entries of its groups expire after this time",
     )
     .of_nodes(NO_LOADS),
     Setting::new(Topic::Origin, "feed-required", "", "false", "Refuse to start if a change feed that a group needs cannot run")
@@ -567,6 +567,14 @@ static SETTINGS: &[Setting] = &[
         "20",
         "How many changes per second are sampled, to check whether a node still serves the old value; 0 for \
          none",
+    )
+    .of_nodes(NO_LOADS),
+    Setting::new(
+        Topic::Origin,
+        "audit-interval",
+        "TIME",
+        "10s",
+        "How often the node compares a few cached rows with the database, or off",
     )
     .of_nodes(NO_LOADS),
     Setting::new(

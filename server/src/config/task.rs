@@ -84,6 +84,10 @@ pub enum GroupsAction {
     Warm {
         name: String,
     },
+    /// Compares the cached entries of one group, or of all, with the database.
+    Verify {
+        name: Option<String>,
+    },
     List,
     Show {
         name: String,

@@ -23,6 +23,8 @@ use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::client::tracking::message::LISTEN;
 use crate::client::tracking::{Mode, Tracks};
+use crate::freshness::audit::verify::{self, AUDIT};
+use crate::freshness::horizon;
 use crate::freshness::meter::{self, LOOK};
 use crate::freshness::sync::{self, SYNC};
 use crate::hot::{self, Asker, REVOKE};
@@ -118,6 +120,7 @@ impl PeerRequests {
             Some(Box::new(Tracks { reader, mode, caching: false, quiet }))
         });
         session.now = self.engine.node().clock.unix_millis();
+        horizon::check(self.engine.node(), session.now);
         let mut buffers = SPARE.take().unwrap_or_default();
         buffers.reply.set_protocol(received.protocol);
         let is_of_frontend = caller.number.is_none();
@@ -166,7 +169,15 @@ impl PeerHandler for PeerRequests {
             self.runtime.spawn(async move { answer.send(&answering.await) });
             return;
         }
+        if request.first() == Some(&AUDIT) {
+            let (node, is_of_member) = (Arc::clone(self.engine.node()), caller.number.is_some());
+            self.runtime.spawn(async move { answer.send(&verify::answer(&node, &request, is_of_member).await) });
+            return;
+        }
         if request.first() == Some(&SYNC) {
+            if request[..] == horizon::QUESTION {
+                return answer.send(&horizon::answer(self.engine.node()));
+            }
             let node = Arc::clone(self.engine.node());
             self.runtime.spawn(async move {
                 let synced = tokio::select! {

@@ -70,6 +70,7 @@ pub(super) enum Handled {
     /// The position to confirm, if the event has one.
     UpTo(Option<FeedPosition>),
     Barrier(Barrier),
+    Mark(Instant),
 }
 
 /// Groups to be invalidated together. While the cluster agrees on one batch, the next one gathers.
@@ -152,8 +153,11 @@ impl EventHandler {
                 FeedEvent::Change(change) => {
                     forebay_tasks::fail_point("feed-event");
                     let arrived = Instant::now();
-                    handler.engine.node().freshness.meter.offer(&change, arrived);
+                    let meter = &handler.engine.node().freshness.meter;
+                    let delay = change.committed_at.and_then(|at| at.elapsed().ok()).unwrap_or_default();
+                    meter.offer(&change, arrived.checked_sub(delay).unwrap_or(arrived));
                     let applied = handler.report_until_visible(&change, earlier, place).await;
+                    meter.note_delay(&change, delay, applied.removed > 0);
                     handler.record(&change, applied, arrived);
                     Handled::UpTo(change.position)
                 }
@@ -161,11 +165,12 @@ impl EventHandler {
                     handler.invalidate(Vec::new(), Some((feed, memory))).await;
                     Handled::UpTo(None)
                 }
+                FeedEvent::Mark(at) => {
+                    handler.await_present_epoch().await;
+                    Handled::Mark(at)
+                }
                 FeedEvent::Barrier(barrier) => {
-                    if let Some(member) = handler.engine.node().member() {
-                        let epoch = member.membership.state().borrow().epoch();
-                        handler.await_members(epoch).await;
-                    }
+                    handler.await_present_epoch().await;
                     handler.engine.node().freshness.count(|counts| &counts.barriers);
                     Handled::Barrier(barrier)
                 }
@@ -321,6 +326,14 @@ impl EventHandler {
         let served = self.engine.node().origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();
         let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
         state.invalidations().room_for(groups, |group| names.contains(group))
+    }
+
+    /// A former feed leader may have died before all members had applied its last invalidation.
+    async fn await_present_epoch(&self) {
+        if let Some(member) = self.engine.node().member() {
+            let epoch = member.membership.state().borrow().epoch();
+            self.await_members(epoch).await;
+        }
     }
 
     /// Waits until all members use the groups and generations of this epoch, and until the cached

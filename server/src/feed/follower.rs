@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use tracing::{error, warn};
 
 use super::events::{EventHandler, Handled};
+use crate::member::level::HORIZONS;
 use crate::node::groups::one_line;
 use crate::system::budget;
 
@@ -72,9 +73,11 @@ impl Follower {
         let mut reported = None;
         if let Some(member) = node.member() {
             origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
+            origin.set_upgraded(member.membership.state().borrow().level() >= HORIZONS);
         }
         loop {
             let mut config = origin.feed_config(self.term, self.checkpoint());
+            config.sends_marks = true;
             config.max_bytes = budget::QUEUE.up_to(config.max_bytes);
             match origin.follow(feed, config) {
                 Ok(followed) => {
@@ -131,6 +134,7 @@ async fn handle_all(handler: &Arc<EventHandler>, feed: Feed, mut events: ChangeF
                 match handled {
                     Handled::UpTo(Some(position)) => events.confirm(position),
                     Handled::UpTo(None) => {}
+                    Handled::Mark(at) => handler.engine.node().freshness.horizons.advance(feed, at),
                     Handled::Barrier(barrier) => events.pass(barrier),
                 }
             }

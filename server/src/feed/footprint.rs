@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use forebay_cluster::state::StateChange;
 use forebay_origin::{Feed, FeedMemory, Origin};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::node::Node;
 
@@ -17,6 +17,10 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// checkpoints. Objects can be removed only when no connection uses them. The connections of this
 /// node's feeds close within milliseconds, but another node may use the same feed name.
 const LIMIT: Duration = Duration::from_secs(3);
+
+/// The removal gets more time for many tables, but ends before a container's usual 30 s are over.
+const TIME_PER_GROUP: Duration = Duration::from_millis(10);
+const LONGEST_REMOVAL: Duration = Duration::from_secs(15);
 
 /// Removes the objects of feeds that no group needs any more. Otherwise a replication slot would
 /// keep the database's log for ever. `memory` is the checkpoint of the feed `wal`.
@@ -47,13 +51,16 @@ fn uses_agreed_groups(node: &Node, origin: &Origin) -> bool {
 pub(crate) async fn remove_at_the_end(node: &Node) {
     let has_followed = !node.freshness.feeds().is_empty();
     let Some(origin) = node.origin.as_ref().filter(|_| has_followed && is_alone(node)) else { return };
-    match tokio::time::timeout(LIMIT, origin.remove_feeds()).await {
-        Ok(Ok(())) => forget_checkpoints(node).await,
-        Ok(Err(error)) => warn!("Forebay's replication slot, publication or triggers stay in the database: {error}"),
-        Err(_) => {
-            info!("Forebay's replication slot, publication or triggers stay in the database, because they are in use")
-        }
-    }
+    let limit = (LIMIT + TIME_PER_GROUP * origin.groups().len() as u32).min(LONGEST_REMOVAL);
+    let reason = match tokio::time::timeout(limit, origin.remove_feeds()).await {
+        Ok(Ok(())) => return forget_checkpoints(node).await,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "they are in use".to_owned(),
+    };
+    warn!(
+        "Forebay's replication slot, publication or triggers stay in the database: {reason}. To drop them, run \
+         `forebay feed remove` with this node's --origin and --feed-name"
+    );
 }
 
 /// True for a node without a cluster, and for the only member of one. Members that are down may

@@ -5,7 +5,8 @@
 //! invalidated once, and new ones expire after `--feed-down-ttl`.
 //!
 //! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
-//! and the entries are needed most. A feed that panics makes its groups unfollowed at once.
+//! and the entries are needed most. A feed that panics or [lapses](crate::freshness::horizon) makes its groups
+//! unfollowed at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -50,15 +51,16 @@ struct Observed {
 pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
     let node = handler.engine.node();
     let Some(origin) = &node.origin else { return std::future::pending().await };
-    let mut announced = match node.member() {
-        Some(member) => agreed(&member.membership.state().borrow()),
-        None => origin.groups().unfollowed().map(str::to_owned).collect(),
-    };
+    let mut announced: BTreeSet<String> = origin.groups().unfollowed().map(str::to_owned).collect();
     let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
     let mut next_error = Instant::now();
     loop {
         let next_check = crate::system::beat::next(CHECK_INTERVAL, Instant::now());
         let _elapsed = tokio::time::timeout_at(next_check.into(), handler.failure.notified()).await;
+        // A former leader that was paused may have announced its own view since the last check.
+        if let Some(member) = node.member() {
+            announced = agreed(&member.membership.state().borrow());
+        }
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
@@ -75,8 +77,9 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
                 panicked = Some(format!("feed {}: its task has failed with an internal error", feed.as_str()));
             }
             observed.note(&status);
-            let is_down =
-                has_panicked || names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
+            let is_down = has_panicked
+                || node.freshness.horizons.has_lapsed(feed)
+                || names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
             let stays = |name: &String| observed.failing_since.is_some() && announced.contains(name);
             let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
             unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
@@ -138,16 +141,19 @@ fn status_of(node: &Node, feed: Feed) -> FeedStatus {
 /// The first problem of each feed that has one, with its hint.
 fn causes(node: &Node) -> String {
     let feeds = node.freshness.feeds();
-    let causes = feeds.iter().filter(|(_, status)| {
-        status.state != FeedState::Following || status.is_catching_up || !status.excluded.is_empty()
+    let causes = feeds.iter().filter(|(feed, status)| {
+        node.freshness.horizons.has_lapsed(*feed)
+            || status.state != FeedState::Following
+            || status.is_catching_up
+            || !status.excluded.is_empty()
     });
     let causes = causes.map(|(feed, status)| {
         if status.state == FeedState::Following && status.excluded.is_empty() {
-            return format!("feed {}: it still reads earlier changes", feed.as_str());
+            return format!("feed {}: it lags, because of a large transaction or a session that hangs", feed.as_str());
         }
         let fault = status.faults.iter().find(|fault| fault.problem == status.last_error);
         let fault = fault.or(status.faults.first().filter(|_| status.last_error.is_empty()));
         format!("feed {}: {}", feed.as_str(), fault.map_or_else(|| status.last_error.clone(), one_line))
     });
-    causes.collect::<Vec<_>>().join("; ")
+    causes.reduce(|all, next| format!("{all}; {next}")).unwrap_or_else(|| "the feed has just caught up".to_owned())
 }

@@ -21,7 +21,9 @@ use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, V
 use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis};
 use smallvec::SmallVec;
 
+use super::horizon::longest_lifetime;
 use crate::error::CommandError;
+use crate::node::Node;
 
 /// The result of the load of one key.
 #[derive(Clone)]
@@ -81,17 +83,23 @@ pub(crate) struct UsedOnce<'k> {
 
 /// The rules for a value that is stored at `now`, or for a missing row if `exists` is false. `took`
 /// is the duration of the load.
-pub(crate) fn rules(rules: &GroupRules, exists: bool, took: Duration, now: UnixMillis) -> Rules {
+pub(crate) fn rules(node: &Node, rules: &GroupRules, exists: bool, took: Duration, now: UnixMillis) -> Rules {
     let GroupRules { group, definition, .. } = rules;
     let definition = *definition;
+    // The row may have changed at the start of the load.
+    let longest = longest_lifetime(node, rules).map(|longest| longest.saturating_sub(took).max(longest / 2));
+    let lifetime = |ttl: Duration| {
+        let drawn = jittered(ttl.min(longest.unwrap_or(ttl)).as_millis() as f64, group.ttl_jitter);
+        longest.map_or(drawn, |longest| drawn.min(longest.as_millis().max(1) as UnixMillis))
+    };
     if !exists {
-        let kept = rules.absent_ttl().map(|ttl| jittered(ttl.as_millis() as f64, group.ttl_jitter));
+        let kept = rules.absent_ttl().map(lifetime);
         return Rules {
             keep: kept.is_some(),
             fill: Fill { deadline: kept.map(|ttl| now + ttl), filled_at: now, group: definition, ..Fill::default() },
         };
     }
-    let ttl = rules.ttl().map(|ttl| jittered(ttl.as_millis() as f64, group.ttl_jitter));
+    let ttl = group.ttl.or(longest).map(lifetime);
     let refresh_at = match (ttl, group.refresh) {
         (Some(ttl), Refresh::Early) => Some(now + ttl - refresh_lead(ttl, took.as_secs_f64() * 1000.0)),
         _ => None,

@@ -1,5 +1,5 @@
 //! Drops *former* entries. A former definition of their group has loaded them, or a client has
-//! changed them before their group was invalidated.
+//! changed them before their group was invalidated, or their feed has [lapsed](super::horizon).
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_origin::{Groups, Rules};
-use forebay_store::{Key, Keyspace, SlotCursor};
+use forebay_store::{Key, Keyspace, SlotCursor, Stamp};
 
+use super::horizon::lives_too_long;
 use crate::guards::Guard;
 use crate::node::Node;
 use crate::upkeep::turns::{FIRST_WORKER, Pauses, TURN};
@@ -49,6 +50,12 @@ pub fn mark_for_revalidation(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16
     }
 }
 
+pub fn revalidate_all(node: &Node) {
+    for slot in 0..SLOT_COUNT {
+        mark_for_revalidation(node, &mut node.store.lock(slot, node.clock.unix_millis()), slot);
+    }
+}
+
 /// True if this node's entry of any of the keys was loaded by a former definition of its group, or
 /// may be older than the group's invalidation. Then the request goes to the owner, which
 /// revalidates the slot.
@@ -85,7 +92,7 @@ fn is_there_and_former(node: &Node, groups: &Groups, keyspace: &mut Keyspace<'_>
     let filled_by = keyspace.filled_by(key);
     let is_there = filled_by.is_some() || keyspace.peek(key).is_some();
     is_there
-        && is_former(node, groups, key.slot(), (key.db(), key.bytes()), filled_by)
+        && is_former(node, groups, key.slot(), (key.db(), key.bytes()), filled_by.map(|it| (it, keyspace.times(key))))
         && !is_pending(node, keyspace, key)
 }
 
@@ -97,9 +104,11 @@ fn is_pending(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
 
 /// True if another definition than the key's present one has loaded the entry, or a client has
 /// changed it before its group was invalidated. The application's own keys stay.
-fn is_former(node: &Node, groups: &Groups, slot: u16, key: (u16, &[u8]), filled_by: Option<u16>) -> bool {
-    match filled_by {
-        Some(definition) => groups.rules_of(key.1).is_none_or(|rules| rules.definition != definition),
+fn is_former(node: &Node, groups: &Groups, slot: u16, key: (u16, &[u8]), fill: Option<(u16, Stamp)>) -> bool {
+    match fill {
+        Some((definition, times)) => groups
+            .rules_of(key.1)
+            .is_none_or(|rules| rules.definition != definition || lives_too_long(node, rules, times)),
         None => {
             invalidated_rules(node, groups, slot, key)
                 .is_some_and(|rules| !node.groups.invalidated.is_written_since(slot, key.1, rules.definition))
@@ -218,7 +227,13 @@ fn check_some(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16, cursor: SlotC
     let (mut seen, has_parts) = (0, node.has_parts());
     let next = keyspace.visit_slot(slot, cursor, &mut |stored| {
         seen += 1;
-        if is_former(node, &groups, slot, (stored.db(), stored.key()), stored.filled_by()) {
+        if is_former(
+            node,
+            &groups,
+            slot,
+            (stored.db(), stored.key()),
+            stored.filled_by().map(|it| (it, stored.times())),
+        ) {
             former.push((stored.db(), stored.key().into()));
         } else if has_parts
             && stored.db() == 0

@@ -92,12 +92,15 @@ async fn attempt(node: &Node, scope: Scope) -> Result<(), SyncError> {
     serde_json::from_slice(&answer).unwrap_or(Err(SyncError::OlderRelease))
 }
 
+fn ask_leader(node: &Node, scope: Scope) -> Option<PeerCall> {
+    call_leader(node, &[SYNC, SCOPES.iter().position(|known| *known == scope)? as u8])
+}
+
 /// While the cluster has no feed leader, a frontend asks any owner, which knows whether there are
 /// feeds at all.
-fn ask_leader(node: &Node, scope: Scope) -> Option<PeerCall> {
+pub(super) fn call_leader(node: &Node, request: &[u8]) -> Option<PeerCall> {
     let (cluster, topology) = (node.cluster.as_ref()?, node.topology.load());
     let leader = cluster.state().borrow().feed_leader().and_then(|number| topology.node(number));
     let asked = leader.or_else(|| topology.owner_of(0)).filter(|asked| Some(asked.number) != topology.number_here())?;
-    let index = SCOPES.iter().position(|known| *known == scope)?;
-    Some(cluster.peers.call(&asked.peer_address, topology.epoch(), &[SYNC, index as u8], true))
+    Some(cluster.peers.call(&asked.peer_address, topology.epoch(), request, true))
 }

@@ -4,15 +4,16 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use forebay_cluster::NodeNumber;
 use forebay_cluster::state::{ClusterState, GroupsText};
-use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::{derived, held, tables};
-use crate::freshness::sweep::mark_for_revalidation;
+use crate::freshness::sweep::revalidate_all;
 use crate::freshness::sync::SYNC_SINCE;
+use crate::member::level::HORIZONS;
 use crate::member::settings::GROUPS;
 use crate::node::Node;
 use crate::node::groups::{AgreedGroups, Sources, file, one_line, unfollowed};
@@ -91,6 +92,7 @@ impl Follower {
     async fn invalidate_changed(&mut self, state: &ClusterState) {
         let Some(origin) = &self.node.origin else { return };
         origin.set_older_cluster(state.formed_by().is_none());
+        origin.set_upgraded(state.level() >= HORIZONS);
         // These come first, so that each entry of a new generation is stored by the new rules.
         let unfollowed = &unfollowed::agreed(state) | &self.node.groups.lacked_by_leader.lock();
         origin.set_unfollowed(unfollowed).await;
@@ -194,12 +196,6 @@ async fn invalidate(node: &Node, origin: &Origin, generations: HashMap<String, u
         revalidate_all(node);
     }
     drop(change);
-}
-
-pub(super) fn revalidate_all(node: &Node) {
-    for slot in 0..SLOT_COUNT {
-        mark_for_revalidation(node, &mut node.store.lock(slot, node.clock.unix_millis()), slot);
-    }
 }
 
 /// Logs the faults that this node's databases find in the groups. Loads of such groups will fail.

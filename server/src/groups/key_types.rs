@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use forebay_origin::Origin;
 
-use super::follow::revalidate_all;
+use crate::freshness::sweep::revalidate_all;
 use crate::node::Node;
 
 /// The pause after a failed attempt. It doubles each time. A group's first load finds its types, too.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use forebay_cluster::Release;
 use forebay_cluster::membership::groups::{
-    AppliedGroups, ApplyGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, WarmGroup, Warming,
+    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, VerifyGroups,
+    WarmGroup, Warming,
 };
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, ClusterState, Description, Member, StateChange};
@@ -22,8 +23,9 @@ use super::MAX_TEXT;
 use super::follow::AGREED;
 use super::warm::Warmings;
 use crate::engine::Engine;
+use crate::freshness::audit::verify::verify;
 use crate::freshness::sync::SYNC_SINCE;
-use crate::member::level::COLLECTIONS;
+use crate::member::level::{COLLECTIONS, HORIZONS, require_release};
 use crate::node::Node;
 use crate::node::groups::one_line;
 
@@ -53,11 +55,24 @@ impl GroupsHandler for GroupsService {
         if begins {
             let groups = self.node.origin.as_ref().map(|origin| origin.groups());
             let rules = groups.iter().flat_map(|groups| groups.rules()).find(|rules| rules.group.name == name);
-            let unknown =
-                || refused(&format!("there is no group \"{name}\""), "`forebay groups list` shows their names");
-            self.warmings.begin(&self.engine, rules.ok_or_else(unknown)?.clone());
+            self.warmings.begin(&self.engine, rules.ok_or_else(|| no_group(&name))?.clone());
         }
         self.warmings.progress(&name).ok_or_else(|| refused("the node has restarted", "run the command again"))
+    }
+
+    fn verify(&self, wanted: VerifyGroups) -> BoxFuture<'_, Result<AuditedGroups, GroupsError>> {
+        async move {
+            if let Some(name) = wanted.name.as_ref().filter(|name| self.present().iter().all(|it| it.name != **name)) {
+                return Err(no_group(name));
+            }
+            if let Some(member) = self.node.member() {
+                let required = require_release(&member.membership.state().borrow(), HORIZONS, "groups verify");
+                required.map_err(|error| GroupsError::Refused(error.to_string()))?;
+            }
+            let hint = "run the command again when `forebay cluster status` says that all slots are in place";
+            verify(&self.node, wanted).await.map_err(|problem| refused(&problem, hint))
+        }
+        .boxed()
     }
 
     fn list(&self) -> ListedGroups {
@@ -313,6 +328,10 @@ fn listed(group: &GroupConfig, derived: Option<&Derived>) -> ListedGroup {
         toml: group.to_toml() + &comments,
         is_of_table: group.is_of_table,
     }
+}
+
+fn no_group(name: &str) -> GroupsError {
+    refused(&format!("there is no group \"{name}\""), "`forebay groups list` shows their names")
 }
 
 fn refused(problem: &str, hint: &str) -> GroupsError {

@@ -21,6 +21,9 @@ const MAX_FINDINGS: usize = 30;
 /// A commit or a pending write that waits longer is a problem.
 const LAG: Duration = Duration::from_secs(10);
 
+/// The limit of the alert `ForebayFeedLags`.
+const FEED_LAG: Duration = Duration::from_secs(5);
+
 /// An event, such as a refused connection, is reported for this long.
 const RECENT: Duration = Duration::from_secs(300);
 
@@ -179,10 +182,16 @@ impl Findings {
             if status.state == FeedState::Retrying {
                 let problem = format!("The `{name}` feed has stopped, so changed rows can stay cached");
                 self.add(Level::Error, &problem, &format!("{CHECK} The last error: {}", status.last_error));
-            } else if status.unconfirmed_for > LAG {
-                let problem = format!("The `{name}` feed is more than {} s behind", LAG.as_secs());
-                self.add(Level::Warning, &problem, "Look for a large transaction, or for a node that is short of CPU");
             }
+        }
+        let has_stopped = |feed| feeds.iter().any(|(it, status)| *it == feed && status.state == FeedState::Retrying);
+        for (feed, _) in node.freshness.lags().filter(|(feed, lag)| *lag > FEED_LAG && !has_stopped(*feed)) {
+            let problem = format!("The `{}` feed is more than {} s behind", feed.as_str(), FEED_LAG.as_secs());
+            self.add(Level::Warning, &problem, "Look for a large transaction, or for a node that is short of CPU");
+        }
+        for group in node.freshness.audits.stale_groups() {
+            let problem = format!("The audit has found old values in the group `{group}`");
+            self.add(Level::Error, &problem, "Correct its rules with `forebay check`, and run `forebay groups verify`");
         }
         let faults: Vec<&Fault> = feeds.iter().flat_map(|(_, status)| &status.faults).collect();
         self.emptied_groups(node, origin, &faults);

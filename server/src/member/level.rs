@@ -32,6 +32,9 @@ pub const ROSTERS: Release = Release::new(0, 10);
 /// The level at which owners send their times of day, and huge values in pieces.
 const PIECES: Release = Release::new(0, 11);
 
+/// The level of the change table in Postgres. Its release has also added horizons and audits.
+pub const HORIZONS: Release = Release::new(0, 12);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 

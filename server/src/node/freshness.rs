@@ -1,13 +1,16 @@
 //! The state that keeps cached values fresh. [`crate::freshness`] explains it.
 
+pub mod audits;
 pub(crate) mod delays;
 mod emptied;
+pub mod horizon;
 pub(crate) mod memory;
 pub mod meter;
 pub mod parts;
 mod refreshes;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use forebay_origin::{Feed, FeedStatus, FeedView};
 use parking_lot::Mutex;
@@ -21,6 +24,8 @@ use memory::Memory;
 pub struct Freshness {
     pub memory: Memory,
     pub parts: parts::Parts,
+    pub horizons: horizon::Horizons,
+    pub audits: audits::Audits,
     pub refreshes: refreshes::Refreshes,
     pub emptied: emptied::EmptiedGroups,
     pub counts: FreshnessCounts,
@@ -70,7 +75,11 @@ impl FreshnessCounts {
 impl Freshness {
     /// The feeds that this node follows. Empty if it is not the feed leader.
     pub fn feeds(&self) -> Vec<(Feed, FeedStatus)> {
-        self.followed.lock().iter().map(|(feed, view)| (*feed, view.status())).collect()
+        let mut feeds = Vec::from_iter(self.followed.lock().iter().map(|(feed, view)| (*feed, view.status())));
+        for (feed, status) in &mut feeds {
+            status.unconfirmed_for = status.unconfirmed_for.max(self.horizons.lag(*feed).unwrap_or_default());
+        }
+        feeds
     }
 
     /// The log that the database keeps for a replication slot that no group needs, and that the
@@ -95,10 +104,18 @@ impl Freshness {
         followed.extend(view.map(|view| (feed, view)));
     }
 
-    /// How long the oldest unconfirmed change has waited, in milliseconds. 0 at nodes that are not
-    /// the feed leader.
+    /// For each feed, the age of the oldest commit that may not have taken effect. Only the feed leader knows that
+    /// of Kafka.
+    pub fn lags(&self) -> impl Iterator<Item = (Feed, Duration)> {
+        let feeds = self.feeds();
+        [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter_map(move |feed| {
+            let own = feeds.iter().find(|(known, _)| *known == feed).map(|(_, status)| status.unconfirmed_for);
+            Some((feed, own.or_else(|| self.horizons.lag(feed))?))
+        })
+    }
+
     pub fn lag_ms(&self) -> u64 {
-        self.feeds().iter().map(|(_, status)| status.unconfirmed_for.as_millis() as u64).max().unwrap_or_default()
+        self.lags().map(|(_, lag)| lag.as_millis() as u64).max().unwrap_or_default()
     }
 
     pub(crate) fn count(&self, counter: impl FnOnce(&FreshnessCounts) -> &AtomicU64) {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use crossbeam_utils::atomic::AtomicCell;
@@ -75,6 +76,8 @@ pub struct Settings {
     /// How many database changes a second are sampled to measure freshness
     /// ([`crate::freshness::meter`]). 0 for none.
     pub freshness_samples: AtomicU64,
+    /// The least time between two rounds of the [audit](crate::freshness::audit).
+    pub audit_interval: AtomicCell<Option<Duration>>,
     /// The highest number of keys whose readers are remembered for client tracking. 0 for no limit.
     pub tracking_table_max_keys: AtomicUsize,
     /// With the placement `spread`, descriptions of the cluster for clients name replicas.
@@ -210,6 +213,7 @@ impl Default for Settings {
             active_defrag_threshold_lower: AtomicU64::new(defaults::WASTE_PERCENT),
             hot_key_reads: AtomicU64::new(0),
             replica_reads: AtomicCell::default(),
+            audit_interval: AtomicCell::default(),
             freshness_samples: AtomicU64::new(0),
             tracking_table_max_keys: AtomicUsize::new(defaults::TRACKED_KEYS),
             announce_replicas: AtomicBool::new(false),

@@ -239,6 +239,8 @@ fn freshness(node: &Node, families: &mut Families) {
     let delays = histogram(bounds, &freshness.delays.by_powers(), freshness.delays.sum() as f64 / 1e6);
     let help = "Time from a commit (database's clock) until the key's owner receives the change (owner's clock).";
     families.histograms("forebay_change_delay_seconds", help, [(Vec::new(), delays)]);
+    let audited = freshness.audits.by_verdict().map(|(verdict, count)| (labels_of(&[("verdict", verdict)]), count));
+    families.counters("forebay_audited_entries_total", "Loaded entries that were compared with the database.", audited);
     let feeds = freshness.feeds();
     let label = |feed: &Feed| labels_of(&[("feed", feed.as_str())]);
     let is_followed = |state: FeedState| f64::from(u8::from(state == FeedState::Following));
@@ -248,8 +250,8 @@ fn freshness(node: &Node, families: &mut Families) {
         help,
         feeds.iter().map(|(feed, status)| (label(feed), is_followed(status.state))),
     );
-    let help = "Age of the oldest change that the cluster has not fully applied. Always 0 for notify.";
-    let lags = feeds.iter().map(|(feed, status)| (label(feed), status.unconfirmed_for.as_secs_f64()));
+    let help = "Age of the oldest commit that may not have taken effect. Below 3 s, only changes that the feed has read count.";
+    let lags = freshness.lags().map(|(feed, lag)| (label(&feed), lag.as_secs_f64()));
     families.gauges("forebay_feed_lag_seconds", help, lags);
     let help = "Bytes of write-ahead log that the database keeps for the feed.";
     let retained = feeds.iter().map(|(feed, status)| (label(feed), status.retained_bytes as f64));

@@ -30,6 +30,7 @@ use crate::command::table::Table;
 use crate::config::{ClusterRole, Config};
 use crate::engine::Engine;
 use crate::feed;
+use crate::freshness::{audit, horizon};
 use crate::front::tls::ClientTls;
 use crate::front::{http, peer, resp};
 use crate::groups::{self, warm};
@@ -218,6 +219,10 @@ impl App {
             groups = origin.as_ref().map(|origin| origin.groups().len()),
             "accepting connections"
         );
+        let (used, maxmemory) = (crate::system::memory::used(), self.node().settings.maxmemory.load(Relaxed));
+        if (1..used).contains(&maxmemory) {
+            warn!(used, maxmemory, "the node starts without room for new entries: raise --maxmemory");
+        }
     }
 }
 
@@ -254,6 +259,8 @@ fn start_origin_tasks(engine: &Arc<Engine>, tasks: &mut Tasks) -> std::io::Resul
     tasks.keep("refresh", engine, warm::refresh);
     tasks.keep("tables", engine, |engine| async move { groups::tables::follow(&engine).await });
     tasks.keep("key-types", node, groups::key_types::find);
+    tasks.keep("horizon", node, horizon::watch);
+    tasks.keep("freshness-audit", node, audit::sample);
     behind::start(node, tasks);
     feed::start(engine, tasks)
 }
@@ -365,6 +372,7 @@ fn settings(config: &Config, access: &Access) -> Settings {
     settings.is_policy_chosen.store(config.maxmemory_policy.is_some(), Relaxed);
     settings.hot_key_reads.store(config.role.member().map_or(0, |member| member.hot_key_reads), Relaxed);
     settings.replica_reads.store(config.replica_reads);
+    settings.audit_interval.store(config.audit_interval);
     settings.freshness_samples.store(config.freshness_samples, Relaxed);
     settings.announce_replicas.store(config.announce_replicas, Relaxed);
     settings.announce_cluster_ports.store(config.announce_cluster_ports, Relaxed);

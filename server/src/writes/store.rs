@@ -248,7 +248,7 @@ fn rules_to_keep(
         return None;
     }
     let exists = !matches!(change.after, After::Whole(None));
-    Some(fill::rules(&rules_now, exists, change.began.elapsed(), now).until(change.deadline))
+    Some(fill::rules(node, &rules_now, exists, change.began.elapsed(), now).until(change.deadline))
 }
 
 /// Stores the written value as if it had been loaded. Returns true if it was stored.

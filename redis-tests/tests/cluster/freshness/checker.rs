@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use forebay_redis_tests::checker::ages::{self, Strain};
 use forebay_redis_tests::checker::faults::Fault;
 use forebay_redis_tests::checker::guard::{MUTATIONS, Mutation};
 use forebay_redis_tests::checker::{self, Check, cache_aside};
@@ -77,6 +78,20 @@ fn the_checker_finds_stale_values_when_changes_remove_no_keys() {
     let mutation = *MUTATIONS.iter().find(|mutation| mutation.guard == "drop").expect("a known guard");
     let report = checker::check(&Check { duration: Duration::from_secs(3), ..without(mutation) });
     assert!(report.has_faults(), "{report}");
+}
+
+#[test]
+fn no_value_is_older_than_the_limit_and_the_audit_raises_no_alarm() {
+    let report = ages::check(&Strain::ALL, sizes::check_time(0), "PING");
+    println!("{report:?}");
+    assert!(report.oldest.0 <= ages::LIMIT && report.audit_alarms == 0);
+    assert!(report.reads > 1000 && report.audited > 10, "too few reads for a check");
+}
+
+#[test]
+fn the_checker_finds_values_beyond_the_limit_when_no_node_enforces_it() {
+    let report = ages::check(&[Strain::ThrottledFeed], Duration::ZERO, "DEBUG GUARD horizon 0");
+    assert!(report.oldest.0 > ages::LIMIT, "{report:?}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The work that a feed causes in the database and in the node, by counts.
 
+use std::time::Instant;
+
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::films::{FILMS, films, group};
@@ -194,14 +196,17 @@ fn a_current_read_costs_one_query_and_no_transaction_while_nothing_is_committed(
         writer.run("BEGIN; UPDATE actor SET name = 'z' WHERE actor_id = 38").expect("the database answers");
         let xid = |store: &Store| store.database.sql("SELECT pg_current_xact_id()").parse::<u64>().expect("a number");
         let (first, old) = (xid(&store), store.get("cast:1"));
+        let began = Instant::now();
         store.database.reset_statistics();
         for _ in 0..READS {
             writer.run("UPDATE film SET views = views + 1 WHERE film_id = 1").expect("the database answers");
             assert_eq!(store.get("cast:1"), old);
         }
         let (snapshots, xids) = (store.database.statement_count("pg_current_snapshot"), xid(&store) - first);
+        // Beside an open write, the feed also polls the change table.
+        let polls = if feed == "notify" { began.elapsed().as_millis() as u64 / 16 } else { 0 };
         assert!(
-            (READS..READS * 3 / 2).contains(&snapshots) && xids < READS / 4,
+            (READS..READS * 3 / 2 + polls).contains(&snapshots) && xids < READS / 4,
             "{feed}: {snapshots} queries, {xids} ids"
         );
         writer.run("COMMIT").expect("the database answers");
@@ -240,7 +245,10 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
             ),
             ("INSERT INTO events SELECT n, n FROM generate_series(10, 70009) n", (0, 0)),
         ] {
-            assert_eq!(store.effect(&keys("g", 3), sql), effect, "{feed}: {sql}");
+            let (began, found) = (Instant::now(), store.effect(&keys("g", 3), sql));
+            // On an overloaded machine, reading the change table can outlast its rows, which is a gap.
+            let may_have_gap = feed == "notify" && began.elapsed().as_secs() >= 29;
+            assert!(found == effect || may_have_gap && found == (effect.0, 3), "{feed}: {sql}: {found:?}");
         }
         let events = store.figure(&format!("feed_{feed}_transactions"));
         assert!(events < 7000, "{feed}: {events} events");

@@ -40,6 +40,8 @@ impl Store {
     pub(super) fn at(database: Database, url: &str, groups: &str, args: &[&str]) -> Store {
         let mut options = ForebayOptions::in_front_of(url, groups);
         options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
+        // On a slow machine, a large commit would otherwise empty the groups.
+        options.env.push(("FOREBAY_FEED_DOWN_TTL".to_owned(), "10m".to_owned()));
         let server = Forebay::start(options).expect("the node starts");
         let mut client = server.connect();
         assert_eq!(client.command(SYNC), Reply::ok());

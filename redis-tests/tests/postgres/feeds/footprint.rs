@@ -21,11 +21,11 @@ CREATE TABLE notes (id int PRIMARY KEY, text text);
 INSERT INTO notes VALUES (1, 'first');
 ";
 
-/// Counts replication slots, publications, functions and triggers.
+/// Counts replication slots, publications, functions, and the triggers for inserts and for TRUNCATE.
 const OBJECTS: &str = "
 SELECT (SELECT count(*) FROM pg_replication_slots), (SELECT count(*) FROM pg_publication),
     (SELECT count(*) FROM pg_proc WHERE proname LIKE 'forebay%'),
-    (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'forebay%')";
+    (SELECT count(*) FROM pg_trigger WHERE tgname ~ '^forebay.*_(row|insert|truncate)$')";
 
 /// Two groups, because two kinds of feeds create objects: `wal`, the default, and `notify`.
 const OTHER_GROUPS: &str = r#"
@@ -127,7 +127,7 @@ fn feed_remove_takes_away_the_objects_of_a_killed_node() {
     database.sql("CREATE ROLE weak LOGIN");
     let (is_done, said) = feed("remove", &database.url().replace("postgres@", "weak@"));
     assert!(
-        !is_done && said.contains("DROP PUBLICATION forebay; DROP FUNCTION public.forebay_notes() CASCADE;"),
+        !is_done && said.contains("DROP PUBLICATION forebay; DROP FUNCTION forebay_triggers.forebay_notes_"),
         "{said}"
     );
     let (is_done, said) = feed("remove", &database.url());
@@ -191,6 +191,7 @@ fn a_change_of_an_unlisted_column_invalidates_nothing() {
         let server = Forebay::with_database(&database, &product_group("products(id; name)", feed), &[]);
         server.await_feed(feed);
         let mut client = server.connect();
+        client.await_reply("FOREBAY.SYNC", &Reply::ok());
         let is_cached = || {
             database.reset_statistics();
             client.command("GET product:1");

@@ -71,7 +71,10 @@ struct Stopped(String);
 impl Stopped {
     /// Stops the backend that sends the changes to the feed.
     fn sender(database: &Database) -> Stopped {
-        let process = database.sql("SELECT pid FROM pg_stat_activity WHERE query ~ '^(LISTEN|START_REPLICATION) '");
+        let process = database.sql(
+            "SELECT pid FROM pg_stat_activity WHERE application_name ~ '^forebay feed' AND query !~ '^LISTEN' \
+             ORDER BY backend_type = 'walsender' DESC LIMIT 1",
+        );
         signal(&process, "STOP");
         Stopped(process)
     }

@@ -22,7 +22,8 @@ const PROTOCOL: i32 = 3 << 16;
 /// The first query of each session. It changes nothing, because a pooler may share the session.
 const FIRST_QUERY: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), \
     pg_catalog.current_setting('transaction_read_only'), pg_catalog.current_setting('DateStyle'), \
-    pg_catalog.current_setting('search_path'), pg_catalog.current_setting('extra_float_digits')::int > 0";
+    pg_catalog.current_setting('search_path'), pg_catalog.current_setting('extra_float_digits')::int > 0, \
+    coalesce(pg_catalog.current_setting('idle_session_timeout', true), '0')";
 
 /// A session that is ready for queries.
 pub(crate) struct Login {
@@ -82,8 +83,8 @@ impl Login {
     /// `announced` is the process id that the server has sent at the login. A pooler makes one up,
     /// because requests to cancel a query must reach the pooler.
     async fn examine(mut wire: Wire, announced: Option<i32>, parameters: &Parameters) -> Result<Self, SessionError> {
-        let row = <[String; 6]>::try_from(wire.query(FIRST_QUERY).await?);
-        let [pid, is_standby, read_only, date_style, search_path, has_exact_floats] =
+        let row = <[String; 7]>::try_from(wire.query(FIRST_QUERY).await?);
+        let [pid, is_standby, read_only, date_style, search_path, has_exact_floats, idle_timeout] =
             row.map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
         if !date_style.starts_with("ISO") {
             // This keeps the order of day and month for input. Poolers track it for each client.
@@ -93,7 +94,13 @@ impl Login {
         let server = Server { is_standby: is_standby == "t", is_read_only: read_only == "on", is_proxied };
         let path = parameters.schema.as_deref().map(|schema| ("search_path", with_first(schema, &search_path)));
         let floats = (has_exact_floats != "t").then(|| ("extra_float_digits", "3".to_owned()));
-        let settings = path.into_iter().chain(floats).collect();
+        let mut settings = Vec::from_iter(path.into_iter().chain(floats));
+        // A pooler's sessions keep their timeout, unless a feed finds that they are not shared.
+        if idle_timeout != "0" && is_proxied {
+            settings.push(("idle_session_timeout", "0".to_owned()));
+        } else if idle_timeout != "0" {
+            wire.query("SET idle_session_timeout = 0").await?;
+        }
         Ok(Login { wire, server, settings, statement_cache_capacity: parameters.statement_cache_capacity })
     }
 

@@ -69,14 +69,19 @@ impl Deriver {
                 keying.parts.insert(rule.open);
             }
         }
-        let Some(Analysis { forms, sentences, .. }) = self.analysis(group) else {
+        let Some(Analysis { forms, sentences, blind_spots, .. }) = self.analysis(group) else {
             return Derived { keying, ..Derived::default() };
         };
         let remark = |Fault { problem, hint, .. }: &Fault| {
             if hint.is_empty() { problem.clone() } else { format!("{problem}; {hint}") }
         };
         let sentences = if self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
-        Derived { keying: Keying { forms: forms.clone(), ..keying }, sentences, remarks: remarks.map(remark).collect() }
+        Derived {
+            keying: Keying { forms: forms.clone(), ..keying },
+            sentences,
+            remarks: remarks.map(remark).collect(),
+            is_complete: blind_spots.is_empty(),
+        }
     }
 
     fn analysis(&self, group: &GroupConfig) -> Option<&Analysis> {

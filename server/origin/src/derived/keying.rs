@@ -33,6 +33,9 @@ pub struct Derived {
     /// The reasons why derived rules are costly, or why no feed applies them.
     #[serde(default)]
     pub remarks: Vec<String>,
+    /// True if the rules are derived, and the query depends on nothing but their tables.
+    #[serde(default)]
+    pub is_complete: bool,
 }
 
 /// The ways in which changes name the keys of a group, besides their whole names. Entries that were

@@ -31,18 +31,16 @@ pub(super) const COLLATIONS: &str = "
 /// Postgres' own objects have lower oids.
 const FIRST_OID_OF_USERS: u32 = 16384;
 
-/// Stable functions of Postgres whose results depend on the time, or on tables that a text names.
-/// Its other stable functions depend on settings.
-const BLIND: [&str; 9] = [
-    "now",
+/// Stable functions of Postgres whose results depend on the time, on the catalog, or on tables that a text names,
+/// by parts of their names. Its other stable functions depend on settings and privileges.
+const BLIND: [&str; 7] = [
     "transaction_timestamp",
     "statement_timestamp",
-    "table_to_xml",
-    "table_to_xml_and_xmlschema",
-    "schema_to_xml",
-    "database_to_xml",
-    "pg_current_snapshot",
-    "txid_current_snapshot",
+    "_to_xml",
+    "_current_snapshot",
+    "pg_stat_",
+    "pg_get_",
+    "_description",
 ];
 
 /// The relations whose oids are in `$1`. A policy lists the roles that it applies to.
@@ -84,18 +82,17 @@ const RELATIONS: &str = "
 
 /// The functions whose oids are in `$1`.
 ///
-/// - Postgres calls each aggregate immutable, so a user's aggregate counts as volatile if one of its
-///   own functions can read tables.
+/// - A user's function *may read* tables unless it is immutable, or is a stable function in C of an extension that
+///   is known to read none. `crosstab` is such a function of another extension.
+/// - Postgres believes any function that calls itself immutable. Here it counts as stable if its text names a table
+///   after `FROM`, runs a statement, or names a function that may read.
+/// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its functions may read.
 /// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
 ///   function gets no `source`.
 const FUNCTIONS: &str = "
     SELECT coalesce(json_object_agg(p.oid, json_build_object(
         'oid', p.oid::int8, 'name', p.proname, 'sql_name', concat(p.pronamespace::regnamespace, '.', quote_ident(p.proname)),
-        'volatility', CASE WHEN p.oid >= 16384 AND EXISTS (SELECT FROM pg_catalog.pg_aggregate a
-            JOIN pg_catalog.pg_proc s ON s.oid IN (aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn)
-            JOIN pg_catalog.pg_language sl ON sl.oid = s.prolang
-            WHERE aggfnoid = p.oid AND s.provolatile <> 'i' AND (s.provolatile = 'v' OR sl.lanname NOT IN ('internal', 'c'))
-        ) THEN 'v' ELSE p.provolatile END,
+        'volatility', volatility, 'may_read', may_read,
         'is_strict', p.proisstrict AND NOT p.proretset, 'arguments', p.pronargs,
         'is_compiled', l.lanname IN ('internal', 'c'),
         'defaults', CASE WHEN p.oid >= 16384 THEN p.proargdefaults::text END,
@@ -104,7 +101,29 @@ const FUNCTIONS: &str = "
             p.proname, pg_catalog.pg_get_function_arguments(p.oid), pg_catalog.pg_get_function_result(p.oid)), p.prosrc) END
     )), '{}')
     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang,
-        LATERAL (SELECT l.lanname = 'sql' AND p.provolatile = 's' AND NOT p.prosecdef AND p.proconfig IS NULL AND p.oid >= 16384) f(is_plain)
+        LATERAL (
+            WITH RECURSIVE reached(called) AS (
+                SELECT p.oid WHERE p.oid >= 16384
+                UNION SELECT unnest(ARRAY(
+                    SELECT oid FROM pg_catalog.pg_proc WHERE oid >= 16384 AND proname = ANY (ARRAY(
+                        SELECT unnest(ARRAY[word[1], lower(word[1])])::name FROM pg_catalog.pg_proc r,
+                            regexp_matches(r.prosrc, '([[:alnum:]_]+)\"?[[:space:]]*[(]', 'g') word WHERE r.oid = called AND r.provolatile = 'i'))
+                    UNION SELECT refobjid FROM pg_catalog.pg_depend WHERE classid = 1255 AND objid = called AND refclassid = 1255
+                        AND EXISTS (SELECT FROM pg_catalog.pg_proc WHERE oid = called AND (prokind = 'a' OR prosrc = ''))
+                )) FROM reached
+            )
+            SELECT bool_or(CASE WHEN r.provolatile = 'v' THEN true
+                WHEN r.prolang IN (12, 13) THEN r.provolatile = 's' AND concat(r.probin) !~
+                    '/(btree_gist|citext|cube|earthdistance|fuzzystrmatch|hstore|_int|isn|ltree|pg_trgm|pgcrypto|postgis-[0-9.]+|unaccent|vector)$'
+                ELSE r.provolatile = 's' OR r.prosrc ~* '[[:<:]]execute[[:>:]]'
+                    OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE classid = 1255 AND objid = r.oid AND refclassid = 1259)
+                    OR EXISTS (SELECT FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relname = ANY (ARRAY(
+                        SELECT unnest(ARRAY[word, lower(word)])::name FROM regexp_split_to_table(
+                            substring(r.prosrc FROM '(?i)[[:<:]]from[[:>:]].*'), '[^[:alnum:]_]+') word)))
+            END) IS TRUE FROM pg_catalog.pg_proc r WHERE r.oid = ANY (ARRAY(SELECT called FROM reached))
+        ) m(may_read),
+        LATERAL (SELECT CASE WHEN may_read AND p.provolatile = 'i' THEN 's' ELSE p.provolatile END) v(volatility),
+        LATERAL (SELECT l.lanname = 'sql' AND volatility = 's' AND NOT p.prosecdef AND p.proconfig IS NULL AND p.oid >= 16384) f(is_plain)
     WHERE p.oid = ANY ($1)";
 
 /// The objects that were looked up so far, by their oids.
@@ -174,6 +193,8 @@ pub(super) struct Function {
     pub(super) sql_name: String,
     /// `pg_proc.provolatile`.
     volatility: char,
+    /// See [`FUNCTIONS`].
+    may_read: bool,
     /// True if it returns one value, which is NULL for an argument that is NULL.
     is_strict: bool,
     pub(super) arguments: usize,
@@ -328,8 +349,8 @@ impl Function {
         match (self.volatility, self.builtin()) {
             ('i', _) | (_, Some("pg_sleep")) => false,
             ('s', Some("age")) => self.arguments == 1,
-            ('s', Some(name)) => BLIND.contains(&name),
-            ('s', None) => !self.is_compiled,
+            ('s', Some(name)) => name == "now" || BLIND.iter().any(|part| name.contains(part)),
+            ('s', None) => self.may_read,
             _ => true,
         }
     }

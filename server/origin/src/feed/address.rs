@@ -14,14 +14,15 @@ use crate::session::SessionError;
 
 /// The settings of each session. With the first four, every server prints values in the same way.
 /// With the next one, a role that is read-only by default can create publications and triggers.
-/// The last two keep queries of the catalog fast: Postgres would compile some of them, and would
+/// The feed's statements must not make serializable transactions fail. The last two keep queries of the catalog fast: Postgres would compile some of them, and would
 /// read all of `pg_inherits` once for each partition.
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 8] = [
     ("datestyle", "ISO"),
     ("intervalstyle", "postgres"),
     ("bytea_output", "hex"),
     ("extra_float_digits", "3"),
     ("default_transaction_read_only", "off"),
+    ("default_transaction_isolation", "read committed"),
     ("jit", "off"),
     ("enable_seqscan", "off"),
 ];
@@ -72,7 +73,7 @@ impl Address {
         settings: &[(&'static str, String)],
     ) -> Result<PgConnection, SessionError> {
         let mut login = self.own_session(name).await?;
-        configure(&mut login, settings).await?;
+        configure(&mut login, &[settings, &[unread_limit()]].concat()).await?;
         login.into_connection(STATEMENTS).await
     }
 
@@ -88,7 +89,9 @@ impl Address {
 
     /// Opens a connection that listens on `channel`.
     pub(super) async fn listen(&self, name: &str, channel: &str) -> Result<PgListener, SessionError> {
-        let mut listener = self.own_session(name).await?.into_listener().await?;
+        let mut login = self.own_session(name).await?;
+        login.configure(&[unread_limit()]).await?;
+        let mut listener = login.into_listener().await?;
         listener.listen(channel).await.map_err(session_error)?;
         Ok(listener)
     }
@@ -129,6 +132,11 @@ impl Address {
 /// True if the error says that the address leads to a pooler which the feed cannot use.
 pub(super) fn is_pooled(error: &SessionError) -> bool {
     matches!(error, SessionError::Statement { code, .. } if code == POOLED)
+}
+
+/// With this setting, a server on Linux ends a session whose node has stopped reading.
+fn unread_limit() -> (&'static str, String) {
+    ("tcp_user_timeout", "60s".to_owned())
 }
 
 async fn configure(login: &mut Login, more: &[(&'static str, String)]) -> Result<(), SessionError> {

@@ -54,7 +54,7 @@ const VERSIONS: &str = "
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE p.oid = ANY (oids)
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE proname = ANY (names)
         UNION ALL SELECT e.xmin FROM asked, pg_catalog.pg_enum e WHERE enumtypid = ANY (oids)
-        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_namespace s WHERE nspname = ANY (names)
+        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_namespace s WHERE nspname = ANY (names || current_schemas(false))
         UNION ALL SELECT r.xmin FROM asked, pg_catalog.pg_publication_rel r WHERE prrelid = ANY (oids)
         UNION ALL SELECT xmin FROM pg_catalog.pg_publication
     ) versions";
@@ -140,6 +140,10 @@ impl CatalogWatch {
         };
         watch.surveyed(survey);
         watch
+    }
+
+    pub(super) fn definitions(&self) -> &Definitions {
+        &self.definitions
     }
 
     pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,9 @@ pub enum FeedEvent {
     /// The answer to [`FeedView::barrier`](super::FeedView::barrier). Give it to
     /// [`ChangeFeed::pass`](super::ChangeFeed::pass) when all earlier events are applied.
     Barrier(Barrier),
+    /// The events of all commits before this moment have been sent. Unlike a barrier, a mark costs the database
+    /// nothing. It comes about once a second, except from Kafka.
+    Mark(Instant),
 }
 
 /// The changes of a transaction, or a part of them.
@@ -63,7 +66,7 @@ pub enum FeedEvent {
 pub struct FeedChange {
     /// The transaction, if the feed knows it.
     pub xid: Option<Xid>,
-    /// The time of the commit, by the database's clock.
+    /// The time of the commit. If the database's clock is behind, the feeds of Postgres correct that.
     pub committed_at: Option<SystemTime>,
     /// The changed tables, for operators.
     pub tables: Vec<Arc<str>>,
@@ -141,6 +144,9 @@ pub struct FeedMemory {
     /// The replication slot in use.
     #[serde(default)]
     pub(crate) slot: String,
+    /// The publication that the slot reads, unless it has the feed's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) publication: Option<String>,
     /// The groups that the feed covers, each with a description of its tables and of its key's
     /// pattern.
     #[serde(default)]

@@ -1,5 +1,7 @@
 //! The configuration of a feed.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::change::FeedMemory;
@@ -39,6 +41,10 @@ pub struct FeedConfig {
     pub longest_pause: Duration,
     /// The URL at which the feed analyses queries. [`crate::Origin::follow`] sets it.
     pub url_of_loads: String,
+    /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
+    pub is_upgraded: Arc<AtomicBool>,
+    /// True if the feed sends [marks](super::FeedEvent::Mark).
+    pub sends_marks: bool,
 }
 
 impl FeedConfig {
@@ -58,6 +64,12 @@ impl FeedConfig {
             first_pause: Duration::from_millis(50),
             longest_pause: Duration::from_secs(5),
             url_of_loads: String::new(),
+            is_upgraded: Arc::new(true.into()),
+            sends_marks: false,
         }
+    }
+
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Relaxed)
     }
 }

@@ -11,11 +11,11 @@ use sqlx::postgres::PgConnection;
 use super::address::{Address, USE_FEED_ORIGIN, is_pooled};
 use super::identity::Identities;
 use super::kafka::{check_tables, check_topics};
-use super::notify::triggers::{COARSER, Present, Triggers, script};
+use super::notify::triggers::{Present, TriggerPlan, script};
 use super::outlet::is_wanted;
-use super::tables::{Survey, Table};
+use super::tables::Survey;
 use super::wal::publication::{Publication, by_admin};
-use super::wal::server::server_fault;
+use super::wal::server::{server_fault, unlimited_log};
 use super::wal::slot::ListedSlot;
 use super::wal::trial::start_briefly;
 use crate::config::OriginConfig;
@@ -30,6 +30,9 @@ use crate::sql::quoting::Name;
 /// The time limit for all requests to the database together, and for each request to a Kafka
 /// broker.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// The additional time for each group.
+const TIME_PER_GROUP: Duration = Duration::from_millis(10);
 
 /// The additional time for each group whose rules are derived. That takes four round trips.
 const TIME_PER_DERIVATION: Duration = Duration::from_millis(500);
@@ -136,7 +139,9 @@ async fn within_limit<T>(
     groups: &[GroupConfig],
     asking: impl Future<Output = Result<T, SessionError>>,
 ) -> Result<T, SessionError> {
-    let limit = TIME_LIMIT + TIME_PER_DERIVATION * groups.iter().filter(|group| group.is_auto).count() as u32;
+    let limit = TIME_LIMIT
+        + TIME_PER_DERIVATION * groups.iter().filter(|group| group.is_auto).count() as u32
+        + TIME_PER_GROUP * groups.len() as u32;
     let late = |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
     tokio::time::timeout(limit, asking).await.unwrap_or_else(late)
 }
@@ -167,6 +172,7 @@ impl Examined {
         rights: &Rights,
     ) -> Result<(), SessionError> {
         self.faults.extend(server_fault(connection).await?);
+        self.advice.extend(unlimited_log(connection).await?);
         let name = self.name.clone();
         let slots = ListedSlot::all(connection).await?;
         self.advice.extend(slots.iter().filter(|slot| !slot.is_active && !slot.is_of(&name)).map(unread_slot));
@@ -181,7 +187,7 @@ impl Examined {
             self.statement(&member.statement());
         }
         if !survey.tables.is_empty() {
-            let publication = Publication::look_up(connection, &name, survey).await?;
+            let publication = Publication::of_feed(connection, &name, survey).await?;
             self.comment("the feed \"wal\" reads this publication, and creates it if its user owns the tables");
             match publication.missing.is_empty() {
                 true => self.done(&publication.creation),
@@ -233,36 +239,29 @@ impl Examined {
         survey: &Survey,
         rights: &Rights,
     ) -> Result<(), SessionError> {
-        self.advice.extend(prepared_advice(connection).await?);
-        let name = self.name.clone();
-        let present = Present::look_up(connection, &name, survey.tables.keys()).await?;
-        for (table, columns) in &survey.tables {
-            let triggers = Triggers::of(&name, table, columns, &present);
-            let missing = triggers.missing(&present);
-            self.comment(&format!(
-                "the triggers of {table} for the feed \"notify\", which creates them itself if its user owns the table and \
-                 may create functions in the table's schema"
-            ));
-            if missing.is_empty() {
+        let present = Present::look_up(connection, &self.name, &survey.tables).await?;
+        let plan = TriggerPlan::new(&self.name, &survey.tables, &present, false);
+        self.advice.extend(plan.superseded(&present));
+        let mut shared = script(&plan.shared);
+        if !shared.is_empty() {
+            self.comment("the triggers of the feed \"notify\" append their changes to this table");
+            self.sql.push_str(&shared);
+        }
+        for planned in &plan.tables {
+            let (table, sql) = (planned.table(), planned.script());
+            self.comment(&format!("the triggers of {table}, which the feed creates itself if its user owns the table"));
+            if planned.missing.is_empty() {
                 self.done(&format!("the triggers of {table}"));
                 continue;
             }
-            let sql = script(&missing);
             self.sql.push_str(&sql);
-            let Table { is_owned, may_create, .. } = columns;
-            if *is_owned && *may_create {
-                continue;
-            }
-            let obstacle = if *is_owned { "may not create functions in its schema" } else { "does not own it" };
-            let hint = format!("let the owner of the table, or a superuser, run:\n{sql}");
-            let fault =
-                |what: &str| Fault::unplaced("feed", format!("{what}, and \"{}\" {obstacle}", rights.user), hint);
-            if triggers.are_former(&present) {
-                self.advice.push(fault(&format!("{table} has triggers of release 0.1, which can make writes fail")));
-            } else if triggers.are_coarser(&present) {
-                self.advice.push(fault(&format!("the triggers of {table} {COARSER}")));
-            } else {
-                self.faults.push(fault(&format!("{table} has no triggers that report its changes")));
+            let Some(obstacle) = planned.obstacle else { continue };
+            let hint =
+                format!("let the owner of the table, or a superuser, run:\n{}{sql}", std::mem::take(&mut shared));
+            let fault = |what| Fault::unplaced("feed", format!("{what}, and \"{}\" {obstacle}", rights.user), hint);
+            match &planned.stopgap {
+                Some(stopgap) => self.advice.push(fault(format!("the triggers of {table} {}", stopgap.drawback))),
+                None => self.faults.push(fault(format!("{table} has no triggers that report its changes"))),
             }
         }
         Ok(())
@@ -295,19 +294,6 @@ fn unread_slot(slot: &ListedSlot) -> Fault {
          write-ahead log"
     );
     Fault::unplaced("feed", problem, format!("if no cluster needs it, run: SELECT pg_drop_replication_slot('{name}');"))
-}
-
-/// Advice on two-phase commit: Postgres refuses to prepare a transaction that has sent a
-/// notification.
-async fn prepared_advice(connection: &mut PgConnection) -> Result<Option<Fault>, SessionError> {
-    let asked =
-        sqlx::query("SELECT current_setting('max_prepared_transactions')::int8 > 0").fetch_one(connection).await;
-    let allows: bool = asked.and_then(|row| row.try_get(0)).map_err(session_error)?;
-    let problem = "this server allows PREPARE TRANSACTION, but Postgres refuses it in a transaction that has changed a \
-                   table with triggers of the feed \"notify\"";
-    let hint =
-        "write feed = \"wal\" if an application prepares transactions (two-phase commit) that change these tables";
-    Ok(allows.then(|| Fault::unplaced("feed", problem, hint)))
 }
 
 /// The rights of the feed's user, and the number of replication slots.

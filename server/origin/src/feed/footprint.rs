@@ -7,10 +7,10 @@ use sqlx::postgres::PgConnection;
 use super::address::{Address, is_pooled};
 use super::notify::triggers;
 use super::outlet::{GroupsWatch, connection_prefix, is_wanted};
-use super::sqlite;
 use super::usage::Usage;
 use super::wal::publication::Publication;
 use super::wal::slot::{ListedSlot, Slot};
+use super::{restores, sqlite};
 use crate::config::OriginConfig;
 use crate::group::Feed;
 use crate::postgres::session_error;
@@ -147,7 +147,7 @@ fn unless_refused(done: Result<bool, SessionError>) -> Result<bool, SessionError
 }
 
 /// Removes the database objects that one kind of feed has created, as far as the connection's user
-/// may drop them. Returns false if another node uses them, or if a table is locked.
+/// may drop them. Returns false if another node uses them, if a table is locked, or during a restore.
 pub(super) async fn remove(connection: &mut PgConnection, name: &str, feed: Feed) -> Result<bool, SessionError> {
     let usage = Usage::of(name, feed);
     if !usage.claim(connection).await? {
@@ -156,12 +156,13 @@ pub(super) async fn remove(connection: &mut PgConnection, name: &str, feed: Feed
     let are_gone = match feed {
         Feed::Wal => {
             let are_gone = Slot::drop_all(connection, name, "").await?;
-            if are_gone {
+            let may_drop = are_gone && !restores::is_running(connection).await?;
+            for (name, _) in Publication::all(connection, name).await?.iter().filter(|_| may_drop) {
                 Publication::drop_own(connection, name).await?;
             }
-            are_gone
+            may_drop
         }
-        Feed::Notify => triggers::drop_all(connection, name).await?,
+        Feed::Notify => !restores::is_running(connection).await? && triggers::drop_all(connection, name).await?,
         Feed::Kafka => true,
     };
     usage.release(connection).await?;

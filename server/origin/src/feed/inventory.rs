@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::AssertSqlSafe;
 
 use super::footprint::{Footprint, FootprintError};
 use super::identity::record::{self, Altered};
@@ -15,6 +15,7 @@ use super::lasting::is_passing;
 use super::notify::triggers::Present;
 use super::sqlite;
 use super::usage::Usage;
+use super::wal::publication::Publication;
 use super::wal::slot::ListedSlot;
 use crate::config::OriginConfig;
 use crate::group::Feed;
@@ -102,14 +103,11 @@ impl Footprint {
             let description = format!("replication slot {name}, which keeps {retained} bytes of the write-ahead log");
             inventory.objects.push(object(description, format!("SELECT pg_drop_replication_slot({})", literal(&name))));
         }
-        let asked =
-            sqlx::query("SELECT EXISTS (SELECT FROM pg_catalog.pg_publication WHERE pubname = $1)").bind(&*name);
-        if asked.fetch_one(&mut *connection).await.and_then(|row| row.try_get(0)).map_err(session_error)? {
-            inventory.objects.push(object(format!("publication {name}"), format!("DROP PUBLICATION {}", Name(name))));
+        for (name, _) in Publication::all(connection, name).await? {
+            inventory.objects.push(object(format!("publication {name}"), format!("DROP PUBLICATION {}", Name(&name))));
         }
-        for function in Present::look_up(connection, name, []).await?.function_names() {
-            let description = format!("function {function} with its triggers");
-            inventory.objects.push(object(description, format!("DROP FUNCTION {function}() CASCADE")));
+        for (description, removal) in Present::look_up(connection, name, &Default::default()).await?.inventory() {
+            inventory.objects.push(object(description, removal));
         }
         for feed in [Feed::Wal, Feed::Notify] {
             inventory.is_in_use |= !Usage::of(name, feed).is_unused_by_others(connection).await?;

@@ -26,15 +26,11 @@ pub(crate) fn lasting_fault(error: &SessionError, feed: Feed, user: &str) -> Opt
             if has_slot { ", also for replication" } else { "" }
         ),
         "3D000" => "is the database's name right in the origin's URL?".to_owned(),
-        "53400" if has_slot => "run: ALTER SYSTEM SET max_replication_slots = 20; then restart the server; or drop unused slots".to_owned(),
+        "53400" if has_slot => {
+            "run: ALTER SYSTEM SET max_replication_slots = 20; then restart the server; or drop unused slots".to_owned()
+        }
         "53300" => "raise max_wal_senders or max_connections, and restart the server".to_owned(),
         "53400" | "55000" | "42704" | "58P01" | "55006" => String::new(),
-        "57014" if has_slot => "Postgres creates a slot when all open transactions have ended. To find them, see pg_prepared_xacts and run: \
-                    SELECT pid, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL;"
-            .to_owned(),
-        "55P03" if has_slot => "Postgres creates a slot when all open transactions have ended: see pg_stat_activity, \
-                    pg_prepared_xacts and pg_locks"
-            .to_owned(),
         "57014" | "55P03" => "another session may hold a lock on a followed table: to find it, see pg_locks".to_owned(),
         _ if hint.is_empty() => return None,
         _ => hint.clone(),
@@ -61,7 +57,6 @@ mod tests {
             message: "temporary file size exceeds temp_file_limit (1024kB)".to_owned(),
             hint: String::new(),
         };
-        assert!(hint(&SessionError::TooSlow, Feed::Wal).contains("creates a slot"));
         assert!(hint(&limit, Feed::Wal).contains("max_replication_slots"));
         for feed in [Feed::Notify, Feed::Kafka] {
             let too_slow = hint(&SessionError::TooSlow, feed);

@@ -279,11 +279,13 @@ impl Rule {
             let column = bound(name).filter(|column| column.spelling.fits(&self.named))?;
             Some(if lookup.is_some() { as_printed(column) } else { column })
         };
+        // A trigger of an earlier release sends NULL for a virtual column, even if its value has changed.
+        let reported = |name: &String| bound(name).filter(|column| column.spelling != Spelling::Unreported);
         let filter = |Filter { column, accepted }: &Filter| {
-            let column = bound(column).filter(|column| column.spelling != Spelling::Unreported)?;
+            let column = reported(column)?;
             Some((if column.spelling.is_exact() { column } else { as_printed(column) }, accepted.clone()))
         };
-        let compared = columns.iter().chain(relevant).map(|name| Some(bound(name)?.index));
+        let compared = columns.iter().map(reported).chain(relevant.iter().map(bound)).map(|it| Some(it?.index));
         BoundRule {
             group: Arc::clone(&self.group),
             naming: Arc::clone(&self.naming),

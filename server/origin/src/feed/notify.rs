@@ -1,12 +1,15 @@
-//! The `notify` feed: triggers report changed rows by NOTIFY, and one node, the feed leader,
-//! listens.
+//! The `notify` feed: triggers append changed rows to a table, and one node, the feed leader, reads it.
 //!
-//! Postgres keeps no notifications for a session that does not listen. So at each start and after
+//! The table is unlogged, and the feed keeps its position only in memory. So at each start and after
 //! each interruption, the feed reports that changes may have been missed: a [`Gap`](super::Gap).
 
+mod change_table;
+mod collector;
 mod listen;
 mod payload;
 mod probe;
+mod pump;
+mod reader;
 pub(super) mod triggers;
 
 use super::address::Address;

@@ -18,12 +18,14 @@ use super::handle::ChangeFeed;
 use super::identity::Identities;
 use super::lasting::lasting_fault;
 use super::log_once::LogOnce;
+use super::restores::Restores;
 use super::status::{FeedState, Health, count};
 use super::tables::{Survey, is_of_former_table};
 use crate::config::fault::Fault;
 use crate::config::script::without_repeated_fixes;
 use crate::derived::{DerivedGroups, Deriver};
 use crate::group::{Feed, GroupConfig};
+use crate::postgres::session_error;
 use crate::session::SessionError;
 
 /// The current groups of an origin. It changes when groups are replaced.
@@ -67,6 +69,7 @@ pub(super) struct Outlet {
     pub(super) queue: Queue,
     pub(super) confirmed: watch::Receiver<FeedPosition>,
     pub(super) barriers: BarrierRequests,
+    pub(super) restores: Restores,
     deriver: Deriver,
     identities: Identities,
     derived: watch::Sender<Arc<DerivedGroups>>,
@@ -156,6 +159,7 @@ impl Outlet {
         let outlet = Outlet {
             deriver: Deriver::new(&config.url_of_loads),
             identities: Identities::new(&config.name, config.replica_identity),
+            restores: Restores::new(config.watch_every),
             derived: deriving,
             queue: Queue::new(events, config.max_bytes),
             config,
@@ -189,7 +193,9 @@ impl Outlet {
     ) -> Result<Survey, SessionError> {
         let is_unharmed = feed != Feed::Wal || self.identities.undo_harm(control).await?;
         let mut survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
-        if !survey.to_alter.is_empty() {
+        if !survey.to_alter.is_empty() && !self.restores.may_alter(control).await? {
+            survey.is_unfinished = true;
+        } else if !survey.to_alter.is_empty() {
             let pause = self.identities.alter(control, &survey.to_alter).await?;
             survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
             survey.retry_after = (!survey.to_alter.is_empty()).then_some(pause);
@@ -267,7 +273,39 @@ impl Outlet {
         let millis = |time: Duration| time.as_millis().to_string();
         let timeout = self.config.timeout;
         let settings = [("statement_timeout", millis(timeout)), ("lock_timeout", millis(LOCK_TIMEOUT.min(timeout)))];
-        self.within(timeout, address.connect_as(&self.connection_name(), &settings)).await
+        let mut control = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
+        self.ask(self.end_earlier_terms(&mut control)).await?;
+        Ok(control)
+    }
+
+    /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole database.
+    async fn end_earlier_terms(&self, control: &mut PgConnection) -> Result<(), SessionError> {
+        let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
+                   WHERE datname = current_database() AND usename = session_user \
+                   AND substring(application_name FROM '^' || $1 || '([0-9]+)$')::numeric < $2::text::numeric";
+        let query = sqlx::query(sql).bind(connection_prefix(&self.config.name)).bind(self.config.term.to_string());
+        match query.execute(control).await.map_err(session_error) {
+            Err(error @ SessionError::Statement { .. }) => {
+                tracing::warn!(%error, "the sessions of a former feed leader cannot be ended")
+            }
+            ended => return ended.map(drop),
+        }
+        Ok(())
+    }
+
+    /// Waits for room in the queue. After the time limit, the feed starts again and reports a gap.
+    pub(super) async fn room_in_time(&self, weight: usize) -> Result<Room, End> {
+        let timeout = self.config.timeout;
+        let Ok(room) = tokio::time::timeout(timeout, self.queue.room_for(weight)).await else {
+            return Err(SessionError::Unreachable(format!("the queue of events was full for {timeout:?}")).into());
+        };
+        room
+    }
+
+    pub(super) fn send_mark(&self, room: Room, at: Instant) {
+        if self.config.sends_marks {
+            room.send(FeedEvent::Mark(at));
+        }
     }
 
     /// Shows these problems of the groups' tables in the feed's status, instead of the former ones.
@@ -333,13 +371,22 @@ impl Outlet {
         });
     }
 
-    /// Runs a request with a time limit.
-    pub(super) async fn within<T>(
+    /// Runs a request with the feed's time limit.
+    pub(super) fn ask<T>(
+        &self,
+        asking: impl Future<Output = Result<T, SessionError>>,
+    ) -> impl Future<Output = Result<T, SessionError>> {
+        self.within(self.config.timeout, asking)
+    }
+
+    /// Runs a request with a time limit. It is boxed, because sqlx's futures would overflow the stack of an
+    /// unoptimized build.
+    pub(super) fn within<T>(
         &self,
         limit: Duration,
         asking: impl Future<Output = Result<T, SessionError>>,
-    ) -> Result<T, SessionError> {
-        let late = || Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
-        tokio::time::timeout(limit, asking).await.unwrap_or_else(|_| late())
+    ) -> impl Future<Output = Result<T, SessionError>> {
+        let late = move |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
+        tokio::time::timeout(limit, Box::pin(asking)).map(move |result| result.unwrap_or_else(late))
     }
 }

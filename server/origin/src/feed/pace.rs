@@ -1,5 +1,5 @@
-//! Checks an idle database less often. Unlike the write-ahead log, notifications and Kafka topics do
-//! not show that a table was altered, so these feeds cannot stop their checks.
+//! Checks an idle database less often. Unlike the write-ahead log, Kafka topics do
+//! not show that a table was altered, so their feed cannot stop its checks.
 
 use crate::snapshot::{Snapshot, Xid};
 
@@ -30,11 +30,6 @@ impl Pace {
         if self.expected.replace(now.xmax()) != Some(now.xmax()) || !now.in_progress().is_empty() {
             self.turns = 0;
         }
-    }
-
-    /// Notes that the feed itself has committed a transaction.
-    pub(super) fn note_own_commit(&mut self) {
-        self.expected = self.expected.map(|xid| Xid(xid.0 + 1));
     }
 }
 

@@ -1,14 +1,25 @@
-//! Reports a [`Gap`] again when the transactions that were open at the feed's start have ended. A
-//! gap means that the feed may have missed changes.
-//!
-//! A transaction that was open when the feed started may have written rows before that. The feed
-//! does not report these rows, and they become visible when the transaction ends. So the gap is
-//! reported again when all those transactions have ended.
+//! Reports a [`Gap`] again when a transaction ends that was open at the first report. It may have written
+//! rows that the feed has missed, and these become visible only now.
 
 use std::sync::Arc;
 
+use sqlx::postgres::PgConnection;
+
 use super::change::Gap;
+use super::definitions::Definitions;
+use crate::postgres::session_error;
+use crate::session::SessionError;
 use crate::snapshot::{Snapshot, Xid};
+
+/// The transactions with a write lock on one of the tables `$1`, each with a recent id of 64 bits. The oldest id
+/// that a transaction locks is its own, and the others are those of its subtransactions.
+const WRITERS: &str = "
+    SELECT (array_agg(transactionid::text::int8 ORDER BY age(transactionid) DESC NULLS LAST))[1],
+        pg_snapshot_xmax(pg_current_snapshot())::text::int8
+    FROM pg_catalog.pg_locks WHERE granted AND (locktype = 'transactionid' AND mode = 'ExclusiveLock'
+        OR mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND relation = ANY ($1::int8[]::oid[])
+        AND database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()))
+    GROUP BY virtualtransaction HAVING count(relation) > 0 AND count(transactionid) > 0";
 
 /// The transactions that a gap waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,10 +29,22 @@ pub(super) struct Settling {
 }
 
 impl Settling {
-    /// Starts to wait for the transactions that are open in `after`. `None` if there are none.
-    pub(super) fn begin(after: &Snapshot, groups: &[Arc<str>]) -> Option<Settling> {
-        let running = after.in_progress().to_vec();
-        (!running.is_empty()).then(|| Settling { running, groups: groups.to_vec() })
+    /// Starts to wait for the transactions that have written to the feed's tables. Take the gap's snapshot
+    /// afterwards.
+    pub(super) async fn begin(
+        control: &mut PgConnection,
+        tables: &Definitions,
+        groups: &[Arc<str>],
+    ) -> Result<Option<Settling>, SessionError> {
+        let query = sqlx::query_as(WRITERS).bind(Vec::from_iter(tables.relations()));
+        let rows: Vec<(i64, i64)> = query.fetch_all(control).await.map_err(session_error)?;
+        let running = rows.into_iter().map(|(low, near)| Xid::extend(low as u32, Xid(near.cast_unsigned())));
+        Ok(Settling::of(&Vec::from_iter(running), groups))
+    }
+
+    /// `None` if no transaction is running.
+    pub(super) fn of(running: &[Xid], groups: &[Arc<str>]) -> Option<Settling> {
+        (!running.is_empty()).then(|| Settling { running: running.to_vec(), groups: groups.to_vec() })
     }
 
     /// Combines two waits.
@@ -36,14 +59,7 @@ impl Settling {
         Some(earlier)
     }
 
-    /// Returns the gap again if all awaited transactions ended before the snapshot `now`.
-    pub(super) fn end(settling: &mut Option<Settling>, now: Snapshot) -> Option<Gap> {
-        let is_over = settling.as_ref()?.running.iter().all(|xid| now.sees(*xid));
-        is_over.then(|| Settling::advance(settling, now))?
-    }
-
-    /// Returns the gap again if any awaited transaction ended before the snapshot `now`. A barrier
-    /// needs this, because it cannot wait for the others.
+    /// Returns the gap again if any awaited transaction ended before the snapshot `now`.
     pub(super) fn advance(settling: &mut Option<Settling>, now: Snapshot) -> Option<Gap> {
         let Settling { running, groups } = settling.as_mut()?;
         let ended = running.extract_if(.., |xid| now.sees(*xid)).count();
@@ -58,29 +74,10 @@ impl Settling {
 mod tests {
     use super::*;
 
-    fn begin(snapshot: &str, group: &str) -> Option<Settling> {
-        Settling::begin(&snapshot.parse().unwrap(), &[group.into()])
-    }
-
-    fn end(settling: &mut Option<Settling>, snapshot: &str) -> Option<Gap> {
-        Settling::end(settling, snapshot.parse().unwrap())
-    }
-
     #[test]
-    fn a_gap_is_repeated_when_all_open_transactions_have_ended() {
-        assert_eq!(begin("10:10:", "a"), None);
-        let mut settling = Settling::joined(begin("10:20:10,15", "b"), begin("15:25:15,22", "a"));
-        for early in ["10:30:10,22", "15:30:15", "22:30:22"] {
-            assert_eq!(end(&mut settling, early), None, "{early}");
-        }
-        let gap = end(&mut settling, "23:30:24").unwrap();
-        assert_eq!(gap.groups, ["a".into(), "b".into()]);
-        assert_eq!(end(&mut settling, "40:40:"), None, "the gap is repeated only once");
-    }
-
-    #[test]
-    fn a_barrier_repeats_the_gap_for_each_transaction_that_has_ended() {
-        let mut settling = begin("10:20:10,15", "a");
+    fn a_gap_is_repeated_for_each_transaction_that_has_ended() {
+        let [first, second] = [10, 15].map(|xid| Settling::of(&[Xid(xid)], &["a".into()]));
+        let mut settling = Settling::joined(first, second);
         let mut repeats = |snapshot: &str| Settling::advance(&mut settling, snapshot.parse().unwrap()).is_some();
         let snapshots = ["10:30:10,15", "10:30:10", "10:31:10", "31:31:", "32:32:"];
         assert_eq!(snapshots.map(&mut repeats), [false, true, false, true, false]);

@@ -66,7 +66,7 @@ pub struct FeedStatus {
     /// How long the oldest unconfirmed change has waited. Always 0 for `notify`.
     pub unconfirmed_for: Duration,
     /// The delay of the last reported change: from its commit, by the database's clock, to its
-    /// report, by this node's clock. Always 0 for `notify` with Postgres.
+    /// report, by this node's clock.
     pub delay: Duration,
     /// The time at which the feed reported the latest change.
     pub last_change: Option<Instant>,

@@ -67,7 +67,11 @@ pub(crate) struct Survey {
 /// A table that the feed can follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Table {
+    pub(crate) oid: i64,
+    pub(crate) owner: String,
     pub(crate) is_partitioned: bool,
+    /// True if it inherits from another table, or is a partition.
+    pub(crate) has_parent: bool,
     /// True if other tables inherit from it, except partitions.
     pub(crate) has_children: bool,
     /// The partitioned tables of which this one is a partition, directly or not.
@@ -147,11 +151,14 @@ impl Survey {
         }
         let oids: Vec<i64> = found.values().map(|table| table.oid).collect();
         let rows = sqlx::query(COLUMNS).bind(oids).fetch_all(&mut *connection).await.map_err(session_error)?;
+        let mut columns: BTreeMap<i64, Vec<FoundColumn>> = BTreeMap::new();
         for row in &rows {
-            let oid: i64 = row.try_get("table_oid").map_err(session_error)?;
-            let column = FoundColumn::read(row).map_err(session_error)?;
-            // Groups can name the same table with its schema and without it.
-            found.values_mut().filter(|table| table.oid == oid).for_each(|table| table.columns.push(column.clone()));
+            let oid = row.try_get("table_oid").map_err(session_error)?;
+            columns.entry(oid).or_default().push(FoundColumn::read(row).map_err(session_error)?);
+        }
+        // Groups can name the same table with its schema and without it.
+        for table in found.values_mut() {
+            table.columns = columns.get(&table.oid).cloned().unwrap_or_default();
         }
         let to_alter = if feed == Feed::Wal {
             plan_identities(connection, &groups, &mut found, identities).await?
@@ -285,6 +292,9 @@ impl Survey {
             self.advice.push(fault(problem, hint));
         }
         let followed = self.tables.entry(table.full_name()).or_insert_with(|| Table {
+            oid: table.oid,
+            owner: table.owner.clone(),
+            has_parent: table.has_parent,
             is_partitioned: table.kind == "p",
             has_children: !table.children.is_empty(),
             ancestors: table.ancestors.clone(),
@@ -296,15 +306,15 @@ impl Survey {
             ..Table::default()
         });
         followed.groups.insert(group.name.clone());
-        followed.columns.extend(named.columns.iter().filter(|name| table.column(name).is_some()).cloned());
-        // A trigger must send the values of a filter, and a notification is short.
+        let is_comparable = |name: &&String| table.column(name).is_some_and(|column| !column.is_virtual);
+        followed.columns.extend(named.columns.iter().filter(is_comparable).cloned());
+        // A trigger must send the values of a filter, and they must be short.
         let is_sent = |Filter { column, accepted }: &&Filter| {
             let fits = |column: &FoundColumn| column.is_short() || matches!(accepted, Accepted::OneOf(_));
             feed == Feed::Notify && !named.is_void() && table.column(column).is_some_and(fits)
         };
         let filtered = named.refinement.filters.iter().filter(is_sent).map(|filter| &filter.column);
-        followed.columns.extend(filtered.clone().cloned());
-        let is_comparable = |name: &&String| table.column(name).is_some_and(|column| !column.is_virtual);
+        followed.columns.extend(filtered.clone().filter(is_comparable).cloned());
         followed.relevant.extend(named.relevant.iter().filter(is_comparable).cloned());
         let compares =
             !named.relevant.is_empty() && named.columns.iter().chain(&named.relevant).all(|name| is_comparable(&name));

@@ -60,3 +60,8 @@ impl Usage {
         row.try_get(0).map_err(session_error)
     }
 }
+
+/// The arguments of the lock that a writer needs to wake the feed `notify`.
+pub(super) fn bell(name: &str) -> String {
+    format!("{CLASS}, {}", Usage::of(&format!("{name} bell"), Feed::Notify).key)
+}

@@ -4,10 +4,11 @@
 //! | module | content |
 //! |---|---|
 //! | `follow` | connects, and reconnects after errors |
+//! | `prepare` | creates the publication and the slot |
 //! | `continuity` | decides whether the slot has missed changes, and replaces it |
 //! | `pump`, `progress` | sends changes to the nodes, and reports confirmed positions to Postgres |
 //! | `checks` | checks the server and the tables while the stream runs |
-//! | `barrier` | finds the place of a barrier in the log |
+//! | `barrier`, `marks` | find the place of a moment in the log |
 //! | `publication`, `published` | creates the publication, or returns the SQL for it |
 //! | `slot`, `server` | queries about slots, and about the server |
 //! | `trial` | starts the feed for a moment, for `forebay check` |
@@ -18,7 +19,9 @@ mod barrier;
 mod checks;
 mod continuity;
 mod follow;
+mod marks;
 mod pgoutput;
+mod prepare;
 mod progress;
 pub(super) mod publication;
 mod published;

@@ -73,6 +73,12 @@ impl PostgresSession {
         self.progress.is_none()
     }
 
+    /// Without prepared statements, each exchange begins with the prelude.
+    pub(crate) fn make_read_only(&mut self) {
+        let read_only = "pg_catalog.set_config('transaction_read_only', 'on', true) IS NULL";
+        (self.prelude, self.prepared) = (Statement::new(format!("{} OR {read_only}", self.prelude.sql)), None);
+    }
+
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         Ok(self.exchange(&[]).await.map(drop)?)
     }

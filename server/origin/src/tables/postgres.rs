@@ -15,16 +15,14 @@ use crate::sql::quoting::literal;
 
 /// All tables, views and foreign tables outside the system schemas. `$1` is the name of the feed.
 /// Its publication has the same name, and its triggers have names that begin with it. `$2` is the
-/// query for the catalog's version.
+/// query for the catalog's version. A table belongs to an extension also by its schema, or by its heirs, as a
+/// hypertable of TimescaleDB does.
 const RELATIONS: &str = "
     SELECT ($2) AS version, c.oid::int8 AS oid, s.nspname::text AS schema, c.relname::text AS name,
         concat(quote_ident(s.nspname), '.', quote_ident(c.relname)) AS sql_name,
         c.relkind::text AS kind, c.relispartition AS is_partition,
         array_position(current_schemas(false), s.nspname) AS path_place,
-        EXISTS (SELECT FROM pg_catalog.pg_depend d
-            WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
-        ) AS is_of_extension,
-        c.relkind = 'r' AND EXISTS (SELECT FROM pg_catalog.pg_inherits i WHERE i.inhparent = c.oid) AS has_children,
+        family.is_of_extension, family.heirs::text, family.has_strange_heirs,
         array_remove(ARRAY[
             CASE WHEN NOT has_schema_privilege(s.oid, 'USAGE') THEN concat('USAGE ON SCHEMA ', quote_ident(s.nspname)) END,
             CASE WHEN NOT has_any_column_privilege(c.oid, 'SELECT') OR EXISTS (SELECT FROM pg_catalog.pg_index i, unnest(i.indkey) k
@@ -39,16 +37,29 @@ const RELATIONS: &str = "
                 UNION SELECT false, conkey FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'f'
             ) AS other(is_unique, numbers) ORDER BY 1 DESC))::text AS other_keys,
         s.nspname::text IN (SELECT word FROM pg_get_keywords() WHERE catcode IN ('R', 'T')) AS has_keyword_schema,
-        c.relpersistence = 'p' AND (pg_has_role(c.relowner, 'USAGE') OR (s.nspname, c.relname) IN (
+        c.relpersistence = 'p' AND (family.is_owned OR (s.nspname, c.relname) IN (
             SELECT p.schemaname, p.tablename FROM pg_catalog.pg_publication_tables p WHERE p.pubname = $1
         )) AS can_be_published,
-        pg_has_role(c.relowner, 'USAGE') AND has_schema_privilege(s.oid, 'CREATE') AND NOT pg_is_in_recovery()
+        family.is_owned AND (has_schema_privilege(s.oid, 'CREATE') OR has_database_privilege(current_database(), 'CREATE')) AND NOT pg_is_in_recovery()
             AS may_create_triggers,
         EXISTS (SELECT FROM pg_catalog.pg_trigger t
             WHERE t.tgrelid = c.oid AND starts_with(t.tgname::text, $1 || '_') AND t.tgenabled = 'A') AS has_triggers
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
+    CROSS JOIN LATERAL (
+        WITH RECURSIVE tree(member) AS (
+            SELECT c.oid UNION SELECT inhrelid FROM tree JOIN pg_catalog.pg_inherits ON inhparent = member WHERE c.relkind = 'r' AND c.relhassubclass
+        )
+        SELECT coalesce(json_agg(json_build_array(h.nspname, h.relname) ORDER BY member) FILTER (WHERE member <> c.oid), '[]') AS heirs,
+            bool_or(member <> c.oid AND (h.relkind <> 'r' OR h.relpersistence = 't')) AS has_strange_heirs,
+            bool_and(pg_has_role(h.relowner, 'USAGE')) AS is_owned,
+            bool_or(h.nspname ~ '^_timescaledb_' OR EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.deptype = 'e'
+                AND (d.classid = 1259 AND d.objid = member OR d.classid = 2615 AND d.objid = h.relnamespace))) AS is_of_extension
+        FROM tree, LATERAL (SELECT relname, relkind, relpersistence, relowner, relnamespace,
+            (SELECT nspname FROM pg_catalog.pg_namespace WHERE oid = relnamespace) FROM pg_catalog.pg_class WHERE oid = member OFFSET 0) h
+    ) family
     WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND s.nspname !~ '^pg_' AND s.nspname <> 'information_schema'
         AND NOT (s.nspname ~ '_feed$' AND c.relname = 'replica_identities')
+        AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attname = 'forebay_rows' OFFSET 0)
     ORDER BY s.nspname, c.relname";
 
 /// The columns of the tables whose oids are in `$1`. If a column's type is a domain, the query
@@ -72,7 +83,7 @@ const COLUMNS: &str = "
 
 /// All tables, views and foreign tables. `feed` is the name of the change feed.
 pub(super) async fn relations(url: &str, timeout: Duration, feed: &str) -> Result<Listing, SessionError> {
-    let mut session = Catalog::connect(url, timeout).await?;
+    let mut session = Catalog::connect(url, timeout).await?.with("SET LOCAL jit = off; ");
     let read = read(&mut session, feed).await;
     session.close().await;
     read
@@ -112,7 +123,8 @@ fn relation(row: &PgRow, columns: Vec<Column>) -> Result<Relation, sqlx::Error> 
         path_place: row.try_get("path_place")?,
         columns,
         is_of_extension: row.try_get("is_of_extension")?,
-        has_children: row.try_get("has_children")?,
+        heirs: serde_json::from_str(row.try_get("heirs")?).map_err(|error| sqlx::Error::Decode(error.into()))?,
+        has_strange_heirs: row.try_get("has_strange_heirs")?,
         missing_rights: row.try_get("missing_rights")?,
         is_secured: row.try_get("is_secured")?,
         other_keys: serde_json::from_str(row.try_get("other_keys")?)

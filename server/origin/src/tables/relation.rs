@@ -35,8 +35,10 @@ pub(super) struct Relation {
     /// True if a column that is added later may have to be left out.
     pub(super) may_hide_columns: bool,
     pub(super) is_of_extension: bool,
-    /// True if other tables inherit from it. Partitions do not count.
-    pub(super) has_children: bool,
+    /// Schema and name of the tables that inherit from it, directly or not. Partitions do not count.
+    pub(super) heirs: Vec<(String, String)>,
+    /// True if one of these is foreign or temporary.
+    pub(super) has_strange_heirs: bool,
     /// The rights that the user lacks to read it, as GRANT names them.
     pub(super) missing_rights: Vec<String>,
     /// True if the name of its schema is a reserved SQL keyword, such as `user`. The SQL of the
@@ -130,8 +132,8 @@ impl Relation {
             Kind::View => "is a view, which has no primary key",
             Kind::ForeignTable => "is a foreign table, which has no primary key",
             Kind::Table if self.is_of_extension => "belongs to an extension",
-            Kind::Table if self.has_children => {
-                "has tables that inherit from it, and its primary key does not cover their rows"
+            Kind::Table if self.has_strange_heirs => {
+                "has a foreign or temporary table that inherits from it, whose changes no feed reports"
             }
             Kind::Table => return None,
         };
@@ -237,7 +239,7 @@ pub(super) mod tests {
             ),
             (change(|table| table.name = "a:b".into()), "has a `.` or a `:`"),
             (change(|table| table.has_keyword_schema = true), "keyword"),
-            (change(|table| table.has_children = true), "inherit"),
+            (change(|table| table.has_strange_heirs = true), "inherit"),
             (change(|table| table.missing_rights = vec!["SELECT ON users".into()]), "cannot be read"),
         ] {
             let (problem, hint) = obstacle.expect(words);

@@ -4,7 +4,7 @@ use super::relation::{Column, OWN_GROUP, Relation};
 use super::{PLACE, UNFOLLOWED_TTL};
 use crate::config::fault::Fault;
 use crate::feed::Spelling;
-use crate::group::invalidation::Invalidation;
+use crate::group::invalidation::{Invalidation, TableName};
 use crate::group::key_types::KeyTypes;
 use crate::group::pattern::{KeyPattern, PatternError};
 use crate::group::{GroupConfig, Shape};
@@ -71,7 +71,9 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     }
     let key = KeyPattern::parse(&key(&name, &relation.key(), true)).map_err(unusable)?;
     let mut group = GroupConfig::new(name, key, load(relation, &relation.key()), Shape::Json);
-    group.invalidated_by = vec![rule(relation)];
+    let heirs = relation.heirs.iter().cloned().map(|(schema, name)| TableName { schema: Some(schema), name });
+    let tables = [table].into_iter().chain(heirs);
+    group.invalidated_by = tables.map(|table| Invalidation { table, ..rule(relation) }).collect();
     (group.is_of_table, group.is_secured) = (true, relation.is_secured);
     group.key_types = Some(KeyTypes::of(relation.key().iter().map(|column| column.type_name.as_str())));
     let is_reordered = !relation.key().is_sorted_by_key(|column| column.key_place);
@@ -123,7 +125,7 @@ fn by_other_key(relation: &Relation, own: &GroupConfig, is_unique: bool, names: 
     }
     let as_ = if is_unique { Shape::Json } else { Shape::JsonArray };
     let invalidated_by =
-        own.invalidated_by.iter().map(|_| Invalidation::of(relation.table_name(), names.to_vec())).collect();
+        own.invalidated_by.iter().map(|rule| Invalidation::of(rule.table.clone(), names.to_vec())).collect();
     Some(GroupConfig { name, key, load, as_, invalidated_by, key_types: None, ..own.clone() })
 }
 

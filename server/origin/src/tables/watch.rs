@@ -22,6 +22,7 @@ pub(super) const VERSION: &str = "
         UNION ALL SELECT a.xmin FROM pg_catalog.pg_attribute a JOIN own ON attrelid = own.oid WHERE attnum > 0
         UNION ALL SELECT i.xmin FROM pg_catalog.pg_index i JOIN own ON indrelid = own.oid WHERE indisprimary
         UNION ALL SELECT xmin FROM pg_catalog.pg_policy
+        UNION ALL SELECT xmin FROM pg_catalog.pg_inherits
         UNION ALL SELECT xmin FROM pg_catalog.pg_publication_rel
         UNION ALL SELECT xmin FROM pg_catalog.pg_namespace WHERE nspname !~ '^pg_'
     ) versions";

@@ -165,9 +165,12 @@ async fn a_write_leaves_a_connection_that_has_become_read_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_load_succeeds_after_the_server_has_closed_all_idle_connections() {
     let postgres = TestPostgres::start().await;
-    postgres.sql("postgres", "CREATE ROLE app LOGIN; ALTER ROLE app SET idle_session_timeout = '2s'").await;
+    postgres.sql("postgres", "CREATE ROLE app LOGIN").await;
     let origin = slow_origin(&postgres).await;
     while backends(&origin).await.len() < 2 {}
+    let have_idled = "SELECT max(state_change) < now() - interval '2s' FROM pg_stat_activity WHERE usename = 'app'";
+    postgres.await_sql(have_idled, "t").await;
+    postgres.sql("postgres", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'").await;
     postgres.await_sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'", "0").await;
     assert!(text(&origin, "slow:0").await.is_some());
     origin.close().await;

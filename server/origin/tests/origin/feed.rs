@@ -165,7 +165,7 @@ pub(crate) async fn gap_behind_changes(feed: &mut ChangeFeed) -> Gap {
 pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> FeedChange {
     loop {
         let received = match next(feed).await {
-            FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
+            event @ (FeedEvent::Barrier(_) | FeedEvent::Mark(_)) => panic!("{event:?} was not requested"),
             FeedEvent::Change(change) => change,
             FeedEvent::Remember(_) => continue,
             FeedEvent::Gap(gap) => panic!("expected a change of {key}, got {gap:?}"),
@@ -407,7 +407,7 @@ async fn a_slot_with_another_reader_is_a_gap() {
     // runs the statement again. So several changes can precede the gap.
     let received = loop {
         match next(&mut feed).await {
-            FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
+            event @ (FeedEvent::Barrier(_) | FeedEvent::Mark(_)) => panic!("{event:?} was not requested"),
             FeedEvent::Gap(gap) => break gap,
             FeedEvent::Change(change) => assert_eq!(keys(&change), ["product:3"]),
             FeedEvent::Remember(memory) => panic!("a `wal` feed has no such event: {memory:?}"),

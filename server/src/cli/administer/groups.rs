@@ -25,6 +25,7 @@ pub async fn administer_groups(action: &GroupsAction, config: &Config) -> Result
     let connect = || super::connect(config);
     match action {
         GroupsAction::Apply { file, dry_run: true, .. } => compare(&connect()?, file).await,
+        GroupsAction::Verify { name } => super::verify::verify(&connect()?, name.as_deref()).await,
         GroupsAction::Warm { name } => super::warm::warm(&connect()?, name).await,
         GroupsAction::Apply { file, unchecked, allow_empty, .. } => {
             apply(&connect()?, file, *unchecked, *allow_empty).await

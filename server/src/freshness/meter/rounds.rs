@@ -131,12 +131,15 @@ async fn check(node: &Node, due: Vec<Sample>) -> (Vec<Sample>, Vec<Stale>) {
                 differing.push(sample);
                 continue;
             };
+            let missed = node.freshness.meter.verdict_before_arrival(sample.change.xid, sample.age);
             for (place, number, verdict) in found {
+                let is_over = verdict != Verdict::Stale;
+                let verdict = missed.filter(|_| is_over).unwrap_or(verdict);
                 node.freshness.meter.count(sample.age, place, verdict);
                 if verdict == Verdict::Stale {
                     let (change, age, owner_knows) =
                         (sample.change.clone(), AGES[sample.age].1, round.owner_knows(index, &sample));
-                    stale.push(Stale { change, age, place, number, owner_knows });
+                    stale.push(Stale { change, age, place, number, owner_knows, is_over });
                 }
             }
             sample.age += 1;
@@ -242,6 +245,8 @@ struct Stale {
     number: Option<NodeNumber>,
     /// The result of [`Round::owner_knows`].
     owner_knows: bool,
+    /// True if the change came late, and has removed the value of one of its keys by now.
+    is_over: bool,
 }
 
 /// Logs stale values, at a limited rate.
@@ -259,7 +264,12 @@ impl StaleLog {
             return;
         }
         self.last_logged = Some(now);
-        let Stale { change: SampledChange { key, xid, .. }, age, place, number, owner_knows } = stale;
+        let Stale { change: SampledChange { key, xid, .. }, age, place, number, owner_knows, is_over } = stale;
+        let others = std::mem::take(&mut self.suppressed);
+        if *is_over {
+            warn!(transaction = %xid, age, others, "an old value was still cached at this age, because the feed lagged");
+            return;
+        }
         warn!(
             key = %String::from_utf8_lossy(key),
             transaction = %xid,
@@ -267,7 +277,7 @@ impl StaleLog {
             place = place.as_str(),
             node = number.map(|number| number.0),
             owner_has_change = owner_knows,
-            others = std::mem::take(&mut self.suppressed),
+            others,
             "a node would still serve a value that the database has replaced"
         );
     }

@@ -48,6 +48,7 @@ use crate::client::session::{self, Session};
 use crate::command::acl::screen;
 use crate::command::table::Table;
 use crate::engine::{Engine, unsure};
+use crate::freshness::horizon;
 
 /// How long a client may take to send a value.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -149,6 +150,7 @@ pub(super) fn session(engine: &Engine, connection: &Connection) -> Session {
     let mut session = Session::new(client, node.http_worker(), true, session::EntryPort::Open);
     session.set_account(connection.account.clone());
     session.now = now;
+    horizon::check(node, now);
     session
 }
 

@@ -28,6 +28,7 @@ use crate::client::clients::{Client, Order};
 use crate::client::session::Session;
 use crate::client::session::ahead::Sent;
 use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
+use crate::freshness::horizon;
 
 /// The most bytes that a connection reads or writes before other connections of its thread get
 /// their turn. Copying them takes a tenth of a millisecond.
@@ -415,6 +416,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     fn note_arrival(&mut self) {
         let now = self.engine.node().clock.unix_millis();
         self.session.now = now;
+        horizon::check(self.engine.node(), now);
         self.session.commits.forget();
         let (bytes, capacity) =
             self.buffers.as_ref().map_or((0, 0), |buffers| (buffers.input.len(), buffers.input.capacity()));

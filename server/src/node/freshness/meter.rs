@@ -2,17 +2,17 @@
 
 pub(crate) mod sampler;
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use forebay_origin::{AffectedKeys, FeedChange};
+use forebay_origin::{AffectedKeys, FeedChange, Xid};
 use parking_lot::Mutex;
 
 use sampler::{SampledChange, Sampler};
 
-/// The ages at which a change is checked, with their names. The age counts from the moment when the
-/// feed leader received the change.
+/// The ages at which a change is checked, with their names. The age counts from its commit.
 pub const AGES: [(Duration, &str); 4] = [
     (Duration::from_millis(100), "100ms"),
     (Duration::from_secs(1), "1s"),
@@ -25,6 +25,9 @@ pub const MOST_SAMPLES: u64 = 1000;
 
 /// The longest key that is sampled, in bytes.
 const LONGEST_KEY: usize = 1024;
+
+/// The most late changes that are remembered. Their samples are due at once.
+const MAX_LATE: usize = 8192;
 
 /// A kind of place where a value can be served from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +91,8 @@ pub struct Share {
 #[derive(Default)]
 pub struct Meter {
     sampler: Mutex<Sampler>,
+    /// The changes that arrived after their first check was due: the delay, and true if an entry was removed.
+    late: Mutex<VecDeque<(Xid, Duration, bool)>>,
     /// The results of this node as the feed leader.
     own: [[[AtomicU64; Verdict::ALL.len()]; Place::ALL.len()]; AGES.len()],
     /// The results of all feed leaders of the cluster, as far as this node knows them.
@@ -98,15 +103,31 @@ impl Meter {
     /// Offers the keys of a new change to the sampler, which may select some of them for later
     /// checks. A change cannot be checked if it has no transaction id, or if it invalidates all
     /// keys of a group.
-    pub(crate) fn offer(&self, change: &FeedChange, now: Instant) {
+    pub(crate) fn offer(&self, change: &FeedChange, committed: Instant) {
         let Some(xid) = change.xid else { return };
         let mut sampler = self.sampler.lock();
         for affected in &change.affected {
             if let AffectedKeys::These(keys) = &affected.keys {
                 let keys = keys.iter().filter(|key| key.len() <= LONGEST_KEY);
-                keys.for_each(|key| sampler.offer(key, xid, now, &mut rand::random::<u64>));
+                keys.for_each(|key| sampler.offer(key, xid, committed, &mut rand::random::<u64>));
             }
         }
+    }
+
+    /// Notes the time from the commit of an applied change to its arrival.
+    pub(crate) fn note_delay(&self, change: &FeedChange, delay: Duration, has_removed: bool) {
+        let Some(xid) = change.xid.filter(|_| delay > AGES[0].0) else { return };
+        let mut late = self.late.lock();
+        late.truncate(MAX_LATE - 1);
+        late.push_front((xid, delay, has_removed));
+    }
+
+    /// The verdict at an age that had passed when the change arrived. A check could only show the state
+    /// after the change.
+    pub(crate) fn verdict_before_arrival(&self, xid: Xid, age: usize) -> Option<Verdict> {
+        let late = self.late.lock();
+        let (.., has_removed) = late.iter().find(|(other, delay, _)| *other == xid && *delay > AGES[age].0)?;
+        Some(if *has_removed { Verdict::Stale } else { Verdict::Unknown })
     }
 
     /// The samples of the period that ends now. From now on, at most `rate` samples are taken per

@@ -352,7 +352,7 @@ fn keep(
     if !has_row || !has_seen_all || rules_now.keying().is_some() || rules_now.group.as_ == Shape::List {
         return false;
     }
-    let rules = fill::rules(&rules_now, true, Duration::ZERO, keyspace.now()).until(deadline.flatten());
+    let rules = fill::rules(node, &rules_now, true, Duration::ZERO, keyspace.now()).until(deadline.flatten());
     // The value is stored even if the entry is missing, because the change feed may already have
     // reported this write and removed the entry. No newer value can have been loaded, because a key
     // with a pending record is not loaded.

@@ -49,7 +49,18 @@ pub struct Stamp {
     pub deadline: Option<UnixMillis>,
 }
 
+impl Stamp {
+    fn without_digest(entry: &Entry) -> Stamp {
+        Stamp { digest: None, filled_at: entry.fill().map(|fill| fill.filled_at), deadline: entry.deadline() }
+    }
+}
+
 impl<'e> VisitedEntry<'e> {
+    /// As [`Keyspace::times`].
+    pub fn times(&self) -> Stamp {
+        Stamp::without_digest(self.entry)
+    }
+
     /// The number of the entry's database.
     pub fn db(&self) -> u16 {
         self.db
@@ -190,6 +201,11 @@ impl Keyspace<'_> {
         let is_whole = digest.add(key.db(), entry).is_some();
         let mark = filled_at.map_or(0, |at| (at as u64).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         Stamp { digest: is_whole.then(|| digest.sum() ^ mark), filled_at, deadline: entry.deadline() }
+    }
+
+    /// As [`Self::stamp`], but without a digest.
+    pub fn times(&self, key: &Key<'_>) -> Stamp {
+        self.shard(key).find(key).map(Stamp::without_digest).unwrap_or_default()
     }
 
     /// Lets [`Keyspace::version`] notice the key's writes from now on.

@@ -5,7 +5,7 @@ use super::*;
 use crate::release::Release;
 
 fn current(node: u32) -> Description {
-    Description { version: "0.11.0".to_owned(), ..description(node) }
+    Description { version: env!("CARGO_PKG_VERSION").to_owned(), ..description(node) }
 }
 
 /// A settled cluster of three nodes, and the nodes of slot 0, the owner first.

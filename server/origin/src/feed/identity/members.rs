@@ -48,7 +48,7 @@ const MEMBERS: &str = "
             FROM pg_catalog.pg_publication p, LATERAL (
                 SELECT count(*) > 0 OR puballtables OR BY_SCHEMA AS has_table, bool_or(to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_list
                 FROM pg_catalog.pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = ANY (lineage)
-            ) entries WHERE has_table OR pubname = $2))
+            ) entries WHERE has_table OR split_part(pubname, '-', 1) = $2))
     FROM tree JOIN pg_catalog.pg_class c USING (oid),
         LATERAL (SELECT c.oid || ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_ancestors(c.oid)) AS lineage) l
     ORDER BY depth DESC, c.oid";

@@ -245,7 +245,7 @@ impl Follower {
         if groups.is_empty() {
             return Ok(());
         }
-        self.settling = Settling::joined(self.settling.take(), Settling::begin(&server.snapshot, &groups));
+        self.settling = Settling::joined(self.settling.take(), Settling::of(server.snapshot.in_progress(), &groups));
         let (reason, after) = match self.other_history.take() {
             Some(reason) => (reason, None),
             None => (reason, Some(server.snapshot)),

@@ -1,31 +1,31 @@
-//! The notifications of the triggers: a JSON object for each changed row.
+//! The JSON object in which a trigger reports changed rows.
 //!
 //! ```text
-//! {"x": "743", "s": "public", "t": "prices", "c": ["product_id"], "k": ["price"], "d": [true],
-//! "o": ["7"], "n": ["8"]}
+//! {"s": "public", "t": "prices", "c": ["product_id"], "k": ["price"], "r": [[["7"], ["8"], [true]]]}
 //! ```
 //!
 //! | field | meaning |
 //! |---|---|
-//! | `x` | the transaction; empty if unknown |
 //! | `s`, `t` | schema and name of the table |
 //! | `c` | the columns whose values are a part of cache keys |
-//! | `o`, `n` | their values in the old and in the new row |
 //! | `k` | the other columns in `invalidated_by`, such as `price` in `prices(product_id; price)` |
-//! | `d` | for each column of `k`, true if the update changes it |
+//! | `r` | for each row, the old and the new values of `c`, and true for each column of `k` that has changed |
+//! | `x`, `o`, `n`, `d` | in a notification: the transaction, and the three parts of its only row |
 //!
-//! Without `o` and `n`, any row may have changed: the table was truncated, the values do not fit
-//! into a notification, the transaction has already reported too many rows, or the trigger met an
-//! error.
+//! Without old and new values, any row may have changed: the table was truncated, there are too many
+//! rows or too long values, or the trigger has met an error.
 
 use serde::Deserialize;
 
 use crate::feed::mapping::{Cell, OldRow, RowChange};
 use crate::snapshot::Xid;
 
-/// One changed row.
+type Values = Option<Vec<Option<String>>>;
+
+/// Changed rows of one table.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Payload {
+    #[serde(default)]
     x: String,
     pub(super) s: String,
     pub(super) t: String,
@@ -35,8 +35,10 @@ pub(super) struct Payload {
     k: Vec<String>,
     #[serde(default)]
     d: Vec<bool>,
-    o: Option<Vec<Option<String>>>,
-    n: Option<Vec<Option<String>>>,
+    o: Values,
+    n: Values,
+    #[serde(default)]
+    r: Vec<(Values, Values, Vec<bool>)>,
 }
 
 impl Payload {
@@ -58,10 +60,16 @@ impl Payload {
         self.c.len()
     }
 
-    /// The change of the row. `None` if any row may have changed.
-    pub(super) fn change(&self) -> Option<RowChange<'_>> {
-        let old = self.o.as_deref().map(|old| OldRow { is_complete: true, cells: self.cells(old, b"old") });
-        match (old, self.n.as_deref().map(|new| self.cells(new, b"new"))) {
+    /// The number of its changes.
+    pub(super) fn len(&self) -> usize {
+        self.r.len().max(1)
+    }
+
+    /// `None` if any row may have changed.
+    pub(super) fn change(&self, index: usize) -> Option<RowChange<'_>> {
+        let (old, new, differ) = self.r.get(index).map_or((&self.o, &self.n, &self.d), |row| (&row.0, &row.1, &row.2));
+        let old = old.as_deref().map(|old| OldRow { is_complete: true, cells: Self::cells(old, differ, b"old") });
+        match (old, new.as_deref().map(|new| Self::cells(new, differ, b"new"))) {
             (None, None) => None,
             (None, Some(new)) => Some(RowChange::Insert { new }),
             (Some(old), Some(new)) => Some(RowChange::Update { old: Some(old), new }),
@@ -69,12 +77,12 @@ impl Payload {
         }
     }
 
-    /// The cells of a row. The notification has no values for the columns of `k`. If the update
+    /// The cells of a row. The payload has no values for the columns of `k`. If the update
     /// changes such a column, its cell has a placeholder: `old` or `new`, the value of `row`. So
     /// the old and the new cell differ.
-    fn cells<'p>(&self, values: &'p [Option<String>], row: &'static [u8]) -> Vec<Cell<'p>> {
+    fn cells<'p>(values: &'p [Option<String>], differ: &[bool], row: &'static [u8]) -> Vec<Cell<'p>> {
         let values = values.iter().map(|value| value.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())));
-        values.chain(self.d.iter().map(|differs| if *differs { Cell::Text(row) } else { Cell::Null })).collect()
+        values.chain(differ.iter().map(|differs| if *differs { Cell::Text(row) } else { Cell::Null })).collect()
     }
 }
 
@@ -94,15 +102,15 @@ mod tests {
         assert_eq!(update.xid(), Some(Xid(4_294_967_301)));
         let old = OldRow { is_complete: true, cells: vec![Cell::Text(b"1"), Cell::Text(b"7")] };
         let new = vec![Cell::Text(b"1"), Cell::Null];
-        assert_eq!(update.change(), Some(RowChange::Update { old: Some(old.clone()), new: new.clone() }));
-        assert_eq!(read(r#", "n": ["1", null]"#).change(), Some(RowChange::Insert { new }));
-        assert_eq!(read(r#", "o": ["1", "7"], "n": null"#).change(), Some(RowChange::Delete { old }));
-        assert_eq!(read("").change(), None);
+        assert_eq!(update.change(0), Some(RowChange::Update { old: Some(old.clone()), new: new.clone() }));
+        assert_eq!(read(r#", "n": ["1", null]"#).change(0), Some(RowChange::Insert { new }));
+        assert_eq!(read(r#", "o": ["1", "7"], "n": null"#).change(0), Some(RowChange::Delete { old }));
+        assert_eq!(read("").change(0), None);
         let compared = read(r#", "k": ["a", "b"], "d": [true, false], "o": ["1", "7"], "n": ["1", "7"]"#);
         assert_eq!(compared.columns(), ["id", "p", "a", "b"]);
         let cells = |a| vec![Cell::Text(b"1"), Cell::Text(b"7"), Cell::Text(a), Cell::Null];
         let old = OldRow { is_complete: true, cells: cells(b"old") };
-        assert_eq!(compared.change(), Some(RowChange::Update { old: Some(old), new: cells(b"new") }));
+        assert_eq!(compared.change(0), Some(RowChange::Update { old: Some(old), new: cells(b"new") }));
         assert!(Payload::read("{}").is_err() && Payload::read("").is_err());
     }
 
@@ -110,7 +118,7 @@ mod tests {
         #[test]
         fn any_text_is_read_or_refused(text in "[{}\\[\\]\":,xstcon1 ]{0,40}") {
             if let Ok(payload) = Payload::read(&text) {
-                let _ = (payload.xid(), payload.change());
+                let _ = (payload.xid(), payload.change(0));
             }
         }
     }

@@ -4,19 +4,18 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::triggers::CROWDED;
-use crate::feed::server_state::{snapshot_of, snapshot_with_own};
+use crate::feed::server_state::snapshot_with_own;
 use crate::postgres::session_error;
 use crate::session::SessionError;
 use crate::snapshot::Snapshot;
 
 const PROBE: &str = "
     SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.pg_notification_queue_usage() > $1,
-           CASE WHEN $3::text IS NOT NULL THEN pg_catalog.pg_notify($2, $3)::text || pg_catalog.pg_current_xact_id() END";
+           pg_catalog.pg_notify($2, $3)::text || pg_catalog.pg_current_xact_id()";
 
 /// The state of the server.
 pub(super) struct Probed {
-    pub(super) now: Snapshot,
-    /// The same, with the transaction that has sent the notification.
+    /// The present snapshot, with the transaction that has sent the notification.
     pub(super) with_own: Snapshot,
     /// True if the queue may have been crowded since the last check, so that triggers sent nothing.
     /// The limit here is only half of [`CROWDED`], so that the check also notices a queue that has
@@ -25,17 +24,9 @@ pub(super) struct Probed {
     pub(super) is_crowded: bool,
 }
 
-/// Also sends `payload` on the channel, if there is one.
-pub(super) async fn probe(
-    control: &mut PgConnection,
-    channel: &str,
-    payload: Option<&str>,
-) -> Result<Probed, SessionError> {
+/// Also sends `payload` on the channel.
+pub(super) async fn probe(control: &mut PgConnection, channel: &str, payload: &str) -> Result<Probed, SessionError> {
     let query = sqlx::query(PROBE).bind(CROWDED / 2.0).bind(channel).bind(payload);
     let row = query.fetch_one(control).await.map_err(session_error)?;
-    Ok(Probed {
-        now: snapshot_of(&row)?,
-        with_own: snapshot_with_own(&row)?,
-        is_crowded: row.try_get(1).map_err(session_error)?,
-    })
+    Ok(Probed { with_own: snapshot_with_own(&row)?, is_crowded: row.try_get(1).map_err(session_error)? })
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Instant;
 use std::time::{Duration, SystemTime};
 
 use super::changes::{ChangeTable, ChangedRow, Cursor};
@@ -71,9 +72,15 @@ impl Source for Poller {
         let _in_use = LockFile::of(&self.url, &self.outlet.config.name)?.hold();
         self.attach(&mut polling, "the feed starts").await?;
         self.outlet.follows();
+        let mut next_mark = Instant::now();
         loop {
             let barrier = tokio::time::timeout(POLL_PAUSE, self.outlet.barriers.next()).await.ok();
+            let began = Instant::now();
             self.poll(&mut polling).await?;
+            if began >= next_mark {
+                self.outlet.send_mark(self.outlet.queue.room_for(0).await?, began);
+                next_mark = began + self.outlet.config.watch_every;
+            }
             if let Some(number) = barrier {
                 let room = self.outlet.queue.room_for(0).await?;
                 room.send(FeedEvent::Barrier(self.outlet.barriers.answer(number, None)));

@@ -18,12 +18,14 @@ use crate::group::{Feed, GroupConfig};
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) oid: i64,
+    pub(super) owner: String,
     pub(super) schema: String,
     pub(super) name: String,
     /// `pg_class.relkind`, such as `r` for a table, `p` for a partitioned one and `v` for a view.
     pub(super) kind: String,
-    /// `pg_class.relpersistence`: `p` is permanent, `u` unlogged, `t` temporary.
-    persistence: String,
+    /// The table or one of its partitions, if it is unlogged.
+    unlogged: Option<String>,
+    pub(super) has_parent: bool,
     /// True if the table, or each of its partitions, has a replica identity.
     has_identity: bool,
     /// True if a primary key is deferrable.
@@ -79,10 +81,12 @@ impl Found {
         };
         Ok(Found {
             oid: row.try_get("oid")?,
+            owner: row.try_get("owner")?,
             schema: row.try_get("schema")?,
             name: row.try_get("name")?,
             kind: row.try_get("kind")?,
-            persistence: row.try_get("persistence")?,
+            unlogged: row.try_get("unlogged")?,
+            has_parent: row.try_get("has_parent")?,
             has_identity: row.try_get("has_identity")?,
             is_uniform: row.try_get("is_uniform")?,
             is_full: row.try_get("is_full")?,
@@ -158,7 +162,7 @@ impl Found {
             let hint = "name the tables in this database that it reads; or leave invalidated_by out and set a ttl";
             return Some((format!("`{table}` is {kind}, and feeds report changes of tables only"), hint.to_owned()));
         }
-        if self.persistence != "p" && feed == Feed::Wal {
+        if let Some(table) = self.unlogged.as_ref().filter(|_| feed == Feed::Wal) {
             let hint = format!("ALTER TABLE {table} SET LOGGED; or write feed = \"notify\"");
             return Some((format!("`{table}` is not logged, so the write-ahead log lacks its changes"), hint));
         }

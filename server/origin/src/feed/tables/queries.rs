@@ -26,7 +26,8 @@ macro_rules! is_identity {
 /// The tables with the schemas `$2` and the names `$3`. `$1` has both as SQL writes them.
 pub(super) const TABLES: &str = concat!(
     "SELECT named.text AS named, c.oid::int8 AS oid, s.nspname::text AS schema, c.relname::text AS name, c.relkind::text AS kind,
-        c.relpersistence::text AS persistence,
+        coalesce(leaves.unlogged, CASE WHEN c.relpersistence <> 'p' THEN format('%I.%I', s.nspname, c.relname) END) AS unlogged,
+        EXISTS (SELECT FROM pg_catalog.pg_inherits WHERE inhrelid = c.oid) AS has_parent, pg_get_userbyid(c.relowner)::text AS owner,
         coalesce(leaves.has_identity, true) AS has_identity, coalesce(leaves.is_deferrable, false) AS is_deferrable,
         coalesce(leaves.is_uniform, true) AS is_uniform, coalesce(leaves.is_full, false) AS is_full,
         pg_has_role(c.relowner, 'USAGE') AS is_owned, has_schema_privilege(s.oid, 'CREATE') AS may_create,
@@ -45,7 +46,8 @@ pub(super) const TABLES: &str = concat!(
             bool_or(EXISTS (SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = l.oid AND i.indisprimary AND NOT i.indimmediate))
                 AS is_deferrable,
             bool_and(l.relreplident = c.relreplident AND (c.relkind <> 'p' OR c.relreplident <> 'i')) AS is_uniform,
-            bool_and(l.relreplident = 'f' AND c.relreplident = 'f') AS is_full
+            bool_and(l.relreplident = 'f' AND c.relreplident = 'f') AS is_full,
+            min(format('%s.%I', l.relnamespace::regnamespace, l.relname)) FILTER (WHERE l.relpersistence <> 'p') AS unlogged
         FROM pg_catalog.pg_class l WHERE l.oid = ANY (ARRAY(",
     leaves!(),
     "))

@@ -68,6 +68,14 @@ impl Follower {
     }
 }
 
+/// Flushes the log, if the role may.
+pub(super) async fn flush(control: &mut PgConnection) -> Result<(), SessionError> {
+    match ask(control, "SELECT ''::text").await {
+        Ok(_) | Err(SessionError::Statement { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Also runs the catalog's query `others`, which saves a round trip.
 async fn ask(control: &mut PgConnection, others: &str) -> Result<(Snapshot, FeedPosition, String), SessionError> {
     let query = sqlx::query(AssertSqlSafe(END_OF_LOG.replace("{others}", others)));

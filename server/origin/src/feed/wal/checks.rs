@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::barrier;
 use super::follow::Follower;
 use super::pump::Stream;
 use super::server::Watched;
@@ -37,6 +38,9 @@ const ADVANCE_EVERY: Duration = Duration::from_secs(60);
 /// The stream runs this many times as long as the last [`Follower::advance_slot`] has paused it.
 const RUN_PER_PAUSE: u32 = 50;
 
+/// The bytes of a page of the log.
+const PAGE: u64 = 8192;
+
 /// The results of the last check.
 pub(super) struct Checks {
     pub(super) catalog: CatalogWatch,
@@ -57,6 +61,10 @@ impl Checks {
         Checks { catalog, watched, read: None, at, has_writers: false, withheld: 0, advanced: (at, Duration::ZERO) }
     }
 
+    pub(super) fn clock_lag(&self) -> Duration {
+        self.watched.clock_lag
+    }
+
     pub(super) fn end_of_log(&self) -> FeedPosition {
         self.watched.end
     }
@@ -75,16 +83,23 @@ impl Follower {
             return Ok(());
         }
         let (timeout, read) = (self.outlet.config.timeout, stream.progress.read());
+        let (began, former_end) = (Instant::now(), stream.checks.watched.end);
         stream.checks.watched = self.check_server(&mut stream.control).await?;
+        let end = stream.checks.watched.end;
+        // The server writes whole pages, and may keep the rest of a record until the next commit.
+        if end == former_end && read < end && stream.checks.read == Some(read) && end.at().is_multiple_of(PAGE) {
+            self.outlet.ask(barrier::flush(&mut stream.control)).await?;
+        }
         let ServerState { snapshot, has_writers } =
             self.outlet.within(timeout, server_state::ask(&mut stream.control)).await?;
         self.note_withheld(stream);
         (stream.checks.read, stream.checks.at, stream.checks.has_writers) = (Some(read), Instant::now(), has_writers);
         stream.transactions.set_recent_xid(snapshot.xmax());
         self.check_catalog(stream, &snapshot).await?;
-        if let Some(gap) = Settling::end(&mut self.settling, snapshot) {
+        if let Some(gap) = Settling::advance(&mut self.settling, snapshot) {
             self.report_gap(gap);
         }
+        stream.marks.add(began, end);
         match stream.transactions.has_too_many_tables() {
             true => {
                 Err(SessionError::Unreachable("the stream has described too many tables and is restarted".to_owned())
@@ -105,11 +120,12 @@ impl Follower {
 
     /// False if the last check has found nothing under way, and the log has not grown since. A
     /// commit can become visible long after the stream has passed it, so open transactions count.
-    fn is_check_due(&self, stream: &Stream) -> bool {
+    pub(super) fn is_check_due(&self, stream: &Stream) -> bool {
         let (checks, read) = (&stream.checks, stream.progress.read());
         let is_behind = stream.progress.reported() < read || stream.has_pending() || stream.transactions.is_open();
         let is_waiting = checks.has_writers || checks.catalog.is_waiting() || self.settling.is_some();
-        let may_have_grown = checks.read != Some(read) || checks.watched.waits_for_standbys;
+        let may_have_grown =
+            checks.read != Some(read) || checks.watched.waits_for_standbys || read < checks.watched.end;
         may_have_grown || is_behind || is_waiting || checks.at.elapsed() >= IDLE_CHECK
     }
 
@@ -148,8 +164,7 @@ impl Follower {
         if !self.memory.lacks(&survey.covered).is_empty() {
             // The publication now has all tables of these groups, so the feed receives their
             // changes from here on.
-            let now = server_state::ask(&mut stream.control).await?.snapshot;
-            self.report_missed(&survey, now, FURTHER_TABLES.into());
+            self.report_missed(&mut stream.control, &survey, FURTHER_TABLES.into()).await?;
         }
         // Drops former slots that were still in use at the last attempt.
         Slot::drop_all(&mut stream.control, &self.outlet.config.name, &self.memory.slot).await?;

@@ -128,7 +128,7 @@ impl Follower {
         let gone = std::mem::take(&mut self.memory.slot);
         Slot::drop_all(control, name, "").await?;
         tracing::info!(gone, slot, "the change feed creates a replication slot");
-        Slot::create(control, &slot).await?;
+        self.create_slot(control, &slot).await?;
         self.memory.slot = slot;
         Ok(())
     }

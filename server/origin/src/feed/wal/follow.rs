@@ -13,9 +13,8 @@ use sqlx::postgres::PgConnection;
 use super::checks::Checks;
 use super::continuity::{ANOTHER_READER, Known, Missed};
 use super::progress::Progress;
-use super::publication::Publication;
 use super::pump::Stream;
-use super::server::{Watched, server_fault};
+use super::server::{Watched, unlimited_log};
 use super::session::ReplicationSession;
 use super::slot::{ListedSlot, Slot, terminate};
 use super::transaction::Transactions;
@@ -28,9 +27,8 @@ use crate::feed::settling::Settling;
 use crate::feed::tables::Survey;
 use crate::feed::usage::Usage;
 use crate::feed::{footprint, server_state};
-use crate::group::{Feed, GroupConfig};
+use crate::group::Feed;
 use crate::session::SessionError;
-use crate::snapshot::Snapshot;
 
 /// The interval between checks of a slot that a terminated connection has not released yet.
 const TAKE_OVER_STEP: Duration = Duration::from_millis(2);
@@ -62,8 +60,8 @@ pub(super) struct Follower {
     /// A gap that is sent when there is room in the queue, even after a reconnect.
     pub(super) gap: Option<Gap>,
     /// The transactions that were open when a gap was reported. The feed may have missed changes of
-    /// theirs, which become visible when they end. So the gap is reported again when all of them
-    /// have ended.
+    /// theirs, which become visible when they end. So the gap is reported again when one of
+    /// them has ended.
     pub(super) settling: Option<Settling>,
 }
 
@@ -102,10 +100,14 @@ impl Source for Follower {
         let survey = self.prepare(&mut control, &groups).await?;
         self.choose_slot(&mut control, &survey).await?;
         let watched = self.check_server(&mut control).await?;
+        if let Some(advice) = unlimited_log(&mut control).await?.filter(|_| self.era == 0 && !self.has_streamed) {
+            tracing::warn!("{}", advice.as_log_line());
+        }
         let snapshot = server_state::ask(&mut control).await?.snapshot;
         let mut transactions = Transactions::new(Arc::clone(&self.outlet.health), snapshot.xmax());
-        if let Some(missed) = self.missed.take() {
-            self.report_missed(&survey, snapshot, missed);
+        if let Some(missed) = self.missed.clone() {
+            self.report_missed(&mut control, &survey, missed).await?;
+            self.missed = None;
         }
         let session = self.start_stream(&mut control, FeedPosition::default()).await?;
         let confirmed = self.start_position(&mut control).await?;
@@ -180,9 +182,13 @@ impl Follower {
         }
         self.memory = FeedMemory::default();
         (self.reported, self.settling, self.gap) = (None, None, None);
-        if !footprint::remove(control, &self.outlet.config.name, Feed::Wal).await? {
+        self.publications(control).await?;
+        if !self.outlet.restores.may_alter(control).await?
+            || !footprint::remove(control, &self.outlet.config.name, Feed::Wal).await?
+        {
             return Err(SessionError::Unreachable("a slot that no group needs is still in use".to_owned()).into());
         }
+        self.outlet.restores.remember(Default::default());
         self.outlet.health.update(|status| (status.retained_bytes, status.lag_bytes) = (0, 0));
         self.outlet.wait_until_wanted(Feed::Wal).await?;
         // The feed starts again with a new connection, because this one may have been idle for
@@ -190,44 +196,7 @@ impl Follower {
         Err(End::Lost("no group needed the feed".to_owned()))
     }
 
-    /// Checks the server and the tables, and completes the publication.
-    pub(super) async fn prepare(&mut self, control: &mut PgConnection, groups: &[GroupConfig]) -> Result<Survey, End> {
-        if let Some(fault) = server_fault(control).await? {
-            return Err(self.outlet.refuse(fault));
-        }
-        let mut survey = self.outlet.survey(control, groups, Feed::Wal).await?;
-        let name = self.outlet.config.name.clone();
-        let mut publication = Publication::look_up(control, &name, &survey).await?;
-        survey.is_unfinished |= !publication.drop_surplus(control, &name).await?;
-        if survey.tables.is_empty() {
-            self.outlet.note_coverage(groups, Feed::Wal, &survey);
-            self.outlet.report_faults(survey.all_faults());
-            return Err(self.outlet.refuse_without_tables(&survey));
-        }
-        if !publication.existed && !self.memory.slot.is_empty() {
-            self.discard("the publication was gone".into());
-        }
-        // The feed did not receive changes of tables that the publication lacked.
-        let incomplete = survey.groups_of(&publication.lacking);
-        self.memory.uncover(|group| incomplete.contains(group));
-        let refusal = publication.complete(control, &name).await?;
-        if !publication.missing.is_empty() {
-            publication = Publication::look_up(control, &name, &survey).await?;
-            let incomplete = survey.groups_of(&publication.lacking);
-            survey.covered.retain(|group, _| !incomplete.contains(group));
-        }
-        survey.add_stamps(|name, table| publication.stamp(name, table));
-        survey.is_unfinished |= refusal.as_ref().is_some_and(|refusal| refusal.is_passing);
-        let refused = refusal.map(|refusal| refusal.fault);
-        self.outlet.note_coverage(groups, Feed::Wal, &survey);
-        self.outlet.report_faults(survey.all_faults().into_iter().chain(refused.clone()).collect());
-        match refused {
-            Some(fault) if survey.covered.is_empty() => Err(self.outlet.refuse(fault)),
-            _ => Ok(survey),
-        }
-    }
-
-    fn discard(&mut self, missed: Missed) {
+    pub(super) fn discard(&mut self, missed: Missed) {
         self.discarded.get_or_insert(missed);
     }
 
@@ -245,7 +214,11 @@ impl Follower {
     ) -> Result<ReplicationSession, End> {
         let mut session = self.open_session().await?;
         self.take_over(control).await?;
-        let starting = session.start(&self.memory.slot, &self.outlet.config.name, from);
+        let starting = session.start(
+            &self.memory.slot,
+            self.memory.publication.as_ref().unwrap_or(&self.outlet.config.name),
+            from,
+        );
         self.outlet.within(self.outlet.config.timeout, starting).await?;
         Ok(session)
     }
@@ -327,16 +300,24 @@ impl Follower {
         Ok(watched)
     }
 
-    /// Reports a gap for all groups that the feed did not cover before. The snapshot `now` must
-    /// have been taken after the feed began to receive all their changes.
-    pub(super) fn report_missed(&mut self, survey: &Survey, now: Snapshot, missed: Missed) {
+    /// Reports a gap for all groups that the feed did not cover before. Call it after the feed has
+    /// begun to receive all their changes.
+    pub(super) async fn report_missed(
+        &mut self,
+        control: &mut PgConnection,
+        survey: &Survey,
+        missed: Missed,
+    ) -> Result<(), End> {
         let groups = self.memory.lacks(&survey.covered);
+        let writers = self.outlet.ask(Settling::begin(control, &survey.definitions, &groups)).await?;
+        let now = self.outlet.ask(server_state::ask(control)).await?.snapshot;
         let is_expected =
             !missed.is_other_history && (self.memory.is_new_to(&groups) || missed.reason == FURTHER_TABLES);
         self.memory.covered = survey.covered.clone();
-        self.settling = Settling::joined(self.settling.take(), Settling::begin(&now, &groups));
+        self.settling = Settling::joined(self.settling.take(), writers);
         let after = (!missed.is_other_history).then_some(now);
         self.report_gap(Gap { groups, after, reason: missed.reason, is_expected, memory: None, position: None });
+        Ok(())
     }
 
     /// Stores a gap until there is room in the queue. The gap contains the feed's checkpoint

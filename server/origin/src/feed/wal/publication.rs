@@ -2,14 +2,16 @@
 //! the SQL for an administrator.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use super::published::Published;
 use crate::config::fault::Fault;
+use crate::feed::ddl;
 use crate::feed::lasting::is_passing;
+use crate::feed::outlet::Outlet;
+use crate::feed::restores::TAG;
 use crate::feed::tables::{Survey, Table};
 use crate::feed::usage::Usage;
 use crate::group::Feed;
@@ -31,19 +33,14 @@ const GENERATED: &str = "publish_generated_columns = stored";
 /// The first version that has the option [`GENERATED`].
 const FIRST_WITH_GENERATED: i32 = 180_000;
 
-/// How long a statement on several tables waits for a lock. It gives up before the default
-/// `deadlock_timeout`, so that Postgres does not end a transaction of the application instead.
-const LOCK_WAIT: Duration = Duration::from_millis(200);
-
-/// How long a statement on one table waits for a lock. Such a statement is part of no deadlock.
-/// Autovacuum gives way to it after the default `deadlock_timeout`.
-const LOCK_WAIT_OF_ONE: Duration = Duration::from_millis(1200);
-
 /// A publication, and the statements that it needs to report all changes of the tables.
 #[derive(Debug, Default)]
 pub(in crate::feed) struct Publication {
     /// The statements that complete it.
     pub(in crate::feed) missing: Vec<String>,
+    /// The same work as the feed does it, with one table in each step.
+    steps: Vec<(Option<TableName>, String)>,
+    pub(super) name: String,
     /// Descriptions of the problems.
     pub(in crate::feed) problems: Vec<String>,
     /// The tables whose changes it does not report, or reports incompletely.
@@ -75,6 +72,31 @@ struct Surplus {
 }
 
 impl Publication {
+    /// The names and oids of the feed's publications, the newest first. A restore can add a second one.
+    pub(in crate::feed) async fn all(
+        connection: &mut PgConnection,
+        feed: &str,
+    ) -> Result<Vec<(String, i64)>, SessionError> {
+        let sql = "SELECT pubname::text, oid::int8 FROM pg_catalog.pg_publication \
+                   WHERE pubname = $1 OR pubname ~ $2 AND pg_has_role(pubowner, current_user, 'USAGE') ORDER BY oid DESC";
+        sqlx::query_as(sql)
+            .bind(feed)
+            .bind(format!("^{feed}-{TAG}$"))
+            .fetch_all(connection)
+            .await
+            .map_err(session_error)
+    }
+
+    /// As [`Self::look_up`], for the publication that the feed uses.
+    pub(in crate::feed) async fn of_feed(
+        connection: &mut PgConnection,
+        feed: &str,
+        survey: &Survey,
+    ) -> Result<Publication, SessionError> {
+        let all = Publication::all(connection, feed).await?;
+        Publication::look_up(connection, all.first().map_or(feed, |(name, _)| name), survey).await
+    }
+
     /// Looks up the publication `name`, and compares it with the tables of `survey`.
     pub(in crate::feed) async fn look_up(
         connection: &mut PgConnection,
@@ -90,7 +112,14 @@ impl Publication {
             only(tables.clone(), &survey.tables)
         );
         let Some(found) = Published::look_up(connection, name).await? else {
+            // An administrator's statement must not find a publication that the feed has begun.
+            let owns_all = survey.tables.values().all(|table| table.is_owned);
+            let first =
+                if owns_all { format!("CREATE PUBLICATION {} WITH ({options})", Name(name)) } else { creation.clone() };
+            let additions = tables.clone().filter(|_| owns_all).map(|table| step(name, "ADD", table));
             return Ok(Publication {
+                steps: [(None, format!("{first}; {}", mark(name)))].into_iter().chain(additions).collect(),
+                name: name.to_owned(),
                 missing: vec![creation.clone()],
                 problems: vec![format!("there is no publication {}", Name(name))],
                 lacking: tables.cloned().collect(),
@@ -100,9 +129,17 @@ impl Publication {
             });
         };
         let (surplus, is_owned) = (surplus(&found, survey), found.is_owned);
-        let mut publication =
-            Publication { existed: true, is_owned, creation, surplus, found, ..Publication::default() };
+        let mut publication = Publication {
+            name: name.to_owned(),
+            existed: true,
+            is_owned,
+            creation,
+            surplus,
+            found,
+            ..Publication::default()
+        };
         publication.compare_options(name, &survey.tables);
+        publication.steps = publication.missing.iter().map(|statement| (None, statement.clone())).collect();
         publication.compare_tables(name, &survey.tables);
         Ok(publication)
     }
@@ -116,46 +153,47 @@ impl Publication {
 
     /// Runs the missing statements. If the database refuses one, the result has the SQL for an
     /// administrator.
-    pub(super) async fn complete(
-        &self,
-        connection: &mut PgConnection,
-        name: &str,
-    ) -> Result<Option<Refusal>, SessionError> {
-        for statement in &self.missing {
-            let sql = if self.existed { statement.clone() } else { format!("{statement}; {}", mark(name)) };
-            match run(connection, &sql, self.lacking.len()).await {
-                Ok(()) => tracing::info!(statement, "the change feed has completed the publication"),
-                Err(error @ SessionError::Statement { .. }) => {
-                    let problem = format!("the publication cannot be completed: {error}");
-                    let fault = Fault::unplaced("feed", problem, by_admin(&self.missing));
-                    return Ok(Some(Refusal { fault, is_passing: is_passing(&error) }));
+    pub(super) async fn complete(&self, connection: &mut PgConnection) -> Result<Option<Refusal>, SessionError> {
+        let (mut steps, mut refusal) = (ddl::Steps::new("completes its publication", self.steps.len()), None);
+        for (table, statement) in &self.steps {
+            let Err(error) = steps.run(connection, table.as_ref(), statement).await? else { continue };
+            let (problem, hint) = match table.as_ref().filter(|_| is_passing(&error)) {
+                Some(table) => {
+                    (format!("`{table}` cannot be published yet: {error}"), "the feed tries again".to_owned())
                 }
-                Err(error) => return Err(error),
+                None => (format!("the publication cannot be completed: {error}"), by_admin(&self.missing)),
+            };
+            let first = Refusal { fault: Fault::unplaced("feed", problem, hint), is_passing: false };
+            refusal.get_or_insert(first).is_passing |= is_passing(&error);
+            if table.is_none() {
+                break;
             }
         }
-        Ok(None)
+        Ok(refusal)
     }
 
     /// Takes tables that no group needs out of the publication. If a published table loses its
     /// primary key, Postgres refuses updates of the table. After the removal, the application can
     /// update it again. Returns false if another attempt is needed.
-    pub(super) async fn drop_surplus(&self, connection: &mut PgConnection, name: &str) -> Result<bool, SessionError> {
+    pub(super) async fn drop_surplus(
+        &self,
+        connection: &mut PgConnection,
+        outlet: &mut Outlet,
+    ) -> Result<bool, SessionError> {
         if self.surplus.is_empty() {
             return Ok(true);
         }
         // Blocked tables are always removed. The others stay while another node uses the
         // publication, because that node may need them.
-        let is_ours = Usage::of(name, Feed::Wal).is_unused_by_others(connection).await?;
-        let mut is_done = true;
-        for surplus in self.surplus.iter().filter(|surplus| is_ours || surplus.is_blocked) {
-            let statement = format!("ALTER PUBLICATION {} DROP TABLE ONLY {}", Name(name), surplus.table);
-            match run(connection, &statement, 1).await {
-                Ok(()) => tracing::info!(statement, "the change feed has removed a table from the publication"),
-                Err(error @ SessionError::Statement { .. }) => {
-                    tracing::warn!(%error, statement, "a table that the feed does not follow stays published");
-                    is_done &= !is_passing(&error);
-                }
-                Err(error) => return Err(error),
+        let mut is_done = outlet.restores.may_alter(connection).await?;
+        let is_ours = is_done && Usage::of(&outlet.config.name, Feed::Wal).is_unused_by_others(connection).await?;
+        let due = Vec::from_iter(self.surplus.iter().filter(|surplus| is_ours || surplus.is_blocked));
+        let mut steps = ddl::Steps::new("removes tables from its publication", due.len());
+        for surplus in due {
+            let (table, statement) = step(&self.name, "DROP", &surplus.table);
+            if let Err(error) = steps.run(connection, table.as_ref(), &statement).await? {
+                tracing::warn!(%error, statement, "a table that the feed does not follow stays published");
+                is_done &= !is_passing(&error);
             }
         }
         Ok(is_done)
@@ -206,6 +244,8 @@ impl Publication {
             absent.extend(is_absent.then_some(name));
             filtered.extend(filtering);
         }
+        self.steps.extend(filtered.iter().map(|table| step(name, "DROP", table)));
+        self.steps.extend(absent.union(&filtered).map(|table| step(name, "ADD", table)));
         if !filtered.is_empty() {
             let names = list(filtered.iter().copied());
             self.problems.push(format!("{published} has only some rows or columns of {names}"));
@@ -220,6 +260,10 @@ impl Publication {
             self.missing.push(format!("ALTER PUBLICATION {} ADD TABLE {names}", Name(name)));
         }
     }
+}
+
+fn step(publication: &str, verb: &str, table: &TableName) -> (Option<TableName>, String) {
+    (Some(table.clone()), format!("ALTER PUBLICATION {} {verb} TABLE ONLY {table}", Name(publication)))
 }
 
 /// The table and its ancestors. A publication of one of them reports the table's changes.
@@ -237,14 +281,6 @@ fn surplus(found: &Published, survey: &Survey) -> Vec<Surplus> {
         (found.is_own || is_unpublishable).then(|| Surplus { table: table.clone(), is_blocked })
     });
     surplus.collect()
-}
-
-/// Runs statements on this number of tables as one transaction.
-async fn run(connection: &mut PgConnection, statements: &str, tables: usize) -> Result<(), SessionError> {
-    let wait = if tables > 1 { LOCK_WAIT } else { LOCK_WAIT_OF_ONE };
-    // Statements that are sent together are one transaction.
-    let sql = format!("SET LOCAL lock_timeout = {}; {statements}", wait.as_millis());
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop).map_err(session_error)
 }
 
 /// The statement that marks the publication as created by a feed. A feed never drops one without

@@ -9,6 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::barrier::AwaitedBarrier;
 use super::checks::Checks;
 use super::follow::Follower;
+use super::marks::Marks;
 use super::progress::Progress;
 use super::session::{Received, ReplicationSession};
 use super::transaction::{Output, Transactions};
@@ -39,6 +40,7 @@ pub(super) struct Stream {
     pub(super) progress: Progress,
     pub(super) checks: Checks,
     pub(super) barrier: Option<AwaitedBarrier>,
+    pub(super) marks: Marks,
     /// The transactions that the last barrier has covered.
     pub(super) synced: Option<Snapshot>,
     /// The earliest time of the next report about confirmed changes.
@@ -70,6 +72,7 @@ impl Stream {
             checks,
             barrier: None,
             synced: None,
+            marks: Marks::default(),
             next_confirmation: last_received,
             backlog_end,
             is_ending: false,
@@ -107,7 +110,10 @@ impl Follower {
                     self.report(&mut stream, false).await?;
                 }
                 _ = reporting.tick() => {
-                    self.report(&mut stream, true).await?;
+                    // A further reply could be taken for that to a later question.
+                    let asks = stream.marks.asked.is_none();
+                    stream.marks.asked.get_or_insert_with(Instant::now);
+                    self.report(&mut stream, asks).await?;
                     self.check_liveness(&stream)?;
                 }
                 _ = watching.tick() => {
@@ -143,6 +149,10 @@ impl Follower {
         if self.reported < Some(stream.progress.reported()) {
             self.report(stream, false).await?;
         }
+        if !self.is_check_due(stream) && stream.marks.asked.is_none() {
+            stream.marks.asked = Some(Instant::now());
+            return self.report(stream, true).await;
+        }
         let confirmed = !self.must_not_confirm(stream);
         let checked = self.check(stream).await;
         self.after_queries(checked, stream).await?;
@@ -177,7 +187,7 @@ impl Follower {
         let gap = self.gap.as_ref().map(Gap::weight);
         // While a gap is unfinished, its last event has the checkpoint.
         let memory = (self.has_new_memory && self.settling.is_none()).then_some(0);
-        let barrier = stream.has_reached_barrier().then_some(0);
+        let barrier = (stream.has_reached_barrier() || stream.marks.is_reached(stream.progress.read())).then_some(0);
         gap.or_else(|| stream.pending.as_ref().map(FeedChange::weight)).or(barrier).or(memory)
     }
 
@@ -191,6 +201,8 @@ impl Follower {
             && let Some(AwaitedBarrier { number, refusal, .. }) = stream.barrier.take()
         {
             room.send(FeedEvent::Barrier(self.outlet.barriers.answer(number, refusal)));
+        } else if let Some(at) = stream.marks.take(stream.progress.read()) {
+            self.outlet.send_mark(room, at);
         } else if std::mem::take(&mut self.has_new_memory) {
             room.send(FeedEvent::Remember(self.memory.clone()));
         }
@@ -206,14 +218,18 @@ impl Follower {
                     if let Some(position) = change.position {
                         stream.progress.send(position, Instant::now());
                     }
-                    self.outlet.note_delay(change.committed_at);
+                    let committed_at = change.committed_at.map(|at| at + stream.checks.clock_lag());
+                    self.outlet.note_delay(committed_at);
                     let position = change.position.map(|position| position.of_era(self.era));
-                    stream.pending = Some(FeedChange { position, ..change });
+                    stream.pending = Some(FeedChange { position, committed_at, ..change });
                 }
             },
             Received::Keepalive { until, wants_reply } => {
                 if !stream.transactions.is_open() {
                     stream.progress.pass(until);
+                }
+                if let Some(at) = stream.marks.asked.take().filter(|_| !self.is_check_due(stream)) {
+                    stream.marks.add(at, until);
                 }
                 if wants_reply {
                     self.report(stream, false).await?;

@@ -1,5 +1,7 @@
 //! The settings of the server, and the state of its log.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
@@ -29,14 +31,18 @@ pub(super) struct Watched {
     /// True if the server sends changes to the feed only after some standbys have received them
     /// (`synchronized_standby_slots`).
     pub(super) waits_for_standbys: bool,
+    /// The least time by which the server's clock is behind this node's.
+    pub(super) clock_lag: Duration,
 }
 
 impl Watched {
     pub(super) async fn ask(connection: &mut PgConnection, slot: &str) -> Result<Watched, SessionError> {
         let sql = "SELECT here::text, left(pg_walfile_name(here), 8), s.restart_lsn::text, s.confirmed_flush_lsn::text, \
-                   current_setting('synchronous_standby_names'), current_setting('synchronized_standby_slots', true) \
+                   current_setting('synchronous_standby_names'), current_setting('synchronized_standby_slots', true), \
+                   date_part('epoch', now()) \
                    FROM pg_current_wal_lsn() here \
                    LEFT JOIN pg_catalog.pg_replication_slots s ON s.slot_name = $1 AND s.wal_status <> 'lost'";
+        let asked = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
         let row = sqlx::query(sql).bind(slot).fetch_one(connection).await.map_err(session_error)?;
         let text = |column: usize| row.try_get::<Option<String>, _>(column).map_err(session_error);
         let position = |text: Option<String>| text.and_then(|text| text.parse::<FeedPosition>().ok());
@@ -46,6 +52,8 @@ impl Watched {
             kept_from: position(text(2)?),
             confirmed: position(text(3)?).unwrap_or_default(),
             standby_names: text(4)?.unwrap_or_default().to_lowercase(),
+            clock_lag: Duration::try_from_secs_f64(asked - row.try_get::<f64, _>(6).map_err(session_error)?)
+                .unwrap_or_default(),
             waits_for_standbys: text(5)?.is_some_and(|slots| !slots.is_empty()),
         })
     }
@@ -61,6 +69,16 @@ impl Watched {
 pub(in crate::feed) async fn version(connection: &mut PgConnection) -> Result<i32, SessionError> {
     let row = sqlx::query("SELECT current_setting('server_version_num')::int4").fetch_one(connection).await;
     row.and_then(|row| row.try_get(0)).map_err(session_error)
+}
+
+/// Advice for a server that keeps its log for an unread slot until the disk is full.
+pub(in crate::feed) async fn unlimited_log(connection: &mut PgConnection) -> Result<Option<Fault>, SessionError> {
+    let sql = "SELECT current_setting('max_slot_wal_keep_size', true) IS NOT DISTINCT FROM '-1'";
+    let is_unlimited: bool = sqlx::query_scalar(sql).fetch_one(connection).await.map_err(session_error)?;
+    let problem =
+        "max_slot_wal_keep_size is unlimited, so the feed's slot can fill the database's disk while no node runs";
+    let hint = "run: ALTER SYSTEM SET max_slot_wal_keep_size = '10GB'; SELECT pg_reload_conf();";
+    Ok(is_unlimited.then(|| Fault::unplaced("feed", problem, hint)))
 }
 
 /// Returns a problem of the server that prevents every `wal` feed.

@@ -35,7 +35,7 @@ pub(in crate::feed) async fn start_briefly(
         let hint = lasting_fault(&error, Feed::Wal, &address.user).map(|fault| fault.hint);
         Some(Fault::unplaced("feed", format!("{step}: {error}"), hint.unwrap_or_else(|| otherwise.to_owned())))
     };
-    let missing = Publication::look_up(control, name, survey).await?.missing;
+    let missing = Publication::of_feed(control, name, survey).await?.missing;
     if let Err(error) = undone(control, &missing.join("; ")).await {
         let problem = format!("the publication cannot be completed: {error}");
         return Ok(Some(Fault::unplaced("feed", problem, by_admin(&missing))));

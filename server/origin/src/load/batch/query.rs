@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::keys::{Batch, Part};
 use super::loader::Loader;
-use crate::load::results::{Found, Oversize, Results};
+use crate::load::results::{Found, KeyProblem, KeyResult, Oversize, Results};
 use crate::load::{Loaded, TargetId};
 use crate::session::{MatchedKey, Plan, Session, SessionError};
 use crate::targets::{AllowedTargets, Lease};
@@ -74,6 +74,18 @@ impl Loader {
             // The lease ends before the keys are answered, so that their callers' next loads find
             // it.
             let error = match self.query_at(&mut query, lease, deadline).await {
+                // A replica may lack a migration, and cannot read an unlogged table.
+                Ok(answered) if target != TargetId(0) && answered.results.keys.iter().any(is_refused) => {
+                    let Some(primary) = Box::pin(self.lease_of_primary(&tried, deadline)).await else {
+                        return Ok(self.deliver(&query, answered, target));
+                    };
+                    lease = primary;
+                    continue;
+                }
+                Err(error) if target != TargetId(0) && error.is_refusal() => {
+                    lease = Box::pin(self.lease_of_primary(&tried, deadline)).await.ok_or(error)?;
+                    continue;
+                }
                 Ok(answered) => return Ok(self.deliver(&query, answered, target)),
                 Err(error @ QueryError::OfQuery(SessionError::Unreachable(_))) => error,
                 Err(error) => return Err(error),
@@ -82,6 +94,11 @@ impl Loader {
             lease = Box::pin(self.another_lease(&tried, deadline)).await.ok_or(error)?;
         }
         Ok(None)
+    }
+
+    async fn lease_of_primary(&self, tried: &[TargetId], deadline: Instant) -> Option<Lease> {
+        let excluded = Vec::from_iter((1..self.targets.len() as u16).map(TargetId).chain(tried.iter().copied()));
+        self.another_lease(&excluded, deadline).await
     }
 
     /// A lease on a database that was not tried yet, if one is free before the deadline.
@@ -220,6 +237,19 @@ async fn classify(error: SessionError, query: &Query<'_>, plan: &Plan, session: 
             Err((_, error)) => QueryError::OfQuery(error),
         },
         error => QueryError::OfQuery(error),
+    }
+}
+
+fn is_refused(result: &KeyResult) -> bool {
+    matches!(result, Err(KeyProblem::Query(_)))
+}
+
+impl QueryError {
+    fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            QueryError::OfKeys(_) | QueryError::OfQuery(SessionError::Statement { .. } | SessionError::Unfit { .. })
+        )
     }
 }
 

@@ -45,8 +45,8 @@ async fn an_altered_object_is_a_gap_for_the_groups_that_use_it() {
                 "ALTER PUBLICATION forebay DROP TABLE users; UPDATE users SET price = 1; ALTER PUBLICATION forebay ADD TABLE users"
             }
             _ => {
-                "ALTER TABLE users DISABLE TRIGGER forebay_users_row; UPDATE users SET price = 1; \
-                 ALTER TABLE users ENABLE ALWAYS TRIGGER forebay_users_row"
+                "DO $$ BEGIN EXECUTE format('ALTER TABLE users DISABLE TRIGGER %1$s; ALTER TABLE users ENABLE ALWAYS TRIGGER %1$s', \
+                 (SELECT tgname FROM pg_trigger WHERE tgname ~ '^forebay_users.*_truncate')); END $$"
             }
         };
         for (id, alteration) in [

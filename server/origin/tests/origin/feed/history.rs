@@ -49,7 +49,7 @@ async fn a_clean_restart_is_no_gap_for_this_feed_leader_and_the_next() {
     shop.postgres.start_again().await;
     let memory = loop {
         match next(&mut feed).await {
-            FeedEvent::Barrier(barrier) => panic!("no barrier was requested: {barrier:?}"),
+            event @ (FeedEvent::Barrier(_) | FeedEvent::Mark(_)) => panic!("{event:?} was not requested"),
             FeedEvent::Remember(memory) => break memory,
             FeedEvent::Change(_) => {}
             FeedEvent::Gap(gap) => panic!("{gap:?}"),

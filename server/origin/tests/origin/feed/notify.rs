@@ -1,4 +1,4 @@
-//! The `notify` feed, whose triggers report changes with NOTIFY. If the feed may have missed
+//! The `notify` feed, whose triggers append changes to a table. If the feed may have missed
 //! changes, it reports a *gap*.
 
 use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedState, Origin, OriginConfig, Snapshot, check, feed_sql};
@@ -77,7 +77,7 @@ async fn a_user_who_may_not_create_triggers_gets_the_sql_for_them() {
     let origin = shop::origin(weak.clone(), groups.clone()).await;
     let mut feed = origin.follow(Feed::Notify, FeedConfig { ..config(1, None) }).unwrap();
     wait_until("the fault is reported", &feed, |status| {
-        status.faults.iter().any(|fault| fault.hint.contains("CREATE OR REPLACE FUNCTION public.forebay_"))
+        status.faults.iter().any(|fault| fault.hint.contains("the SQL that `forebay check` prints"))
     })
     .await;
     let sql = feed_sql(&weak, &groups).await.unwrap();

@@ -1,18 +1,19 @@
 //! The objects that feeds create in the database never harm the application, and are removed when
 //! no group needs them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedEvent, Origin, OriginConfig};
+use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedEvent, Origin, OriginConfig, feed_sql};
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{GROUPS, MORE_TABLES, Shop, change, config, gap, groups, keys, next, wait_until};
 use crate::shop;
 
-/// Counts replication slots, publications, functions and triggers.
+/// Counts replication slots, publications, functions, and the triggers for inserts and for TRUNCATE.
 const FOOTPRINT: &str = "
     SELECT (SELECT count(*) FROM pg_replication_slots), (SELECT count(*) FROM pg_publication),
-        (SELECT count(*) FROM pg_proc WHERE proname LIKE 'forebay%'), (SELECT count(*) FROM pg_trigger WHERE tgname LIKE 'forebay%')";
+        (SELECT count(*) FROM pg_proc WHERE proname LIKE 'forebay%'), (SELECT count(*) FROM pg_trigger WHERE tgname ~ '^forebay.*_(row|insert|truncate)$')";
 
 /// The triggers of a table and their function, as release 0.1 creates them.
 fn former_triggers(table: &str, name: &str) -> String {
@@ -59,13 +60,59 @@ async fn listening_with(schema: &str, text: &str, config: FeedConfig) -> (TestPo
     (postgres, origin, feed)
 }
 
+/// With this, the triggers send their rows by NOTIFY.
+fn before_upgrade() -> FeedConfig {
+    FeedConfig { is_upgraded: Arc::new(false.into()), ..config(1, None) }
+}
+
+#[tokio::test]
+async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_script_replaces_them() {
+    let (schema, text) =
+        ("CREATE TABLE users (id int PRIMARY KEY); CREATE ROLE weak LOGIN", group("user", "users(id)", "notify"));
+    let (postgres, _, former) = listening_with(schema, &text, before_upgrade()).await;
+    former.close().await;
+    let weak =
+        OriginConfig { url: postgres.url("postgres").replace("postgres@", "weak@"), ..shop::long_timeout(&postgres) };
+    let origin = shop::origin(weak.clone(), groups(&text)).await;
+    let mut feed = origin.follow(Feed::Notify, config(2, None)).unwrap();
+    for (id, warnings) in [(1, 1), (2, 0)] {
+        gap(&mut feed).await;
+        postgres.sql("postgres", &format!("INSERT INTO users VALUES ({id})")).await;
+        assert_eq!(keys(&change(&mut feed).await), [format!("user:{id}")]);
+        assert_eq!(postgres.sql("postgres", FOOTPRINT).await, "0|0|1|2");
+        assert_eq!(feed.status().faults.iter().filter(|fault| fault.problem.contains("by NOTIFY")).count(), warnings);
+        postgres.sql("postgres", &feed_sql(&weak, &groups(&text)).await.unwrap()).await;
+    }
+    feed.close().await;
+}
+
+#[tokio::test]
+async fn former_triggers_that_the_feed_may_not_drop_are_reported() {
+    let schema =
+        "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; SET ROLE app; CREATE TABLE users (id int)";
+    let text = group("user", "users(id)", "notify");
+    let (postgres, _, former) = listening_with(schema, &text, before_upgrade()).await;
+    former.close().await;
+    let app =
+        OriginConfig { url: postgres.url("postgres").replace("postgres@", "app@"), ..shop::long_timeout(&postgres) };
+    let origin = shop::origin(app, groups(&text)).await;
+    let mut feed = origin.follow(Feed::Notify, config(2, None)).unwrap();
+    gap(&mut feed).await;
+    assert!(feed.status().faults[0].hint.ends_with("DROP FUNCTION public.forebay_users() CASCADE;"));
+    assert_eq!(
+        postgres.sql("postgres", "INSERT INTO users VALUES (1); SELECT count(*) FROM forebay_changes").await,
+        "1"
+    );
+    feed.close().await;
+}
+
 #[tokio::test]
 async fn writes_succeed_after_any_alteration_of_the_table() {
     let schema = "CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, 'ann'), (2, 'bob')";
     for (alteration, table, expected) in [
         ("ALTER TABLE users RENAME COLUMN id TO user_id", "users", "user *"),
         ("ALTER TABLE users DROP COLUMN id", "users", "user *"),
-        ("ALTER TABLE users ALTER COLUMN id TYPE text", "users", "user *"),
+        ("ALTER TABLE users ALTER COLUMN id TYPE text", "users", "user:2"),
         ("ALTER TABLE users RENAME TO people", "people", "user:2"),
         ("CREATE SCHEMA other; ALTER TABLE users SET SCHEMA other", "other.users", "user:2"),
         ("ALTER FUNCTION pg_notify(text, text) RENAME TO notify", "users", ""),
@@ -84,7 +131,9 @@ async fn writes_succeed_after_any_alteration_of_the_table() {
         assert_eq!(postgres.sql("postgres", &format!("SELECT count(*) FROM {table} WHERE name = 'y'")).await, "1");
         assert_eq!(keys(&change(&mut feed).await), ["user:1"], "{alteration}");
         if !expected.is_empty() {
-            assert_eq!(keys(&change(&mut feed).await), [expected], "{alteration}");
+            // A row trigger keeps the former type until its function is replaced.
+            let keys = keys(&change(&mut feed).await);
+            assert!(keys == [expected] || alteration.contains("TYPE") && keys == ["user *"], "{alteration}: {keys:?}");
         }
         // The triggers also work without a feed.
         feed.close().await;
@@ -116,7 +165,8 @@ async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
                   ALTER FUNCTION pg_catalog.pg_notification_queue_usage() RENAME TO true_usage; \
                   CREATE FUNCTION pg_catalog.pg_notification_queue_usage() RETURNS float8 LANGUAGE sql \
                       AS 'SELECT usage FROM public.queue'";
-    let (postgres, origin, mut feed) = listening(schema, &group("user", "users(id)", "notify")).await;
+    let (postgres, origin, mut feed) =
+        listening_with(schema, &group("user", "users(id)", "notify"), before_upgrade()).await;
     postgres.sql("postgres", "UPDATE queue SET usage = 0.9").await;
     postgres.sql("postgres", "UPDATE users SET name = 'x'").await;
     let received = gap(&mut feed).await;
@@ -140,7 +190,8 @@ async fn a_crowded_notification_queue_is_a_gap_and_fails_no_commit() {
 #[tokio::test]
 async fn a_large_transaction_sends_a_limited_number_of_notifications() {
     let schema = "CREATE TABLE notes (id text PRIMARY KEY, n int)";
-    let (postgres, origin, mut feed) = listening(schema, &group("note", "notes(id)", "notify")).await;
+    let (postgres, origin, mut feed) =
+        listening_with(schema, &group("note", "notes(id)", "notify"), before_upgrade()).await;
     postgres
         .sql("postgres", "INSERT INTO notes SELECT repeat('x', 2000) || n, 0 FROM generate_series(1, 20000) n")
         .await;
@@ -243,7 +294,7 @@ async fn triggers_are_dropped_with_their_groups() {
     postgres.await_sql(FOOTPRINT, "0|0|1|2").await;
     // The trigger of a renamed table is dropped, and the new table gets one.
     postgres.sql("postgres", "ALTER TABLE a RENAME TO former; CREATE TABLE a (id int PRIMARY KEY)").await;
-    postgres.await_sql("SELECT tgrelid::regclass FROM pg_trigger WHERE tgname = 'forebay_a_row'", "a").await;
+    postgres.await_sql("SELECT tgrelid::regclass FROM pg_trigger WHERE tgname ~ '^forebay_a_.*_truncate$'", "a").await;
     gap(&mut feed).await;
     origin.replace(vec![shop::names()], 3).await.unwrap();
     postgres.await_sql(FOOTPRINT, "0|0|0|0").await;

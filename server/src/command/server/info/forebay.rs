@@ -81,6 +81,9 @@ fn freshness(report: &mut Report<'_>) {
         ("change_delay_p99_us", delays.quantile(0.99)),
         ("change_delay_max_us", delays.quantile(1.0)),
     ]);
+    for (verdict, count) in report.node.freshness.audits.by_verdict() {
+        report.field(&format!("audited_{verdict}"), count);
+    }
     let unfollowed = report.node.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
     report.field("unfollowed_groups", unfollowed);
     if let Some(bytes) = report.node.freshness.leftover_bytes() {

@@ -14,7 +14,7 @@ pub(crate) const PERIOD: Duration = Duration::from_millis(100);
 pub(crate) struct SampledChange {
     pub(crate) key: Bytes,
     pub(crate) xid: Xid,
-    /// When this node, as the feed leader, received the change from the database.
+    /// The time of the commit, or of its arrival if the feed does not know that.
     pub(crate) known: Instant,
 }
 

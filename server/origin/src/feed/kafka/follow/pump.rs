@@ -342,8 +342,8 @@ impl Follower {
             return self.remember(following).await;
         }
         following.now = self.ask(&mut following.control).await?.snapshot;
-        if let Some(gap) = Settling::end(&mut self.settling, following.now.clone()) {
-            self.report_gap(Gap { memory: Some(self.memory_of(false)), ..gap }).await?;
+        if let Some(gap) = Settling::advance(&mut self.settling, following.now.clone()) {
+            self.report_gap(Gap { memory: self.settling.is_none().then(|| self.memory_of(false)), ..gap }).await?;
         }
         self.remember(following).await?;
         if following.has_stalled {

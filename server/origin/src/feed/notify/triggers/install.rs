@@ -1,24 +1,22 @@
 //! Creates missing triggers, and drops triggers that no group needs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
-use super::{Present, Triggers, script};
+use super::plan::{COSTLY, Planned};
+use super::{Present, TriggerPlan, removal, script};
 use crate::config::fault::Fault;
+use crate::feed::ddl;
 use crate::feed::lasting::{is_passing, lasting_fault};
+use crate::feed::notify::change_table::ChangeTable;
+use crate::feed::outlet::Outlet;
+use crate::feed::restores::Restores;
 use crate::feed::tables::Table;
 use crate::feed::usage::Usage;
 use crate::group::Feed;
 use crate::group::invalidation::TableName;
-use crate::postgres::session_error;
 use crate::session::SessionError;
-
-/// How long a statement waits for the lock on a table. The application's statements queue behind it
-/// meanwhile.
-const LOCK_WAIT: Duration = Duration::from_millis(200);
 
 /// SQLSTATE "insufficient privilege".
 const NOT_ALLOWED: &str = "42501";
@@ -28,100 +26,166 @@ const NOT_ALLOWED: &str = "42501";
 pub(in crate::feed::notify) struct Completed {
     /// The tables whose function or triggers were created or replaced.
     pub(in crate::feed::notify) made: BTreeSet<TableName>,
-    /// The tables whose function or triggers could not be created or replaced. Tables with working
-    /// triggers of release 0.1 are not among them.
+    /// The tables whose changes no triggers report.
     pub(in crate::feed::notify) lacking: BTreeSet<TableName>,
     pub(in crate::feed::notify) faults: Vec<Fault>,
-    /// True if a statement has failed that may succeed at the next attempt, for example because a
-    /// table was locked.
+    /// True if the next attempt may do more, for example because a table was locked.
     pub(in crate::feed::notify) is_unfinished: bool,
+    /// True if objects remain that no group needs.
+    pub(in crate::feed::notify) has_leftovers: bool,
+    pub(in crate::feed::notify) stamps: BTreeMap<TableName, i64>,
+    pub(in crate::feed::notify) sources: Sources,
+}
+
+/// The ways in which the triggers report changes.
+#[derive(Debug, Default)]
+pub(in crate::feed::notify) struct Sources {
+    pub(in crate::feed::notify) changes: Option<ChangeTable>,
+    pub(in crate::feed::notify) has_notifying: bool,
+}
+
+struct Installer<'a> {
+    connection: &'a mut PgConnection,
+    outlet: &'a mut Outlet,
+    tables: &'a BTreeMap<TableName, Table>,
+    present: Present,
+    plan: TriggerPlan,
+    /// The tables whose statements have failed for another reason than a missing privilege.
+    failed: BTreeSet<TableName>,
+    completed: Completed,
 }
 
 /// Creates missing triggers. Drops triggers that no group needs, unless another node uses a feed of
 /// this name.
 pub(in crate::feed::notify) async fn complete(
     connection: &mut PgConnection,
-    feed: &str,
+    outlet: &mut Outlet,
     tables: &BTreeMap<TableName, Table>,
 ) -> Result<Completed, SessionError> {
-    let present = Present::look_up(connection, feed, tables.keys()).await?;
-    let of = |(table, columns)| Triggers::of(feed, table, columns, &present);
-    let wanted: Vec<Triggers> = tables.iter().map(of).collect();
-    // Triggers are dropped before others are created, because a partition cannot have a trigger
-    // with the name of one of its parent's triggers.
-    let unwanted = present.unwanted(&wanted);
-    if !unwanted.is_empty() && Usage::of(feed, Feed::Notify).is_unused_by_others(connection).await? {
-        drop_all_of(connection, unwanted).await?;
+    let present = Present::look_up(connection, &outlet.config.name, tables).await?;
+    outlet.restores.compare(present.objects(tables));
+    let (plan, (failed, completed)) = (plan(outlet, tables, &present), Default::default());
+    let mut installer = Installer { connection, outlet, tables, present, plan, failed, completed };
+    let has_work = installer.incomplete().next().is_some() || !installer.unwanted().is_empty();
+    let is_held = has_work && !installer.outlet.restores.may_alter(installer.connection).await?;
+    if has_work && !is_held {
+        // A partition cannot have a trigger with the name of one of its parent's triggers.
+        installer.drop_unwanted().await?;
+        installer.create().await?;
+        installer.drop_unwanted().await?;
     }
-    let mut completed = Completed::default();
-    let mut refused = Vec::new();
-    for triggers in wanted {
-        let missing = triggers.missing(&present);
-        if missing.is_empty() {
-            continue;
-        }
-        match run(connection, &missing).await {
-            Ok(()) => {
-                tracing::info!(table = %triggers.table, "the change feed has created its triggers");
-                completed.made.insert(triggers.table);
-            }
-            Err(SessionError::Statement { code, .. }) if code == NOT_ALLOWED => refused.push(triggers),
-            Err(error @ SessionError::Statement { .. }) => {
-                let hint = lasting_fault(&error, Feed::Notify, "").map(|fault| fault.hint).unwrap_or_default();
-                let problem = format!("the triggers of `{}` cannot be created: {error}", triggers.table);
-                completed.faults.push(Fault::unplaced("feed", problem, hint));
-                completed.lacking.insert(triggers.table);
-                completed.is_unfinished |= is_passing(&error);
-            }
-            Err(error) => return Err(error),
-        }
+    Ok(installer.result(is_held))
+}
+
+fn plan(outlet: &Outlet, tables: &BTreeMap<TableName, Table>, present: &Present) -> TriggerPlan {
+    if outlet.config.is_upgraded() || present.changes().is_some() {
+        TriggerPlan::new(&outlet.config.name, tables, present, outlet.restores.has_seen_drop())
+    } else {
+        TriggerPlan::notifying(&outlet.config.name, tables, present)
     }
-    // Triggers of release 0.1 are used until an administrator replaces them.
-    let (former, lacking): (Vec<_>, Vec<_>) = refused.into_iter().partition(|triggers| triggers.are_former(&present));
-    completed.faults.extend(refusal(&former, &present, "are of release 0.1, which can make writes fail"));
-    let (coarser, lacking): (Vec<_>, Vec<_>) = lacking.into_iter().partition(|triggers| triggers.are_coarser(&present));
-    completed.faults.extend(refusal(&coarser, &present, super::COARSER));
-    completed.faults.extend(refusal(&lacking, &present, "cannot be created by this user"));
-    completed.lacking.extend(lacking.into_iter().map(|triggers| triggers.table));
-    Ok(completed)
 }
 
-/// Drops all triggers and functions of the feed `feed` that this user may drop. Returns false if a
-/// statement failed, for example because a table was locked.
-pub(in crate::feed) async fn drop_all(connection: &mut PgConnection, feed: &str) -> Result<bool, SessionError> {
-    let present = Present::look_up(connection, feed, []).await?;
-    drop_all_of(connection, present.unwanted(&[])).await
-}
-
-/// Describes triggers that an administrator must create. `None` if there are none.
-fn refusal(triggers: &[Triggers], present: &Present, what: &str) -> Option<Fault> {
-    let first = triggers.first()?;
-    let further =
-        if triggers.len() > 1 { format!(" and of {} more tables", triggers.len() - 1) } else { String::new() };
-    let sql: String = triggers.iter().map(|triggers| script(&triggers.missing(present))).collect();
-    let problem = format!("the triggers of `{}`{further} {what}", first.table);
-    Some(Fault::unplaced("feed", problem, format!("let the owner of the tables, or a superuser, run:\n{sql}")))
-}
-
-/// Runs each list of statements. Returns false if one failed.
-async fn drop_all_of(connection: &mut PgConnection, unwanted: Vec<Vec<String>>) -> Result<bool, SessionError> {
-    let mut are_gone = true;
-    for statements in unwanted {
-        match run(connection, &statements).await {
-            Ok(()) => tracing::info!(?statements, "the change feed has dropped triggers that no group needs"),
-            Err(error @ SessionError::Statement { .. }) => {
-                tracing::debug!(%error, ?statements, "the change feed cannot drop its triggers yet");
-                are_gone = false;
-            }
-            Err(error) => return Err(error),
-        }
+impl Installer<'_> {
+    fn incomplete(&self) -> impl Iterator<Item = &Planned> {
+        self.plan.tables.iter().filter(|planned| !planned.missing.is_empty())
     }
-    Ok(are_gone)
-}
 
-/// Runs all statements or none.
-async fn run(connection: &mut PgConnection, statements: &[String]) -> Result<(), SessionError> {
-    // Statements that are sent together are one transaction.
-    let sql = format!("SET LOCAL lock_timeout = {}; {}", LOCK_WAIT.as_millis(), script(statements));
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop).map_err(session_error)
+    fn unwanted(&self) -> Vec<Vec<String>> {
+        let spared = self.incomplete().filter_map(|planned| Some(&planned.stopgap.as_ref()?.function)).collect();
+        let wanted = self.plan.tables.iter().map(|planned| &planned.triggers);
+        let kept = self.present.changes().filter(|_| !self.tables.is_empty()).map(|table| table.oid);
+        [self.present.unwanted(wanted, &spared, self.outlet.restores.has_seen_drop()), self.present.unused(kept)]
+            .concat()
+    }
+
+    async fn look_again(&mut self) -> Result<(), SessionError> {
+        self.present = Present::look_up(self.connection, &self.outlet.config.name, self.tables).await?;
+        self.outlet.restores.remember(self.present.objects(self.tables));
+        self.plan = plan(self.outlet, self.tables, &self.present);
+        Ok(())
+    }
+
+    async fn drop_unwanted(&mut self) -> Result<(), SessionError> {
+        let (unwanted, usage) = (self.unwanted(), Usage::of(&self.outlet.config.name, Feed::Notify));
+        if unwanted.is_empty() || self.completed.has_leftovers {
+            return Ok(());
+        }
+        self.completed.has_leftovers =
+            !usage.is_unused_by_others(self.connection).await? || !removal::run_all(self.connection, unwanted).await?;
+        self.look_again().await
+    }
+
+    async fn create(&mut self) -> Result<(), SessionError> {
+        let is_due = |planned: &&Planned| !planned.missing.is_empty() && planned.obstacle.is_none();
+        let due = Vec::from_iter(self.plan.tables.iter().filter(is_due));
+        if due.is_empty() {
+            return Ok(());
+        }
+        // The first table that succeeds also creates the change table.
+        let (mut steps, mut shared) = (ddl::Steps::new("creates its triggers", due.len()), script(&self.plan.shared));
+        for planned in due {
+            let (table, sql) = (planned.table(), shared.clone() + &script(&planned.missing));
+            let alters_table =
+                planned.missing.iter().any(|it| it.starts_with("CREATE TRIGGER") || it.starts_with("ALTER"));
+            match steps.run(self.connection, alters_table.then_some(table), &sql).await? {
+                Ok(()) => {
+                    shared.clear();
+                    self.completed.made.insert(table.clone());
+                }
+                Err(SessionError::Statement { code, .. }) if code == NOT_ALLOWED => {}
+                Err(error) => {
+                    let hint = lasting_fault(&error, Feed::Notify, "").map(|fault| fault.hint).unwrap_or_default();
+                    let problem = format!("the triggers of `{table}` cannot be created: {error}");
+                    self.completed.faults.push(Fault::unplaced("feed", problem, hint));
+                    self.completed.is_unfinished |= is_passing(&error);
+                    self.failed.insert(table.clone());
+                }
+            }
+        }
+        self.look_again().await
+    }
+
+    fn result(mut self, is_held: bool) -> Completed {
+        let mut completed = std::mem::take(&mut self.completed);
+        completed.lacking = self.incomplete().filter(|it| it.stopgap.is_none()).map(|it| it.table().clone()).collect();
+        completed.is_unfinished |= is_held;
+        completed.has_leftovers |= is_held;
+        if is_held {
+            completed.faults.extend((!completed.lacking.is_empty()).then(Restores::fault));
+        } else {
+            let refusals = self.refusals(&completed.made);
+            completed.faults.extend(refusals);
+        }
+        completed.faults.extend(self.plan.superseded(&self.present));
+        let awaits_upgrade = self.plan.tables.iter().any(|planned| planned.triggers.are_notifying);
+        if awaits_upgrade {
+            let hint = "run `forebay cluster finish-upgrade` when all nodes are upgraded";
+            completed.faults.push(Fault::unplaced("feed", format!("the triggers {COSTLY}"), hint));
+        }
+        let sources = Sources {
+            changes: self.present.changes().filter(|it| it.writers.contains(&self.present.user)).cloned(),
+            has_notifying: awaits_upgrade || self.incomplete().flat_map(|it| &it.stopgap).any(|it| it.is_notifying),
+        };
+        Completed { stamps: self.present.stamps(), sources, ..completed }
+    }
+
+    /// Describes the triggers that an administrator must create.
+    fn refusals(&self, made: &BTreeSet<TableName>) -> Vec<Fault> {
+        let mut by_problem: BTreeMap<&str, Vec<&Planned>> = BTreeMap::new();
+        for planned in self.incomplete().filter(|it| !self.failed.contains(it.table()) && !made.contains(it.table())) {
+            let problem = planned.stopgap.as_ref().map_or("cannot be created by this user", |it| it.drawback);
+            by_problem.entry(problem).or_default().push(planned);
+        }
+        let describe = |(what, tables): (&str, Vec<&Planned>)| {
+            let further =
+                if tables.len() > 1 { format!(" and of {} more tables", tables.len() - 1) } else { String::new() };
+            let problem = format!("the triggers of `{}`{further} {what}", tables[0].table());
+            Fault::unplaced(
+                "feed",
+                problem,
+                "let the owner of the tables, or a superuser, run the SQL that `forebay check` prints",
+            )
+        };
+        by_problem.into_iter().map(describe).collect()
+    }
 }

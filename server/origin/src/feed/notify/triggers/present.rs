@@ -1,33 +1,69 @@
-//! Looks up the triggers and functions that exist in the database.
+//! Looks up the objects of the feed that exist in the database. The queries join nothing, so that their
+//! time is linear in the number of triggers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, Row};
 
-use super::{FORMER_MARK, KINDS, MARK, Triggers, notify};
+use super::snippets::{FORMER_MARK, MARK, notify};
+use crate::feed::notify::change_table::ChangeTable;
+use crate::feed::restores::{Objects, TAG};
+use crate::feed::tables::Table;
 use crate::group::invalidation::TableName;
 use crate::postgres::session_error;
 use crate::session::SessionError;
-use crate::sql::quoting::Name;
 
-/// The functions and triggers that exist in the database.
+/// The role, the server, and the schemas whose names match `$1`.
+const DATABASE: &str = "
+    SELECT current_user::text, pg_get_userbyid(datdba)::text, has_database_privilege(oid, 'CREATE'),
+        ARRAY(SELECT nspname::text FROM pg_catalog.pg_namespace WHERE nspname ~ $1),
+        ARRAY(SELECT nspname::text FROM pg_catalog.pg_namespace WHERE nspname ~ $1 AND pg_get_userbyid(nspowner) = current_user),
+        current_setting('server_version_num')::int4
+    FROM pg_catalog.pg_database WHERE datname = current_database()";
+
+/// The functions whose names begin with `$1`.
+const FUNCTIONS: &str = "
+    SELECT oid::int8, (SELECT nspname::text FROM pg_catalog.pg_namespace WHERE oid = pronamespace), proname::text,
+        CASE WHEN prorettype = 'pg_catalog.trigger'::pg_catalog.regtype THEN prosrc ELSE '' END, prosecdef,
+        pg_get_userbyid(proowner)::text, has_schema_privilege(pronamespace, 'CREATE') IS TRUE
+    FROM pg_catalog.pg_proc WHERE starts_with(proname::text, $1) AND pronargs = 0";
+
+/// The triggers whose names begin with `$1`, the newest first, and then their copies on partitions. The copy
+/// that a new partition gets adds nothing to the stamp.
+const TRIGGERS: &str = "
+    SELECT t.tgfoid::int8, (SELECT nspname::text FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace), c.relname::text,
+        t.tgname::text, t.tgenabled::text, pg_has_role(c.relowner, 'USAGE'), t.tgparentid <> 0,
+        CASE WHEN t.tgparentid <> 0 AND t.tgenabled = 'A' AND EXISTS (SELECT FROM pg_catalog.pg_inherits i
+            WHERE i.inhrelid = t.tgrelid AND i.xmin = t.xmin) THEN 0 ELSE t.xmin::text::int8 END
+    FROM pg_catalog.pg_trigger t,
+        LATERAL (SELECT relname, relnamespace, relowner FROM pg_catalog.pg_class WHERE oid = t.tgrelid OFFSET 0) c
+    WHERE starts_with(t.tgname::text, $1) ORDER BY t.tgparentid <> 0, t.oid DESC";
+
+/// The objects that exist in the database.
 #[derive(Debug, Default)]
-pub(crate) struct Present {
+pub(in crate::feed) struct Present {
     pub(super) functions: BTreeMap<TableName, Function>,
     /// Names that the feed cannot give to its functions. Another function has the name, or another
     /// trigger on the table has the name that one of the function's triggers would get.
     pub(super) taken: BTreeSet<TableName>,
+    pub(super) change_tables: Vec<ChangeTable>,
+    pub(super) schemas: Vec<String>,
+    pub(super) own_schemas: Vec<String>,
+    pub(super) version: i32,
+    pub(super) user: String,
+    pub(super) database_owner: String,
+    pub(super) may_create_schema: bool,
 }
 
 /// A function that a feed has created.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Function {
     pub(super) body: String,
     /// True if it runs with its owner's rights.
     pub(super) is_definer: bool,
-    /// True if the user that the feed connects as owns the function, and may create functions in
-    /// its schema.
+    pub(super) owner: String,
+    /// True if the feed's role owns the function, and may create functions in its schema.
     pub(super) is_own: bool,
     pub(super) triggers: Vec<Trigger>,
 }
@@ -36,135 +72,105 @@ pub(super) struct Function {
 pub(super) struct Trigger {
     pub(super) table: TableName,
     pub(super) name: String,
-    /// True if it also fires for rows that a subscription replicates into the table, and the same
-    /// holds for its copies on all partitions.
-    pub(super) is_always: bool,
+    /// `pg_trigger.tgenabled`. `D` if its copy on a partition differs.
+    pub(super) enabled: char,
     /// True if this user has the rights of the table's owner, and so may drop the trigger.
     pub(super) is_own: bool,
+    /// Changes whenever the trigger or a copy is disabled, enabled or created again.
+    pub(super) stamp: i64,
 }
 
 impl Present {
-    /// Looks up the objects of the feed `feed`. For each of `tables`, it also checks if another
-    /// function or trigger has a name that the feed would use.
-    pub(crate) async fn look_up<'t>(
+    /// Looks up the objects of the feed `feed`, which follows `tables`.
+    pub(in crate::feed) async fn look_up(
         connection: &mut PgConnection,
         feed: &str,
-        tables: impl IntoIterator<Item = &'t TableName>,
+        tables: &BTreeMap<TableName, Table>,
     ) -> Result<Present, SessionError> {
-        let mut present = Present::default();
-        let sql = format!(
-            "SELECT fs.nspname::text AS schema, p.proname::text AS name, p.prosrc AS body, p.prosecdef AS is_definer, \
-                 p.proowner = r.oid AND has_schema_privilege(fs.oid, 'CREATE') AS is_own, \
-                 ts.nspname::text AS table_schema, c.relname::text AS table_name, t.tgname::text AS trigger, \
-                 NOT EXISTS (SELECT FROM pg_catalog.pg_trigger k WHERE k.tgenabled <> 'A' \
-                     AND (k.oid = t.oid OR c.relkind = 'p' AND k.tgparentid <> 0 AND k.tgfoid = t.tgfoid AND k.tgname = t.tgname)) AS is_always, \
-                 pg_has_role(c.relowner, 'USAGE') AS owns_table \
-             FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace fs ON fs.oid = p.pronamespace \
-             JOIN pg_catalog.pg_roles r ON r.rolname = current_user \
-             LEFT JOIN (pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid \
-                 JOIN pg_catalog.pg_namespace ts ON ts.oid = c.relnamespace) ON t.tgfoid = p.oid AND t.tgparentid = 0 \
-             WHERE {IS_OURS}"
-        );
-        let asked =
-            sqlx::query(AssertSqlSafe(sql)).bind(format!("{feed}_")).bind(notify(feed)).bind(vec![MARK, FORMER_MARK]);
-        for row in asked.fetch_all(&mut *connection).await.map_err(session_error)? {
-            present.add(&row).map_err(session_error)?;
-        }
-        let (mut schemas, mut names) = (Vec::new(), Vec::new());
-        for table in tables {
-            schemas.push(table.schema.as_deref());
-            names.push(table.name.as_str());
-        }
-        let sql = format!(
-            "SELECT named.schema, $1::text || named.name FROM unnest($4::text[], $5::text[]) AS named(schema, name) \
-             WHERE EXISTS (SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace s ON s.oid = p.pronamespace \
-                 WHERE s.nspname = named.schema AND p.proname = $1 || named.name AND p.pronargs = 0 AND NOT ({IS_OURS})) \
-             OR EXISTS (SELECT FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid \
-                 JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace \
-                 WHERE s.nspname = named.schema AND c.relname = named.name AND NOT ({IS_OURS}) \
-                 AND t.tgname IN ($1 || named.name || '_row', $1 || named.name || '_truncate'))"
-        );
-        let asked =
-            sqlx::query(AssertSqlSafe(sql)).bind(format!("{feed}_")).bind(notify(feed)).bind(vec![MARK, FORMER_MARK]);
-        for row in asked.bind(schemas).bind(names).fetch_all(connection).await.map_err(session_error)? {
-            let read = || Ok(TableName { schema: row.try_get(0)?, name: row.try_get(1)? });
-            present.taken.insert(read().map_err(session_error)?);
-        }
-        Ok(present)
+        let followed = Vec::from_iter(tables.values().map(|table| table.oid));
+        Present::read(connection, feed, &followed).await.map_err(session_error)
     }
 
-    /// The names of the feed's functions.
-    pub(crate) fn function_names(&self) -> impl Iterator<Item = &TableName> {
-        self.functions.keys()
+    /// The change table that the feed uses.
+    pub(super) fn changes(&self) -> Option<&ChangeTable> {
+        self.change_tables.iter().find(|table| table.is_usable)
     }
 
-    /// Adds a function with one of its triggers, if it has any.
-    fn add(&mut self, row: &PgRow) -> Result<(), sqlx::Error> {
-        let name = TableName { schema: row.try_get("schema")?, name: row.try_get("name")? };
-        let function = Function {
-            body: row.try_get("body")?,
-            is_definer: row.try_get("is_definer")?,
-            is_own: row.try_get("is_own")?,
-            triggers: Vec::new(),
+    /// For each table, the sum of its triggers' stamps.
+    pub(super) fn stamps(&self) -> BTreeMap<TableName, i64> {
+        let mut stamps = BTreeMap::new();
+        for trigger in self.triggers() {
+            *stamps.entry(trigger.table.clone()).or_default() += trigger.stamp;
+        }
+        stamps
+    }
+
+    pub(super) fn objects(&self, tables: &BTreeMap<TableName, Table>) -> Objects {
+        let mut triggers: BTreeMap<i64, usize> = tables.values().map(|table| (table.oid, 0)).collect();
+        for table in self.triggers().filter_map(|trigger| tables.get(&trigger.table)) {
+            *triggers.entry(table.oid).or_default() += 1;
+        }
+        Objects { root: self.changes().map(|table| table.oid), triggers }
+    }
+
+    fn triggers(&self) -> impl Iterator<Item = &Trigger> {
+        self.functions.values().flat_map(|function| &function.triggers)
+    }
+
+    async fn read(connection: &mut PgConnection, feed: &str, followed: &[i64]) -> Result<Present, sqlx::Error> {
+        let database = sqlx::query_as(DATABASE).bind(format!("^{feed}_triggers(_{TAG})?$"));
+        let (user, database_owner, may_create_schema, schemas, own_schemas, version) =
+            database.fetch_one(&mut *connection).await?;
+        let mut present =
+            Present { user, database_owner, may_create_schema, schemas, own_schemas, version, ..Present::default() };
+        let (prefix, mut names) = (format!("{feed}_"), HashMap::new());
+        for row in sqlx::query(FUNCTIONS).bind(&prefix).fetch_all(&mut *connection).await? {
+            names.insert(row.try_get::<i64, _>(0)?, present.add_function(feed, &row)?);
+        }
+        for row in sqlx::query(TRIGGERS).bind(&prefix).fetch_all(&mut *connection).await? {
+            present.add_trigger(&prefix, names.get(&row.try_get::<i64, _>(0)?), &row)?;
+        }
+        Ok(Present { change_tables: ChangeTable::all(connection, feed, followed).await?, ..present })
+    }
+
+    fn add_function(&mut self, feed: &str, row: &PgRow) -> Result<TableName, sqlx::Error> {
+        let name = TableName { schema: row.try_get(1)?, name: row.try_get(2)? };
+        let (body, owner): (String, String) = (row.try_get(3)?, row.try_get(5)?);
+        // A function of the application never meets both conditions.
+        if body.contains(&notify(feed)) && (body.contains(MARK) || body.contains(FORMER_MARK)) {
+            let (is_definer, is_own) = (row.try_get(4)?, owner == self.user && row.try_get(6)?);
+            self.functions.insert(name.clone(), Function { body, is_definer, owner, is_own, triggers: Vec::new() });
+        } else {
+            self.taken.insert(name.clone());
+        }
+        Ok(name)
+    }
+
+    fn add_trigger(&mut self, prefix: &str, function: Option<&TableName>, row: &PgRow) -> Result<(), sqlx::Error> {
+        let trigger = Trigger {
+            table: TableName { schema: row.try_get(1)?, name: row.try_get(2)? },
+            name: row.try_get(3)?,
+            enabled: row.try_get::<&str, _>(4)?.chars().next().unwrap_or('D'),
+            is_own: row.try_get(5)?,
+            stamp: row.try_get(7)?,
         };
-        let function = self.functions.entry(name).or_insert(function);
-        if let Some(trigger) = row.try_get("trigger")? {
-            function.triggers.push(Trigger {
-                table: TableName { schema: row.try_get("table_schema")?, name: row.try_get("table_name")? },
-                name: trigger,
-                is_always: row.try_get("is_always")?,
-                is_own: row.try_get("owns_table")?,
-            });
+        let Some(function) = function.and_then(|name| self.functions.get_mut(name)) else {
+            let name = format!("{prefix}{}", trigger.table.name);
+            if matches!(trigger.name.strip_prefix(&name), Some("_row" | "_truncate")) {
+                self.taken.insert(TableName { schema: trigger.table.schema, name });
+            }
+            return Ok(());
+        };
+        if !row.try_get::<bool, _>(6)? {
+            function.triggers.push(trigger);
+            return Ok(());
+        }
+        for original in function.triggers.iter_mut().filter(|original| original.name == trigger.name) {
+            original.stamp += trigger.stamp;
+            if original.enabled != trigger.enabled {
+                original.enabled = 'D';
+            }
         }
         Ok(())
     }
-
-    /// The statements that drop all objects outside `wanted`, one list for each function. A
-    /// function stays with all its triggers, unless this user owns it and can create it again. A
-    /// trigger on another user's table stays, too, with its function.
-    pub(super) fn unwanted(&self, wanted: &[Triggers]) -> Vec<Vec<String>> {
-        let wanted: BTreeMap<&TableName, &Triggers> = wanted.iter().map(|one| (&one.function, one)).collect();
-        let of = |(name, function): (&TableName, &Function)| {
-            let wanted = wanted.get(name);
-            let is_wanted = |trigger: &&Trigger| {
-                wanted.is_some_and(|wanted| {
-                    wanted.table == trigger.table && KINDS.iter().any(|(kind, _)| wanted.trigger(kind) == trigger.name)
-                })
-            };
-            let unwanted = function.triggers.iter().filter(|trigger| !is_wanted(trigger) && trigger.is_own);
-            let drop = |trigger: &Trigger| format!("DROP TRIGGER {} ON {}", Name(&trigger.name), trigger.table);
-            let mut statements: Vec<String> = unwanted.map(drop).collect();
-            if wanted.is_none() && statements.len() == function.triggers.len() {
-                statements.push(format!("DROP FUNCTION {name}()"));
-            }
-            statements
-        };
-        let own = self.functions.iter().filter(|(_, function)| function.is_own);
-        own.map(of).filter(|statements| !statements.is_empty()).collect()
-    }
 }
-
-/// For each table with triggers of the feed `feed`, a text that changes whenever one of them is
-/// disabled, enabled or created again, on the table or on a partition.
-pub(in crate::feed::notify) async fn stamps(
-    connection: &mut PgConnection,
-    feed: &str,
-) -> Result<BTreeMap<TableName, String>, SessionError> {
-    // The trigger that a new partition gets from its table does not count.
-    let sql = "SELECT s.nspname::text, c.relname::text, sum(t.xmin::text::int8)::text FROM pg_catalog.pg_trigger root \
-               JOIN pg_catalog.pg_trigger t ON t.tgfoid = root.tgfoid AND (t.oid = root.oid OR t.tgparentid <> 0 AND NOT EXISTS ( \
-               SELECT FROM pg_catalog.pg_inherits i WHERE i.inhrelid = t.tgrelid AND i.xmin = t.xmin AND t.tgenabled = 'A')) \
-               JOIN pg_catalog.pg_proc p ON p.oid = root.tgfoid JOIN pg_catalog.pg_class c ON c.oid = root.tgrelid \
-               JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace \
-               WHERE root.tgparentid = 0 AND starts_with(p.proname::text, $1) AND strpos(p.prosrc, $2) > 0 GROUP BY 1, 2";
-    let rows = sqlx::query(sql).bind(format!("{feed}_")).bind(notify(feed)).fetch_all(connection).await;
-    let read = |row: &PgRow| Ok((TableName { schema: row.try_get(0)?, name: row.try_get(1)? }, row.try_get(2)?));
-    rows.and_then(|rows| rows.iter().map(read).collect()).map_err(session_error)
-}
-
-/// The condition for a function `p` of the feed. `$1` is the prefix of its name, `$2` its call of
-/// `pg_notify`, and `$3` has the two marks. A function of the application never meets all
-/// conditions.
-const IS_OURS: &str = "p.prorettype = 'pg_catalog.trigger'::pg_catalog.regtype AND starts_with(p.proname::text, $1) \
-                       AND strpos(p.prosrc, $2) > 0 \
-                       AND (strpos(p.prosrc, ($3::text[])[1]) > 0 OR strpos(p.prosrc, ($3::text[])[2]) > 0)";

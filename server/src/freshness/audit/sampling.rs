@@ -1,0 +1,100 @@
+//! Audits a few recently read entries from time to time.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use forebay_cluster::SLOT_COUNT;
+use forebay_origin::{Groups, Rules};
+use forebay_store::SlotCursor;
+use rand::seq::SliceRandom;
+use tracing::info;
+
+use super::{Audit, feed_of};
+use crate::node::Node;
+
+const KEYS_OF_ROUND: usize = 8;
+
+/// A round chooses its keys among this many.
+const CANDIDATES: usize = 128;
+
+/// The most entries that a round visits in one slot, and in all slots.
+const VISITS_IN_SLOT: usize = 256;
+const VISITS: usize = 32_768;
+
+/// The audit uses the database for at most this long in each interval, on average.
+const TIME_PER_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Entries that were read within this many seconds are equally recent.
+const RECENT: u64 = 60;
+
+/// A group rests after a failure, because its query may write, or be too slow.
+const REST: Duration = Duration::from_secs(600);
+
+/// A node whose groups have no reads sends no query, so that an idle database stays idle.
+pub async fn sample(node: Arc<Node>) -> Infallible {
+    let (Some(origin), Some(interval)) = (&node.origin, node.settings.audit_interval.load()) else {
+        return std::future::pending().await;
+    };
+    let (mut audit, mut reads, mut resting) = (Audit::new(&node, origin), 0, HashMap::<String, Instant>::new());
+    loop {
+        let intervals = std::mem::take(&mut audit.look.took).div_duration_f64(TIME_PER_INTERVAL);
+        tokio::time::sleep(interval.mul_f64(intervals.max(1.0))).await;
+        let groups = origin.groups();
+        if std::mem::replace(&mut reads, groups.usage().reads) == reads
+            || node.is_upkeep_paused(node.clock.unix_millis())
+        {
+            audit.look.close().await;
+            continue;
+        }
+        resting.retain(|_, since| since.elapsed() < REST);
+        let is_due = |rules: &Rules| {
+            feed_of(rules).is_some() && rules.unfollowed_ttl.is_none() && !resting.contains_key(&rules.group.name)
+        };
+        for key in choose(&node, &groups, is_due).await {
+            if audit.look.took < TIME_PER_INTERVAL {
+                audit.check(&key).await;
+            }
+        }
+        for (group, audited) in std::mem::take(&mut audit.groups) {
+            if let Some(error) = audited.error {
+                info!(group, error, "the audit cannot compare this group's entries, and tries again later");
+                resting.insert(group, Instant::now());
+            }
+        }
+    }
+}
+
+async fn choose(node: &Node, groups: &Groups, is_due: impl Fn(&Rules) -> bool) -> Vec<Bytes> {
+    if !groups.rules().any(&is_due) {
+        return Vec::new();
+    }
+    let (first, mut candidates, mut visits) = (rand::random_range(0..SLOT_COUNT), Vec::new(), 0);
+    for slot in (first..SLOT_COUNT).chain(0..first).filter(|slot| node.roles.get(*slot).serves()) {
+        visits += collect(node, slot, |key| groups.rules_of(key).is_some_and(&is_due), &mut candidates);
+        if candidates.len() >= CANDIDATES || visits >= VISITS {
+            break;
+        }
+        tokio::task::consume_budget().await;
+    }
+    candidates.shuffle(&mut rand::rng());
+    candidates.sort_by_key(|(idle, _)| idle / RECENT);
+    candidates.into_iter().take(KEYS_OF_ROUND).map(|(_, key)| key).collect()
+}
+
+/// Adds loaded keys with their idle seconds, and returns the number of visited entries.
+fn collect(node: &Node, slot: u16, is_due: impl Fn(&[u8]) -> bool, candidates: &mut Vec<(u64, Bytes)>) -> usize {
+    let (mut keyspace, mut keys, mut visits) = (node.store.lock(slot, node.clock.unix_millis()), Vec::new(), 0);
+    keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
+        keys.extend((entry.filled_by().is_some() && is_due(entry.key())).then(|| Bytes::copy_from_slice(entry.key())));
+        visits += 1;
+        visits < VISITS_IN_SLOT
+    });
+    for key in keys {
+        let idle = keyspace.peek(&node.store.key(0, slot, &key)).and_then(|entry| entry.idle_seconds());
+        candidates.push((idle.unwrap_or_default(), key));
+    }
+    visits
+}
