@@ -14,6 +14,7 @@ mod failure;
 mod floor;
 #[cfg(test)]
 mod gates;
+mod guest;
 mod hit_ratio;
 mod instructions;
 mod interrupt;
@@ -60,6 +61,7 @@ enum Measurement {
     Cluster(cluster::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
+    Guest(guest::Options),
     Large(large::Options),
     Snapshots(snapshots::Options),
     /// Measures how often a replica lacks a new value, in comparison with redis-server.
@@ -128,6 +130,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Contention(options) => contention::run(options),
         Measurement::Cluster(options) => cluster::run(options),
         Measurement::Messaging(options) => messaging::run(options),
+        Measurement::Guest(options) => guest::run(options),
         Measurement::Miss(options) => miss::run(options),
         Measurement::Large(options) => large::run(options),
         Measurement::Snapshots(options) => snapshots::run(options),
