@@ -85,6 +85,7 @@ impl<'n> Audit<'n> {
         if loaded == cached {
             return Ok(Verdict::Fresh);
         }
+        let query = self.without_idle_limit(name, &rules.group.load).await;
         match sync(self.node, Scope::Only(feed), BARRIER_TIMEOUT).await {
             Err(SyncError::Unfollowed { groups, .. }) if !groups.contains(&rules.group.name) => {}
             synced => synced.map_err(|error| error.to_string())?,
@@ -92,8 +93,16 @@ impl<'n> Audit<'n> {
         if !self.remove(&key, filled_at) {
             return Ok(Verdict::Fresh);
         }
-        let is_undefined = difference::may_be_order(&rules.group.load, cached.as_ref(), loaded.as_ref());
+        let is_undefined = difference::may_be_order(query, cached.as_ref(), loaded.as_ref());
         Ok(if is_undefined || self.load(name).await? != loaded { Verdict::Undefined } else { Verdict::Stale })
+    }
+
+    /// ORMs add a LIMIT even where only one row can match. If it cuts no row, it explains no difference.
+    async fn without_idle_limit<'q>(&mut self, key: &Bytes, query: &'q str) -> &'q str {
+        match difference::split_limit(query) {
+            Some((rest, rows)) if self.look.exceeds(self.origin, key, rest, rows).await == Ok(false) => rest,
+            _ => query,
+        }
     }
 
     async fn load(&mut self, key: &Bytes) -> Result<Option<Value>, String> {

@@ -1,8 +1,9 @@
 //! The audit finds old values, and nothing else.
 
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
-use super::{Guest, USERS, group};
+use super::{Guest, TIMEOUT, USERS, group};
 
 #[test]
 fn the_audit_removes_a_value_whose_rule_is_switched_off() {
@@ -63,4 +64,32 @@ fn verify_tells_old_values_from_undefined_ones() {
     assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("could not be compared"));
     assert_eq!(guest.database.sql("SELECT last_value FROM numbers"), "1");
     assert!(guest.node.administer(&["groups", "verify", "nothing"]).unwrap_err().contains("there is no group"));
+}
+
+#[test]
+fn a_limit_excuses_a_difference_only_if_it_cuts_rows() {
+    let groups = [
+        ("prisma", "SELECT b.name FROM users a JOIN users b USING (id) WHERE a.id = $1 LIMIT 1 OFFSET 0"),
+        ("django", "SELECT name FROM users WHERE id = $1 limit 21"),
+        ("any", "SELECT name FROM users WHERE id >= $1 LIMIT 1"),
+    ];
+    let groups = groups.map(|(name, load)| group(name, load, "invalidated_by = ['other']")).concat();
+    let schema = format!("{USERS} CREATE TABLE other (id int PRIMARY KEY)");
+    let mut guest = Guest::start(&schema, &groups, &["--audit-interval", "off"]);
+    guest.client.command("MGET prisma:1 django:1 any:1");
+    guest.database.sql("UPDATE users SET name = 'Eva'");
+    assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("removed: 2"));
+    assert_eq!(guest.figure("audited_undefined"), 1);
+}
+
+#[test]
+fn the_audit_returns_after_a_passing_failure() {
+    let groups = group("share", "SELECT 6 / length(name) FROM users WHERE id = $1", "invalidated_by = ['other']");
+    let schema = format!("{USERS} CREATE TABLE other (id int PRIMARY KEY)");
+    let mut guest = Guest::start(&schema, &groups, &["--audit-interval", "100ms"]);
+    assert_eq!(guest.get("share:1"), Reply::bulk("2"));
+    guest.database.sql("UPDATE users SET name = ''");
+    assert!(eventually(TIMEOUT, || guest.get("share:1") == Reply::bulk("2") && guest.figure("audited_failed") > 0));
+    guest.database.sql("UPDATE users SET name = 'Jo'");
+    guest.client.await_reply("GET share:1", &Reply::bulk("3"));
 }

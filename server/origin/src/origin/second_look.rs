@@ -1,14 +1,17 @@
 //! Loads keys again for an audit: from the primary, in read-only transactions, and beside the pool.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::Origin;
+use crate::group::Shape;
 use crate::group::served::Served;
 use crate::load::results::Results;
 use crate::load::{TargetId, Value};
-use crate::session::{MatchedKey, Session, SessionError};
+use crate::session::{LoadQuery, MatchedKey, Session, SessionError};
+use crate::sql::placeholder::Query;
 
 /// The connection of an audit. It is opened by the first load, and keeps no prepared statement.
 #[derive(Debug, Default)]
@@ -24,12 +27,17 @@ impl SecondLook {
     /// # Errors
     /// The reason why the primary has not returned it.
     pub async fn load(&mut self, origin: &Origin, key: &Bytes) -> Result<Option<Value>, String> {
-        let (groups, began) = (origin.groups(), Instant::now());
-        let found = groups.matches(key).and_then(|found| groups.served(found.group));
-        let served = found.ok_or("the key's group was removed")?;
-        let loaded = tokio::time::timeout(2 * origin.load_timeout(), Box::pin(self.query(origin, served, key))).await;
-        self.took += began.elapsed();
-        loaded.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| error.to_string())
+        self.run(origin, key, None).await
+    }
+
+    /// True if `query` returns more than `rows` rows for the captures of a key.
+    ///
+    /// # Errors
+    /// The reason why the primary has not counted them.
+    pub async fn exceeds(&mut self, origin: &Origin, key: &Bytes, query: &str, rows: u32) -> Result<bool, String> {
+        let query = Query::parse(&format!("SELECT 'more' AS more FROM ({query}\n) q LIMIT 1 OFFSET {rows}"));
+        let query = LoadQuery { query: query.map_err(|error| error.to_string())?, many: None, shape: Shape::String };
+        Ok(self.run(origin, key, Some(&query)).await?.is_some())
     }
 
     pub async fn close(&mut self) {
@@ -38,20 +46,41 @@ impl SecondLook {
         }
     }
 
-    async fn query(&mut self, origin: &Origin, served: &Served, key: &Bytes) -> Result<Option<Value>, SessionError> {
+    /// Runs the `other` query, or that of the key's group.
+    async fn run(&mut self, origin: &Origin, key: &Bytes, other: Option<&LoadQuery>) -> Result<Option<Value>, String> {
+        let (groups, began) = (origin.groups(), Instant::now());
+        let found = groups.matches(key).and_then(|found| groups.served(found.group));
+        let served = found.ok_or("the key's group was removed")?;
+        let loading = Box::pin(self.query(origin, served, key, other));
+        let loaded = tokio::time::timeout(2 * origin.load_timeout(), loading).await;
+        self.took += began.elapsed();
+        loaded.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| error.to_string())
+    }
+
+    async fn query(
+        &mut self,
+        origin: &Origin,
+        served: &Served,
+        key: &Bytes,
+        other: Option<&LoadQuery>,
+    ) -> Result<Option<Value>, SessionError> {
         let Some(captures) = served.rules.group.key.matches(key) else { return Ok(None) };
         let mut session = match self.session.take() {
             Some(session) => session,
             None => origin.targets.target(TargetId(0)).connect().await?.into_read_only().await?,
         };
         let (key, load) = (MatchedKey { key: key.clone(), captures }, &served.load);
-        let plan = load.plan_for(&mut session, &[&key]).await?;
+        let plan = match other {
+            Some(query) => Arc::new(session.plan(query).await.map_err(|(_, error)| error)?),
+            None => load.plan_for(&mut session, &[&key]).await?,
+        };
         let mut results = Results::new(1, load.limits(origin.load_timeout()));
         if plan.accepts(&key) {
             session.load(&plan, &[&key], &mut results).await?;
         }
         self.session = Some(session);
         match results.keys.remove(0) {
+            Ok(found) if other.is_some() => Ok(found.value),
             Ok(found) => Ok(load.finish(found.value).filter(|_| plan.accepts(&key))),
             Err(problem) => Err(SessionError::unfit(load.key_error(problem).reason(), "")),
         }

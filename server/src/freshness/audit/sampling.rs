@@ -30,15 +30,21 @@ const TIME_PER_INTERVAL: Duration = Duration::from_millis(20);
 /// Entries that were read within this many seconds are equally recent.
 const RECENT: u64 = 60;
 
-/// A group rests after a failure, because its query may write, or be too slow.
-const REST: Duration = Duration::from_secs(600);
+const LONGEST_REST: Duration = Duration::from_secs(600);
+
+/// A group's pause after a failure. It doubles with each failure in a row, because the query may write or be too
+/// slow. After a passing failure, such as a lagging feed, the audit is soon back.
+struct Rest {
+    length: Duration,
+    until: Instant,
+}
 
 /// A node whose groups have no reads sends no query, so that an idle database stays idle.
 pub async fn sample(node: Arc<Node>) -> Infallible {
     let (Some(origin), Some(interval)) = (&node.origin, node.settings.audit_interval.load()) else {
         return std::future::pending().await;
     };
-    let (mut audit, mut reads, mut resting) = (Audit::new(&node, origin), 0, HashMap::<String, Instant>::new());
+    let (mut audit, mut reads, mut resting) = (Audit::new(&node, origin), 0, HashMap::<String, Rest>::new());
     loop {
         let intervals = std::mem::take(&mut audit.look.took).div_duration_f64(TIME_PER_INTERVAL);
         tokio::time::sleep(interval.mul_f64(intervals.max(1.0))).await;
@@ -49,9 +55,12 @@ pub async fn sample(node: Arc<Node>) -> Infallible {
             audit.look.close().await;
             continue;
         }
-        resting.retain(|_, since| since.elapsed() < REST);
+        let now = Instant::now();
+        resting.retain(|_, rest| now < rest.until + LONGEST_REST);
         let is_due = |rules: &Rules| {
-            feed_of(rules).is_some() && rules.unfollowed_ttl.is_none() && !resting.contains_key(&rules.group.name)
+            feed_of(rules).is_some()
+                && rules.unfollowed_ttl.is_none()
+                && resting.get(&rules.group.name).is_none_or(|rest| rest.until <= now)
         };
         for key in choose(&node, &groups, is_due).await {
             if audit.look.took < TIME_PER_INTERVAL {
@@ -59,9 +68,11 @@ pub async fn sample(node: Arc<Node>) -> Infallible {
             }
         }
         for (group, audited) in std::mem::take(&mut audit.groups) {
+            let last = resting.remove(&group);
             if let Some(error) = audited.error {
                 info!(group, error, "the audit cannot compare this group's entries, and tries again later");
-                resting.insert(group, Instant::now());
+                let length = last.map_or(interval, |rest| 2 * rest.length).min(LONGEST_REST);
+                resting.insert(group, Rest { length, until: Instant::now() + length });
             }
         }
     }
