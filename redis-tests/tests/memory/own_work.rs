@@ -203,7 +203,7 @@ fn a_restart_with_huge_values_evicts_nothing() {
 fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
     let mut cluster = Cluster::start(options(3, 256, "--min-acks 2 --save 15s"));
     let (mut client, mut random) = (cluster.nodes[0].connect(), StdRng::seed_from_u64(sizes::seed()));
-    add_sessions(&mut client, 77_000);
+    add_sessions(&mut client, 83_000);
     add_huge_values(&mut client, 80);
     println!("{} of {} bytes are used", client.figure("memory", "used_memory"), client.figure("memory", "maxmemory"));
     let (until, address, mut pauses) = (Instant::now() + sizes::check_time(120), cluster.nodes[0].address(), 0);
@@ -249,7 +249,7 @@ fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
     let checks = writer.join().unwrap();
     let is_lost = |reply: &&Reply| reply.is_nil() || reply.items().is_some_and(<[_]>::is_empty);
     println!("{pauses} pauses, {} acknowledged writes", checks.len());
-    let sessions = (0..77_000 * memory_scale()).map(|at| format!("GET session:{at}"));
+    let sessions = (0..83_000 * memory_scale()).map(|at| format!("GET session:{at}"));
     assert_eq!(client.run_all(checks.into_iter().chain(sessions)).iter().filter(is_lost).count(), 0);
     cluster.await_equal_replicas(&[], TIMEOUT);
 }
