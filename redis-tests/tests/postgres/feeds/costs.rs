@@ -1,7 +1,5 @@
 //! The work that a feed causes in the database and in the node, by counts.
 
-use std::time::Instant;
-
 use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::films::{FILMS, films, group};
@@ -190,23 +188,28 @@ fn a_sync_covers_new_objects_that_take_a_name_over() {
 #[test]
 fn a_current_read_costs_one_query_and_no_transaction_while_nothing_is_committed() {
     const READS: u64 = 100;
-    for feed in ["wal", "notify"] {
+    // While the writer that would wake it is open, `notify` polls by a timer, with or without reads.
+    for (feed, has_timer) in [("wal", false), ("notify", false), ("notify", true)] {
         let mut store = Store::start(&format!("{}feed = '{feed}'\nreads = 'current'", cast()));
-        let mut writer = Psql::open(&store.database.url());
+        let [mut earlier, mut writer] = [(); 2].map(|()| Psql::open(&store.database.url()));
+        let write = format!("BEGIN; UPDATE actor SET name = 'z' WHERE actor_id = 39 AND NOT {has_timer}");
+        earlier.run(&write).expect("the database answers");
         writer.run("BEGIN; UPDATE actor SET name = 'z' WHERE actor_id = 38").expect("the database answers");
+        earlier.run("ROLLBACK").expect("the database answers");
         let xid = |store: &Store| store.database.sql("SELECT pg_current_xact_id()").parse::<u64>().expect("a number");
         let (first, old) = (xid(&store), store.get("cast:1"));
-        let began = Instant::now();
         store.database.reset_statistics();
         for _ in 0..READS {
             writer.run("UPDATE film SET views = views + 1 WHERE film_id = 1").expect("the database answers");
             assert_eq!(store.get("cast:1"), old);
         }
-        let (snapshots, xids) = (store.database.statement_count("pg_current_snapshot"), xid(&store) - first);
-        // Beside an open write, the feed also polls the change table.
-        let polls = if feed == "notify" { began.elapsed().as_millis() as u64 / 16 } else { 0 };
+        let snapshots = store.database.sql(&format!(
+            "SELECT sum(calls) FROM pg_stat_statements
+             WHERE query ~ 'pg_current_snapshot' AND NOT ({has_timer} AND query ~ 'pg_try_advisory_lock')"
+        ));
+        let (snapshots, xids) = (snapshots.parse().expect("a number"), xid(&store) - first);
         assert!(
-            (READS..READS * 3 / 2 + polls).contains(&snapshots) && xids < READS / 4,
+            (READS..READS * 3 / 2).contains(&snapshots) && xids < READS / 4,
             "{feed}: {snapshots} queries, {xids} ids"
         );
         writer.run("COMMIT").expect("the database answers");
@@ -245,10 +248,7 @@ fn migrations_and_inserts_that_change_no_cached_row_keep_it() {
             ),
             ("INSERT INTO events SELECT n, n FROM generate_series(10, 70009) n", (0, 0)),
         ] {
-            let (began, found) = (Instant::now(), store.effect(&keys("g", 3), sql));
-            // On an overloaded machine, reading the change table can outlast its rows, which is a gap.
-            let may_have_gap = feed == "notify" && began.elapsed().as_secs() >= 29;
-            assert!(found == effect || may_have_gap && found == (effect.0, 3), "{feed}: {sql}: {found:?}");
+            assert_eq!(store.effect(&keys("g", 3), sql), effect, "{feed}: {sql}");
         }
         let events = store.figure(&format!("feed_{feed}_transactions"));
         assert!(events < 7000, "{feed}: {events} events");

@@ -48,6 +48,7 @@ fn the_first_read_after_a_long_pause_is_not_old() {
     let stall = Stall::begin(&guest.database);
     guest.node.process().pause();
     guest.database.sql("UPDATE users SET name = 'Eva'");
+    // The pause is the fault: it lasts as long as the limit.
     thread::sleep(Duration::from_secs(5));
     guest.client.send(&encode(&["GET", "users:1"])).unwrap();
     guest.node.process().resume();
@@ -70,6 +71,7 @@ fn an_idle_database_gets_no_write_and_its_entries_stay() {
         )
     };
     let before = state();
+    // Longer than the default limit on staleness.
     thread::sleep(Duration::from_secs(12));
     assert_eq!(state(), before);
 }

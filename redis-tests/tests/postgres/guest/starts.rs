@@ -1,8 +1,5 @@
 //! The feed starts and stays in a busy database.
 
-use std::thread;
-use std::time::Duration;
-
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -61,7 +58,9 @@ fn idle_session_timeout_ends_no_connection() {
     let mut guest = Guest::start(&schema, &(names("users", "wal") + &names("notes", "notify")), &["--tables", "all"]);
     guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
     let gaps = guest.figure("feed_notify_gaps");
-    thread::sleep(Duration::from_secs(4));
+    let idle =
+        "SELECT count(*) > 0 FROM pg_stat_activity WHERE application_name = 'forebay' AND now() - state_change > '4s'";
+    guest.database.await_sql(idle, "t");
     guest.assert_change("notes:1", "INSERT INTO notes TABLE users", "Eva");
     assert_eq!(guest.database.sql("SELECT sum(sessions_fatal) FROM pg_stat_database"), "0");
     assert_eq!(guest.figure("feed_notify_gaps"), gaps);

@@ -134,6 +134,20 @@ fn rows_that_were_read_are_deleted_beside_an_open_transaction() {
 }
 
 #[test]
+fn a_paused_reader_notices_that_another_one_has_deleted_its_rows() {
+    let (groups, args) = (names("users", "notify"), ["--feed-down-ttl", "1h", "--audit-interval", "off"]);
+    let mut guest = Guest::start(USERS, &groups, &args);
+    guest.assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
+    guest.node.process().pause();
+    guest.database.sql("UPDATE users SET name = 'Ida'");
+    let prune = format!("DELETE FROM {CHANGES} WHERE written < now() - interval '30s'");
+    guest.database.await_sql(&format!("WITH pruned AS ({prune}) SELECT count(*) FROM {CHANGES}"), "0");
+    guest.node.process().resume();
+    guest.await_followed();
+    assert_eq!(guest.get("users:1"), Reply::bulk("Ida"));
+}
+
+#[test]
 fn a_schema_can_be_dropped_and_a_clean_stop_leaves_nothing() {
     let schema = format!("{USERS} CREATE SCHEMA a; CREATE TABLE a.t (LIKE users)");
     let mut guest = Guest::start(&schema, &(names("users", "notify") + &names("a.t", "notify")), &[]);

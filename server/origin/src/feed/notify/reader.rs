@@ -7,7 +7,9 @@
 //! 2. A writer that appends nothing advances a sequence before it commits. The poll reads that sequence
 //!    after it has taken its snapshot.
 //! 3. Rows stay for [`KEPT`] after they were read, because a former feed leader may still be reading.
-//!    A longer time between two polls counts as a loss, and so does a new file of the table.
+//!    A new file of the table counts as a loss.
+//! 4. Every reader deletes rows in the order of their commits. So after a longer time between two polls, no
+//!    unread row is gone if a row of an earlier poll is still there. Otherwise that counts as a loss, too.
 //!
 //! A writer wakes the reader by NOTIFY only if it gets the *bell*, an advisory lock. So at most one
 //! commit at a time takes NOTIFY's server-wide lock. A busy reader holds the bell itself.
@@ -51,6 +53,8 @@ pub(super) struct Reader {
     pub(super) table: ChangeTable,
     query: Arc<str>,
     last: Option<Polled>,
+    /// The transaction of the last row that was read.
+    last_read: Option<Xid>,
     pause: Duration,
     /// The number of polls in a row that have found changes.
     streak: u32,
@@ -93,6 +97,7 @@ impl Reader {
             table,
             query: query.into(),
             last: None,
+            last_read: None,
             pause: BUSY_PAUSE,
             streak: 0,
             due: None,
@@ -128,22 +133,32 @@ impl Reader {
             .bind(last.as_ref().map(|last| last.snapshot.to_string()))
             .bind(last.as_ref().is_some_and(|last| last.bell == Some(true)))
             .bind(self.streak >= 2);
-        let (mut rows, mut polled, mut has_changes) = (query.fetch(control), None, false);
+        let (mut rows, mut polled, mut has_changes) = (query.fetch(&mut *control), None, false);
+        let (mut is_late, earlier) = (false, self.last_read);
         while let Some(row) = outlet.ask(async { rows.try_next().await.map_err(session_error) }).await? {
             let Some((payload, xid, age)) = change_of(&row).map_err(session_error)? else {
                 polled = Some(Polled::read(&row, began)?);
+                is_late = last.as_ref().is_some_and(|last| last.began.elapsed() >= KEPT);
                 continue;
             };
-            has_changes = true;
+            (has_changes, self.last_read) = (true, Some(xid));
             // The commit came after the write, and after the last poll.
             collector.add(payload, Some((xid, now - age.min(interval))), outlet).await?;
         }
+        drop(rows);
         collector.send(outlet).await?;
         let polled = polled.ok_or_else(|| SessionError::unfit("the poll of the change table has no result", ""))?;
-        self.has_missed |= last.is_some_and(|last| last.losses != polled.losses || last.began.elapsed() >= KEPT);
+        self.has_missed |= last.is_some_and(|last| last.losses != polled.losses);
+        self.has_missed |= is_late && !outlet.ask(self.has_rows_of(earlier, control)).await?;
         self.has_unpruned |= has_changes;
         self.schedule(&polled, has_changes, interval);
         Ok(self.last.insert(polled).snapshot.clone())
+    }
+
+    async fn has_rows_of(&self, xid: Option<Xid>, control: &mut PgConnection) -> Result<bool, SessionError> {
+        let sql = format!("SELECT EXISTS (SELECT FROM {} WHERE xid = $1::text::xid8)", self.table.name);
+        let query = sqlx::query_scalar(AssertSqlSafe(sql)).bind(xid.map(|xid| xid.to_string()));
+        query.fetch_one(control).await.map_err(session_error)
     }
 
     fn schedule(&mut self, polled: &Polled, has_changes: bool, interval: Duration) {
