@@ -2,7 +2,9 @@
 //! side. The tests compare the data by ordinary commands, so they do not rely on `--verify`.
 
 mod data;
+mod every_write;
 mod files;
+mod gaps;
 mod live;
 mod releases;
 

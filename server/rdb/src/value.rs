@@ -120,7 +120,8 @@ impl RdbValue {
     pub fn is_same(&self, other: &RdbValue, now: UnixMillis) -> bool {
         self.object_type == other.object_type
             && match self.object_type {
-                ObjectType::String | ObjectType::List => self.parts.iter().eq(other.parts.iter()),
+                ObjectType::String => self.parts.iter().map(without_count).eq(other.parts.iter().map(without_count)),
+                ObjectType::List => self.parts.iter().eq(other.parts.iter()),
                 ObjectType::Stream => is_same_stream(&self.stream, &other.stream),
                 _ => self.live_elements(now) == other.live_elements(now),
             }
@@ -210,6 +211,14 @@ fn is_same_stream(one: &Stream, other: &Stream) -> bool {
             (one.last_id, one.entries_read, one.pending()) == (other.last_id, other.entries_read, other.pending())
                 && one.consumers().keys().eq(other.consumers().keys())
         })
+}
+
+/// The parts of a string around the count that PFCOUNT caches in the header of a HyperLogLog.
+fn without_count(string: &[u8]) -> (&[u8], Option<&[u8]>) {
+    match string {
+        [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..] if string.len() > 16 => (&string[..8], Some(&string[16..])),
+        _ => (string, None),
+    }
 }
 
 impl Strings {

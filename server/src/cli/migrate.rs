@@ -9,6 +9,7 @@
 //! 2. Its only write of a key is RESTORE, also for a removal. The key's owner refuses RESTORE for
 //!    each key of a group, and no other key reaches the database.
 
+mod activity;
 mod address;
 mod assess;
 mod connection;

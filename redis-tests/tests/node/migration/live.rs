@@ -20,13 +20,13 @@ use super::data::{add_strings, assert_same, contents, fill, run_all};
 use super::{fails, forebay, redis, succeeds, text, url};
 
 /// The time limit of a step, and its increase for each key of the source.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const PER_KEY: Duration = Duration::from_micros(200);
 
 /// As at ElastiCache, these commands do not exist.
-const RESTRICTED: [&str; 9] =
+pub(super) const RESTRICTED: [&str; 9] =
     ["--rename-command", "CONFIG", "", "--rename-command", "PSYNC", "", "--rename-command", "SYNC", ""];
-const EVENTS: [&str; 2] = ["--notify-keyspace-events", "EA"];
+pub(super) const EVENTS: [&str; 2] = ["--notify-keyspace-events", "EA"];
 
 /// Each `N` is one random number.
 const WRITES: [&str; 10] = [
@@ -174,6 +174,24 @@ fn write_until(client: &mut Connection, keys: usize, should_stop: &AtomicBool) {
         let write = WRITES[random.random_range(0..WRITES.len())];
         run_all(client, &write.replace(":N", &format!(":{number}")).replace(" N", &format!(" {number}")));
     }
+}
+
+/// An import with `--follow` that has caught up.
+pub(super) fn following(source: &RedisServer, target: SocketAddr) -> ServerProcess {
+    let mut import = start(&[&format!("{}/0", url(source.address())), "--to", &url(target), "--follow"]);
+    await_output(&mut import, "caught up", TIMEOUT);
+    import
+}
+
+/// Signals the cut-over, unless the import has failed already, and checks its end.
+#[track_caller]
+pub(super) fn cut_over(mut import: ServerProcess, exit_code: i32, part: &str) -> String {
+    if !import.has_ended() {
+        import.terminate();
+    }
+    assert!(eventually(TIMEOUT, || import.has_ended()), "{}", import.output());
+    assert!(import.exit_code() == Some(exit_code) && import.output().contains(part), "{part}: {}", import.output());
+    import.output()
 }
 
 fn start(args: &[&str]) -> ServerProcess {

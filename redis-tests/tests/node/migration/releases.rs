@@ -10,7 +10,8 @@ use forebay_redis_tests::server::RedisServer;
 use forebay_redis_tests::sizes;
 
 use super::data::{add_field_deadlines, assert_field_deadlines, assert_same, contents, fill, run_all};
-use super::live::follow_under_writes;
+use super::every_write::follow_every_write;
+use super::live::{EVENTS, follow_under_writes};
 use super::{forebay, succeeds, text, url};
 
 const REDIS_7_2: &str = "redis-server=7.2";
@@ -83,6 +84,15 @@ fn a_cluster_follows_valkey_under_writes_and_its_replicas_have_the_keys() {
     cluster.await_settled_with(2);
     let mut new = Connection::open(target).expect("a connection");
     assert_same(&contents(&mut source.connect(), "[^kn]*"), &contents(&mut new, "[^kn]*"));
+}
+
+#[test]
+#[ignore = "needs servers from conda-forge: make test-migration"]
+fn every_write_command_of_each_release_is_followed() {
+    for release in [REDIS_7_2, VALKEY, REDIS_8] {
+        println!("{release}");
+        follow_every_write(&start(release, &EVENTS));
+    }
 }
 
 fn start(release: &str, args: &[&str]) -> RedisServer {

@@ -16,7 +16,7 @@ use crate::config::ServerOptions;
 const DEFAULT_PORT: u16 = 6379;
 
 const FORM: &str = "write redis://HOST:PORT or rediss://USER:PASSWORD@HOST:PORT, with %2F for a slash in the password, \
-                    and without a database, because all databases are copied";
+                    and with no database but 0, because all databases are copied";
 
 #[derive(Clone)]
 pub(super) struct ServerAddress {
@@ -35,7 +35,8 @@ impl ServerAddress {
         let invalid = || refused("the URL of a server is not valid", FORM);
         let (scheme, rest) = options.url.split_once("://").ok_or_else(invalid)?;
         let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (host, port) = host_and_port(place.strip_suffix('/').unwrap_or(place)).ok_or_else(invalid)?;
+        let (host, port) =
+            host_and_port(place.strip_suffix("/0").or(place.strip_suffix('/')).unwrap_or(place)).ok_or_else(invalid)?;
         let tls = match scheme {
             "redis" | "valkey" => None,
             "rediss" | "valkeys" => Some(tls_config(options.ca_file.as_deref())?),
@@ -118,6 +119,7 @@ mod tests {
             ("redis://secret@old:7", Some("old:7 secret")),
             ("redis://:a@b@old", Some("old:6379 a@b")),
             ("redis://app:a%2Fb:c@old", Some("old:6379 app a/b:c")),
+            ("redis://old:7/0", Some("old:7 ")),
             ("redis://old/3", None),
             ("redis://old:7/3", None),
             ("redis://:7", None),

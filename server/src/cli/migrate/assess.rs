@@ -112,7 +112,6 @@ impl Survey {
     }
 
     fn problems(&self) -> Vec<String> {
-        let is_of_operators = |name: &str| OF_OPERATORS.contains(&name.split('|').next().unwrap_or(name));
         let lacking = self.calls.iter().filter(|(name, _)| spec(name).is_none() && !is_of_operators(name));
         lacking.map(|(name, calls)| format!("{}: Forebay lacks this command (calls: {calls})", shown(name))).collect()
     }
@@ -194,7 +193,7 @@ impl Survey {
             None => {
                 notes.push("The server refuses CONFIG. Compare its parameter group with docs/settings.md.".to_owned())
             }
-            Some(letters) if has_all_events(letters) => {}
+            Some(letters) if has_all_events(letters, &self.infos[0]) => {}
             Some(_) => {
                 notes.push("`forebay import --follow` needs notify-keyspace-events EA on this server.".to_owned())
             }
@@ -203,7 +202,11 @@ impl Survey {
     }
 }
 
-fn spec(name: &str) -> Option<&'static Spec> {
+pub(super) fn is_of_operators(name: &str) -> bool {
+    OF_OPERATORS.contains(&name.split('|').next().unwrap_or(name))
+}
+
+pub(super) fn spec(name: &str) -> Option<&'static Spec> {
     Table::get().by_full_name(name.as_bytes()).map(|command| command.spec)
 }
 

@@ -1,7 +1,7 @@
 //! Imports RDB files. All files are read to their end first, so a damaged file changes nothing.
 
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use forebay_rdb::{RdbItem, RdbProblem, RdbReader, payload};
@@ -18,6 +18,12 @@ use crate::config::ImportOptions;
 /// The bytes of a file between two bookmarks, and the most bytes of a batch that is verified.
 const STEP: u64 = 1 << 20;
 
+/// `redis-cli --rdb -` leaves a mark of this many hexadecimal digits behind the data.
+const MARK: usize = 40;
+
+const FROM_AOF: &str =
+    "start Redis or Valkey on the append-only files, and import from that server, or the file of its SAVE";
+
 struct RdbFile<'f> {
     path: &'f Path,
     size: u64,
@@ -31,7 +37,7 @@ pub(super) fn import(address: &ServerAddress, options: &ImportOptions, progress:
     // A wrong address is reported before the files are read, which can take minutes.
     Target::open(address, progress)?;
     progress.begin("checking", total);
-    files.iter().try_for_each(|file| file.read(progress, |_, _| Ok(())).map(drop))?;
+    files.iter().try_for_each(|file| file.check(progress))?;
     let mut target = Target::open(address, progress)?;
     if options.copies {
         progress.begin("copying", total);
@@ -62,6 +68,43 @@ impl<'f> RdbFile<'f> {
         Ok(RdbFile { path, size: metadata.len(), identity })
     }
 
+    /// Reads the whole file, and refuses the first part of an append-only file.
+    fn check(&self, progress: &Progress) -> Outcome {
+        let mut is_base = false;
+        self.read(progress, |item, _| {
+            is_base |= matches!(item, RdbItem::Aux { name: b"aof-base", value: b"1" });
+            Ok(())
+        })?;
+        if is_base && !self.has_only_empty_increments() {
+            let problem = "is the base of an append-only file, and lacks the commands of its .incr.aof files";
+            return Err(refused(format!("{} {problem}", self.path.display()), FROM_AOF));
+        }
+        Ok(())
+    }
+
+    fn has_only_empty_increments(&self) -> bool {
+        let folder = self.path.canonicalize().ok().and_then(|path| path.parent()?.read_dir().ok());
+        let increments = folder
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|it| it.file_name().as_encoded_bytes().ends_with(b".incr.aof"));
+        increments.map(|file| file.path().metadata().map_or(u64::MAX, |metadata| metadata.len())).max() == Some(0)
+    }
+
+    fn check_end(&self, end: u64) -> Outcome {
+        let (left, mut mark) = (self.size.saturating_sub(end), [0; MARK]);
+        let is_mark = left == MARK as u64
+            && File::open(self.path).and_then(|file| file.read_exact_at(&mut mark, end)).is_ok()
+            && mark.iter().all(u8::is_ascii_hexdigit);
+        if left == 0 || is_mark {
+            return Ok(());
+        }
+        let problem =
+            format!("{} has {left} bytes after its RDB data, as an append-only file does", self.path.display());
+        Err(refused(problem, FROM_AOF))
+    }
+
     /// Visits each item with the offset of the item before it. Returns the offset of the end.
     fn read(&self, progress: &Progress, mut visit: impl FnMut(RdbItem<'_>, u64) -> Outcome) -> Outcome<u64> {
         let unreadable = |error| MigrateError::Rdb { path: self.path.to_owned(), error };
@@ -72,7 +115,7 @@ impl<'f> RdbFile<'f> {
             progress.check_stop()?;
             progress.advance(reader.offset() - std::mem::replace(&mut offset, reader.offset()));
         }
-        Ok(offset)
+        self.check_end(reader.offset()).map(|()| offset)
     }
 
     fn copy(&self, target: &mut Target<'_>, bookmarks: &Bookmarks, progress: &Progress) -> Outcome {

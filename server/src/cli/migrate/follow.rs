@@ -8,24 +8,29 @@
 //!    all keys of a shard in the order in which it has read them.
 //! 3. A server sends the events of all earlier changes before the reply to a PING. So after the
 //!    reply, no change is unknown. A lost connection is an error, because its events are lost too.
-//! 4. Some changes have no event. A flush or a swap of databases is an error. Reads and
-//!    acknowledgements of consumer groups are covered by copying all streams again at the cut-over.
+//! 4. Some changes have no event. A flush, a swap of databases and a change of the server's role are errors.
+//!    Streams and functions are copied again at the cut-over.
+//! 5. If the server's counters leave a *doubt* that each other change had its event, the import verifies all keys.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use super::activity::{Activity, UPKEEP, group_of};
 use super::address::ServerAddress;
 use super::connection::{Connection, Response};
-use super::instance::Instance;
+use super::instance::{Instance, ServerInfo};
 use super::{MigrateError, Outcome, refused};
 
 /// The most changed keys that may wait to be copied.
 const MOST_CHANGED: usize = 10_000_000;
 
-/// Events that need no copy. Forebay expires keys and fields itself, and the import's own read of a
-/// missing key causes `keymiss`.
-const IGNORED: [&[u8]; 4] = [b"expired", b"hexpired", b"keymiss", b"new"];
+/// Events that need no copy. The import's own read of a missing key causes `keymiss`. `expired` needs one, because
+/// Valkey also sends it for `EXPIRE key 0`.
+const IGNORED: [&str; 2] = ["keymiss", "new"];
 
-const WITHOUT_EVENTS: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+const FLUSHES: [&str; 6] = ["flushall", "flushdb", "swapdb", "sflush", "trimslots", "cluster|flushslot"];
+
+/// Some of their subcommands change keys without events.
+const DEBUGGING: [&str; 2] = ["debug", "pfdebug"];
 
 const ENABLE: &str = "set the source's parameter notify-keyspace-events to EA, at ElastiCache in its parameter group. \
                       Without it, stop all writes and import without --follow";
@@ -37,11 +42,15 @@ pub(super) type KeysByDatabase = BTreeMap<u16, HashSet<Vec<u8>>>;
 pub(super) struct Subscription {
     connection: Connection,
     changed: KeysByDatabase,
-    /// The server's calls of [`WITHOUT_EVENTS`] at the start.
-    flushes: u64,
-    /// The server's count of changes at the last check, as long as nothing shows that its events
-    /// are on.
-    unproven: Option<u64>,
+    /// The counters at the last check.
+    checked: Activity,
+    /// The groups of the events since then.
+    heard: BTreeSet<&'static str>,
+    /// If the server hides its parameters: the groups that have had no event since their last command.
+    unheard: Option<BTreeSet<&'static str>>,
+    /// False if the server hides its parameters, and has sent no event of a write yet.
+    pub(super) is_proven: bool,
+    doubt: Option<&'static str>,
 }
 
 impl Subscription {
@@ -50,20 +59,37 @@ impl Subscription {
         if source.info.is_forebay() {
             return Err(refused("--follow needs Redis or Valkey as its source", "stop all writes, and omit --follow"));
         }
-        let letters = source.parameter("notify-keyspace-events")?;
-        if letters.as_deref().is_some_and(|letters| !has_all_events(letters)) {
-            return Err(refused(format!("{address} does not publish all keyspace events"), ENABLE));
+        if source.info.is_replica() {
+            let problem = format!("{address} is a replica, which can lag, and has no events for a full sync");
+            return Err(refused(problem, "name its primary, at ElastiCache the primary endpoint"));
         }
-        let (flushes, mut connection) = (flushes(source)?, Connection::open(address)?);
+        let mut connection = Connection::open(address)?;
         let subscribed = connection.call(&["PSUBSCRIBE", "__keyevent@*__:*", "__keyspace@*__:*"]);
         subscribed.map_err(|error| refused(error.to_string(), ENABLE))?;
-        let unproven = letters.is_none().then(|| changes(source)).transpose()?;
-        Ok(Subscription { connection, changed: KeysByDatabase::new(), flushes, unproven })
+        let (checked, is_proven) = (Activity::of(source)?, check_parameter(source)?);
+        let (changed, heard, doubt) = Default::default();
+        Ok(Subscription {
+            connection,
+            changed,
+            checked,
+            heard,
+            unheard: (!is_proven).then(BTreeSet::new),
+            is_proven,
+            doubt,
+        })
     }
 
-    /// False if the server hides its parameters, and has sent no event yet.
-    pub(super) fn is_proven(&self) -> bool {
-        self.unproven.is_none()
+    /// The reason why events may be missing.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let group = self.unheard.iter().flatten().next();
+        let reason =
+            self.doubt.map(str::to_owned).or_else(|| Some(format!("may publish no events of the kind `{}`", group?)));
+        Some(format!("{} {}", self.connection.name, reason?))
+    }
+
+    /// True if the counters show a write since the last check.
+    pub(super) fn is_written(&self, source: &mut Instance) -> Outcome<bool> {
+        Ok(Activity::of(source)?.is_written_since(&self.checked))
     }
 
     /// Receives the events of all changes so far.
@@ -89,28 +115,54 @@ impl Subscription {
         Ok(std::mem::take(&mut self.changed))
     }
 
-    /// Fails if the server has made changes without events.
-    pub(super) fn check(&mut self, source: &mut Instance) -> Outcome {
-        let name = source.connection.name.clone();
-        if flushes(source)? != self.flushes {
+    /// Fails if the server has made changes without events. True if a client has written since the last check.
+    pub(super) fn check(&mut self, source: &mut Instance) -> Outcome<bool> {
+        let before = std::mem::replace(&mut self.checked, Activity::of(source)?);
+        self.receive()?;
+        if self.unheard.is_none() && !check_parameter(source)? {
+            self.unheard = Some(BTreeSet::new());
+        }
+        let (name, now, heard) = (&source.connection.name, &self.checked, std::mem::take(&mut self.heard));
+        if now.calls_since(&before, &FLUSHES) > 0 {
             return Err(refused(format!("{name} has run FLUSHALL, FLUSHDB or SWAPDB, which have no events"), REPEAT));
         }
-        let Some(before) = self.unproven else { return Ok(()) };
-        // A snapshot resets the count.
-        self.unproven = Some(changes(source)?);
-        self.receive()?;
-        match self.unproven {
-            Some(now) if now > before => Err(refused(format!("{name} is written, but publishes no events"), ENABLE)),
-            _ => Ok(()),
+        if now.was_replica_since(&before) {
+            return Err(refused(format!("{name} has become a replica, which has no events for a full sync"), REPEAT));
+        }
+        let has_events = heard.iter().any(|group| UPKEEP.iter().all(|(event, _)| event != group));
+        let (is_written, groups) = (now.is_written_since(&before), now.write_groups_since(&before));
+        self.is_proven |= has_events;
+        if is_written && !self.is_proven {
+            return Err(refused(format!("{name} is written, but publishes no events"), ENABLE));
+        }
+        self.note_doubts(&before, &heard);
+        Ok(is_written || has_events && !groups.is_empty())
+    }
+
+    fn note_doubts(&mut self, before: &Activity, heard: &BTreeSet<&str>) {
+        let (now, is_hidden) = (&self.checked, self.unheard.is_some());
+        let is_written = now.is_written_since(before);
+        let doubts = [
+            (now.was_reset_since(before), "has reset its statistics, which can hide a flush"),
+            (now.calls_since(before, &DEBUGGING) > 0, "has run DEBUG, which can change keys without events"),
+            (now.calls_since(before, &["config|set"]) > 0, "has changed its parameters, which can pause its events"),
+            (is_hidden && is_written && heard.is_empty(), "has counted changes without events"),
+        ];
+        self.doubt = self.doubt.or(doubts.into_iter().find_map(|(holds, reason)| holds.then_some(reason)));
+        if let Some(unheard) = &mut self.unheard {
+            unheard.extend(now.write_groups_since(before).into_iter().filter(|_| is_written));
+            unheard.extend(now.upkeep_since(before));
+            unheard.retain(|group| !heard.contains(group));
         }
     }
 
     fn note(&mut self, channel: &[u8], message: &[u8]) -> Outcome {
         let Some((db, event, key)) = parse_event(channel, message) else { return Ok(()) };
+        let event = str::from_utf8(event).unwrap_or_default();
         if IGNORED.contains(&event) {
             return Ok(());
         }
-        self.unproven = None;
+        self.heard.insert(group_of(if event == "hexpired" { "expired" } else { event }));
         let keys = self.changed.entry(db).or_default();
         keys.insert(key.to_vec());
         if keys.len() > MOST_CHANGED {
@@ -122,8 +174,9 @@ impl Subscription {
 }
 
 /// True if this value of `notify-keyspace-events` publishes the changes of all types.
-pub(super) fn has_all_events(letters: &str) -> bool {
-    letters.contains(['K', 'E']) && (letters.contains('A') || "g$lshzte".chars().all(|class| letters.contains(class)))
+pub(super) fn has_all_events(letters: &str, server: &ServerInfo) -> bool {
+    let classes = if server.get("valkey_version").is_some() { "g$lshztex" } else { "g$lshzte" };
+    letters.contains(['K', 'E']) && (letters.contains('A') || classes.chars().all(|class| letters.contains(class)))
 }
 
 /// The database, the event and the key.
@@ -134,11 +187,11 @@ fn parse_event<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<(u16, &'m [u8
     Some(if kind == b"__keyevent@" { (db, name, message) } else { (db, message, name) })
 }
 
-fn flushes(source: &mut Instance) -> Outcome<u64> {
-    let stats = source.section("commandstats")?;
-    Ok(stats.calls().filter(|(name, _)| WITHOUT_EVENTS.contains(name)).map(|(_, calls)| calls).sum())
-}
-
-fn changes(source: &mut Instance) -> Outcome<u64> {
-    Ok(source.section("persistence")?.number("rdb_changes_since_last_save").unwrap_or(0))
+/// Fails if some events are off. False if the server hides its parameters.
+fn check_parameter(source: &mut Instance) -> Outcome<bool> {
+    let letters = source.parameter("notify-keyspace-events")?;
+    if letters.as_deref().is_some_and(|letters| !has_all_events(letters, &source.info)) {
+        return Err(refused(format!("{} does not publish all keyspace events", source.connection.name), ENABLE));
+    }
+    Ok(letters.is_some())
 }

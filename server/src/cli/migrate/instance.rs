@@ -242,6 +242,10 @@ impl ServerInfo {
         self.with_prefix("cmdstat_").filter_map(move |(name, stats)| Some((name, calls(stats).filter(|n| *n > 0)?)))
     }
 
+    pub(super) fn is_replica(&self) -> bool {
+        self.get("role") == Some("slave") && !self.is_forebay()
+    }
+
     pub(super) fn is_forebay(&self) -> bool {
         self.get("server_name") == Some("forebay")
     }

@@ -12,7 +12,7 @@ use super::progress::{Progress, Tally};
 use super::resume::{Bookmark, Bookmarks};
 use super::source::Shards;
 use super::target::Target;
-use super::{Outcome, refused, verify};
+use super::{MigrateError, Outcome, refused, verify};
 use crate::config::ImportOptions;
 
 /// A shard has caught up when a round of changes takes less than this. It has fallen behind again
@@ -26,8 +26,11 @@ const IDLE: Duration = Duration::from_millis(50);
 /// The time between two checks for changes without events.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After the signal for the cut-over, the source must be quiet within this many rounds.
-const LAST_ROUNDS: usize = 20;
+/// After the signal for the cut-over, the source must have no write for this long.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// The second and last wait is longer, because a forgotten writer can be slow.
+const QUIET_AFTER_WRITES: Duration = Duration::from_secs(8);
 
 const UNPROVEN: &str = "note: the source does not show its parameters. --follow needs notify-keyspace-events EA there, \
                         and --verify finds the changes that had no event";
@@ -40,6 +43,8 @@ struct ShardCopy<'p> {
     subscription: Option<Subscription>,
     /// With `--follow`, the keys that were streams when they were copied.
     streams: KeysByDatabase,
+    /// The time of the last check for changes without events.
+    checked: Instant,
 }
 
 pub(super) fn import(
@@ -60,7 +65,12 @@ pub(super) fn import(
         copy(&mut copies, options, progress)?;
         shards.check_unchanged(seed)?;
     }
-    if options.verifies {
+    let doubt = copies.iter().find_map(|copy| copy.subscription.as_ref()?.doubt());
+    if let Some(doubt) = &doubt {
+        progress.say(&format!("verifying all keys, because {doubt}"));
+    }
+    let verifies = options.verifies || doubt.is_some();
+    if verifies {
         let mut copies = ShardCopy::open_all(&shards, to, progress)?;
         progress.begin("verifying", count_keys(&mut copies)?);
         progress.in_parallel(&mut copies, |copy| {
@@ -70,9 +80,32 @@ pub(super) fn import(
             verify::report_surplus(db, surplus, progress);
             Ok(())
         })?;
+    }
+    // The first connections may have been idle for longer than the source allows.
+    for (copy, mut source) in copies.iter().zip(shards.open()?) {
+        check_link(&source)?;
+        if copy.subscription.as_ref().map_or(Ok(false), |subscription| subscription.is_written(&mut source))? {
+            return Err(still_written(&source));
+        }
+    }
+    if verifies {
         verify::conclude(progress);
     }
     Ok(())
+}
+
+fn check_link(source: &Instance) -> Outcome {
+    if source.info.is_replica() && source.info.get("master_link_status") != Some("up") {
+        let problem =
+            format!("{} is a replica that has lost its primary, so its keys may be old", source.connection.name);
+        return Err(refused(problem, "name the primary. If that is gone, run REPLICAOF NO ONE at the replica first"));
+    }
+    Ok(())
+}
+
+fn still_written(source: &Instance) -> MigrateError {
+    let problem = format!("{} is still being written, so Forebay lacks the last changes", source.connection.name);
+    refused(problem, "run the import again with --prune, and stop all writes before Ctrl-C")
 }
 
 fn copy(copies: &mut [ShardCopy<'_>], options: &ImportOptions, progress: &Progress) -> Outcome {
@@ -109,7 +142,7 @@ fn prune(shards: &Shards, to: &ServerAddress, copies: &mut [ShardCopy<'_>], prog
 fn subscribe(shards: &Shards, copies: &mut [ShardCopy<'_>], progress: &Progress) -> Outcome {
     let mut is_proven = true;
     for (copy, address) in copies.iter_mut().zip(&shards.addresses) {
-        is_proven &= copy.subscription.insert(Subscription::open(address, &mut copy.source)?).is_proven();
+        is_proven &= copy.subscription.insert(Subscription::open(address, &mut copy.source)?).is_proven;
     }
     if !is_proven {
         progress.say(UNPROVEN);
@@ -124,17 +157,27 @@ fn count_keys(copies: &mut [ShardCopy<'_>]) -> Outcome<u64> {
 impl<'p> ShardCopy<'p> {
     fn open_all(shards: &Shards, to: &ServerAddress, progress: &'p Progress) -> Outcome<Vec<ShardCopy<'p>>> {
         let open = |source: Instance| {
+            check_link(&source)?;
             let target = Target::open(to, progress)?;
             if source.identity() == target.instance.identity() {
                 return Err(refused("the source and the target are the same server", "name the target with --to"));
             }
-            Ok(ShardCopy { source, target, progress, subscription: None, streams: KeysByDatabase::new() })
+            Ok(ShardCopy {
+                source,
+                target,
+                progress,
+                subscription: None,
+                streams: KeysByDatabase::new(),
+                checked: Instant::now(),
+            })
         };
         shards.open()?.into_iter().map(open).collect()
     }
 
     fn copy_functions(&mut self) -> Outcome {
-        self.source.functions()?.iter().try_for_each(|library| self.target.load_library(library))
+        let libraries = self.source.functions()?;
+        self.target.retain_libraries(&libraries)?;
+        libraries.iter().try_for_each(|library| self.target.load_library(library))
     }
 
     fn scan(&mut self, bookmarks: &Bookmarks) -> Outcome {
@@ -156,6 +199,7 @@ impl<'p> ShardCopy<'p> {
                 let (next, keys) = self.source.scan_step(db, &cursor)?;
                 self.copy_keys(db, &keys, Tally::Copied)?;
                 self.copy_changes()?;
+                self.check_events_if_due()?;
                 scanned += keys.len() as u64;
                 self.progress.advance(keys.len() as u64);
                 if next == FIRST_CURSOR {
@@ -170,12 +214,10 @@ impl<'p> ShardCopy<'p> {
 
     /// Copies changes until a signal. `behind` counts the shards that have not caught up.
     fn follow(&mut self, behind: &AtomicUsize) -> Outcome {
-        let (mut has_caught_up, mut checked) = (false, None::<Instant>);
+        let mut has_caught_up = false;
+        self.check_events()?;
         while self.progress.check_stop().is_ok() {
-            if checked.is_none_or(|checked| checked.elapsed() >= CHECK_INTERVAL) {
-                self.check_events()?;
-                checked = Some(Instant::now());
-            }
+            self.check_events_if_due()?;
             let began = Instant::now();
             let has_changed = self.copy_changes()?;
             let was_caught_up = has_caught_up;
@@ -192,26 +234,44 @@ impl<'p> ShardCopy<'p> {
         self.progress.check_failure()
     }
 
-    /// Copies the data whose changes have no events, and the last changes.
     fn cut_over(&mut self) -> Outcome {
+        if self.stays_quiet(QUIET)? {
+            return Ok(());
+        }
+        let (name, seconds) = (&self.source.connection.name, QUIET_AFTER_WRITES.as_secs());
+        self.progress.say(&format!("{name} was written after the signal: waiting for {seconds} s without a write"));
+        if self.stays_quiet(QUIET_AFTER_WRITES)? { Ok(()) } else { Err(still_written(&self.source)) }
+    }
+
+    /// Copies the last changes, and the data whose changes have no events. False if a client writes meanwhile.
+    fn stays_quiet(&mut self, time: Duration) -> Outcome<bool> {
+        self.check_events()?;
+        let (began, mut is_written) = (Instant::now(), false);
         let streams = std::mem::take(&mut self.streams);
         self.copy_each(streams)?;
         self.copy_functions()?;
-        for _ in 0..LAST_ROUNDS {
-            std::thread::sleep(IDLE);
-            if !self.copy_changes()? {
-                return self.check_events();
+        loop {
+            let is_last = began.elapsed() >= time;
+            is_written |= self.check_events()?;
+            self.copy_changes()?;
+            if is_last {
+                return Ok(!is_written);
             }
+            std::thread::sleep(IDLE);
         }
-        let problem =
-            format!("{} is still being written, so Forebay lacks the last changes", self.source.connection.name);
-        Err(refused(problem, "run the import again with --prune, and stop all writes before Ctrl-C"))
     }
 
-    fn check_events(&mut self) -> Outcome {
+    fn check_events_if_due(&mut self) -> Outcome {
+        if self.checked.elapsed() < CHECK_INTERVAL { Ok(()) } else { self.check_events().map(drop) }
+    }
+
+    /// True if a client has written since the last check.
+    fn check_events(&mut self) -> Outcome<bool> {
+        let Some(subscription) = &mut self.subscription else { return Ok(false) };
         // This also keeps the target's `timeout` from closing the connection.
         self.target.check_evictions()?;
-        self.subscription.as_mut().map_or(Ok(()), |subscription| subscription.check(&mut self.source))
+        self.checked = Instant::now();
+        subscription.check(&mut self.source)
     }
 
     /// Copies the keys that have changed so far. False if there are none.
@@ -226,7 +286,7 @@ impl<'p> ShardCopy<'p> {
     }
 
     fn copy_keys(&mut self, db: u16, keys: &[Vec<u8>], tally: Tally) -> Outcome {
-        let ShardCopy { source, target, progress, subscription, streams } = self;
+        let ShardCopy { source, target, progress, subscription, streams, .. } = self;
         source.read(db, keys, |keys, states| {
             progress.check_failure()?;
             for (key, held) in keys.iter().zip(&states) {

@@ -1,5 +1,7 @@
 //! Writes keys to Forebay.
 
+use std::collections::BTreeMap;
+
 use forebay_rdb::payload;
 
 use super::address::ServerAddress;
@@ -25,6 +27,8 @@ pub(super) struct Target<'p> {
     placeholder: Vec<u8>,
     /// The keys whose replies are outstanding, with the tally for a success.
     pending: Vec<(Vec<u8>, Tally)>,
+    /// The sources of the libraries that it has loaded, by their names.
+    libraries: BTreeMap<String, Vec<u8>>,
 }
 
 impl<'p> Target<'p> {
@@ -33,7 +37,8 @@ impl<'p> Target<'p> {
         let mut instance = Instance::open_forebay(address, hint)?;
         let longest = instance.parameter("proto-max-bulk-len")?.and_then(|bytes| bytes.parse().ok());
         let (longest_payload, placeholder) = (longest.unwrap_or(LONGEST_ARGUMENT), payload::of_string(b""));
-        Ok(Target { instance, has_lost_keys: false, progress, longest_payload, placeholder, pending: Vec::new() })
+        let (pending, libraries) = Default::default();
+        Ok(Target { instance, has_lost_keys: false, progress, longest_payload, placeholder, pending, libraries })
     }
 
     /// Gives the key this state. The write has ended after [`Self::finish`].
@@ -92,11 +97,24 @@ impl<'p> Target<'p> {
     pub(super) fn load_library(&mut self, source: &[u8]) -> Outcome {
         self.finish()?;
         match self.instance.connection.ask(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", source])? {
-            Response::Error(text) => {
-                let head = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-                self.lose(&format!("a library of functions: {text}"), 0, head);
+            Response::Error(text) => self.lose(&format!("a library of functions: {text}"), 0, head(source)),
+            name => {
+                self.libraries.insert(name.text(), source.to_vec());
+                self.progress.add_library(source);
             }
-            _ => self.progress.add_library(source),
+        }
+        Ok(())
+    }
+
+    /// Deletes the libraries that it has loaded, unless one of `sources` has the same first line, with the name.
+    pub(super) fn retain_libraries(&mut self, sources: &[Vec<u8>]) -> Outcome {
+        let is_gone = |(_, loaded): &(String, Vec<u8>)| sources.iter().all(|source| head(source) != head(loaded));
+        for (name, _) in std::mem::take(&mut self.libraries).into_iter().filter(is_gone) {
+            let response = self.instance.connection.ask(&["FUNCTION", "DELETE", &name])?;
+            // The thread of another shard may have deleted it.
+            if matches!(&response, Response::Error(text) if !text.contains("not found")) {
+                return Err(self.instance.connection.unexpected("FUNCTION DELETE", &response));
+            }
         }
         Ok(())
     }
@@ -119,4 +137,8 @@ impl<'p> Target<'p> {
             other => other,
         })
     }
+}
+
+fn head(library: &[u8]) -> &[u8] {
+    library.split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
