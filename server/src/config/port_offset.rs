@@ -34,7 +34,7 @@ impl SettingsReader<'_> {
 
     /// Snapshots need a data directory.
     pub(super) fn save_interval(&mut self) -> Option<std::time::Duration> {
-        let interval = self.value("save", parse::interval_or_off)?;
+        let interval = self.value("save", parse::save_interval)?;
         if self.data_dir().is_none() {
             self.refuse("save", Complaint::new("snapshots need a data directory", "set --data-dir, or --save off"));
             return None;

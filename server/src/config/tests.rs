@@ -423,3 +423,15 @@ fn kafka_topics_and_the_login_are_read() {
         assert!(faults(arguments, &[])[0].contains(problem), "{arguments:?}");
     }
 }
+
+#[test]
+fn save_takes_the_spellings_of_redis() {
+    for (text, seconds) in
+        [("3600 1", Some(3600)), ("3600 1 60 10000 300 100", Some(60)), ("\"\"", None), ("5m", Some(300))]
+    {
+        assert_eq!(config(&[], &[("FOREBAY_SAVE", text)]).save.map(|time| time.as_secs()), seconds, "{text}");
+    }
+    for text in ["--save=0 1", "--save=60 1 300"] {
+        assert_eq!(faults(&[text], &[]).len(), 1, "{text}");
+    }
+}
