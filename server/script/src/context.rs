@@ -27,6 +27,8 @@ pub(crate) struct Context {
     pub(crate) failed_at: RefCell<Option<(String, usize)>>,
     /// The most bytes of a reply or an encoded value.
     pub(crate) max_output: Cell<usize>,
+    /// See [`crate::Input::unpack_limit`].
+    pub(crate) unpack_limit: Cell<u32>,
     /// Takes the replies of commands. Its protocol is that of `redis.setresp`.
     pub(crate) reply: RefCell<Reply>,
     pub(crate) json: Cell<JsonSettings>,

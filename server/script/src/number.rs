@@ -20,6 +20,18 @@ pub(crate) fn whole(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number)).then_some(number as i64)
 }
 
+/// The integer that most library functions of Lua 5.1 take a number for.
+pub(crate) fn low_bits(number: f64) -> i32 {
+    // Beyond 2^63, x86 gives 0.
+    whole(number.trunc()).unwrap_or_default() as i32
+}
+
+/// True for a text with a fraction that Lua 5.1 would have printed as an integer.
+pub(crate) fn is_nearly_whole(text: &[u8]) -> bool {
+    let number = str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
+    number.is_some_and(|number| number.fract() != 0.0 && print(number, DIGITS).parse::<i64>().is_ok())
+}
+
 /// Prints a number as C's `%.{digits}g` does.
 pub(crate) fn print(number: f64, digits: usize) -> String {
     let scientific = format!("{number:.*e}", digits - 1);

@@ -1,5 +1,7 @@
 //! A compiled script, and the flags in its first line.
 
+mod varargs;
+
 use std::fmt::{self, Display};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -147,8 +149,11 @@ impl Bytecode {
         }
         // The sandbox replaces or hides these functions, so the compiler must not inline Luau's
         // own.
-        let compiler = Compiler::new().set_disabled_builtins(["tostring", "pcall", "xpcall", "getmetatable"]);
+        let replaced = ["tostring", "pcall", "xpcall", "getmetatable", "unpack", "math.ldexp"];
+        let compiler = Compiler::new().set_disabled_builtins(replaced);
         let bytes = compiler.compile(source).map_err(|error| message_of(&error))?;
+        let with_arg = varargs::may_read_arg(&bytes).then(|| varargs::declare_arg(source)).flatten();
+        let bytes = with_arg.and_then(|source| compiler.compile(source).ok()).unwrap_or(bytes);
         Ok(Bytecode { id: NEXT_ID.fetch_add(1, Relaxed), bytes })
     }
 }

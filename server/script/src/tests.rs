@@ -42,7 +42,7 @@ thread_local! {
 /// The reply as text, or the error after a `-`.
 fn run_for(host: &mut CountingHost, source: &str, args: &[&[u8]]) -> String {
     let (input, mut reply) =
-        (Input { keys: Args::from(&args[..0]), args: Args::from(args), memory: MEMORY }, Reply::new());
+        (Input { keys: Args::from(&args[..0]), args: Args::from(args), memory: MEMORY, unpack_limit: 0 }, Reply::new());
     let run = |script| VM.with_borrow_mut(|vm| vm.run_script(&script, input, host, &mut reply));
     match Script::compile(source.as_bytes()).and_then(run) {
         Ok(()) => String::from_utf8_lossy(&reply.chunks().collect::<Vec<_>>().concat()).into_owned(),
@@ -149,7 +149,7 @@ fn a_function_that_leaks_leaves_room_for_other_scripts() {
     let host = &mut CountingHost { calls: 0, ticks_left: usize::MAX };
     let library = VM.with_borrow_mut(|vm| Library::load(source, vm, host, MEMORY)).unwrap();
     let none: [&[u8]; 0] = [];
-    let input = Input { keys: Args::from(&none[..]), args: Args::from(&none[..]), memory: MEMORY };
+    let input = Input { keys: Args::from(&none[..]), args: Args::from(&none[..]), memory: MEMORY, unpack_limit: 0 };
     for _ in 0..80 {
         VM.with_borrow_mut(|vm| vm.run_function((&library, 0), input, host, &mut Reply::new())).unwrap();
         assert_eq!(run("return #string.rep('x', 1e6)", &[]), ":1000000\r\n");

@@ -1,5 +1,6 @@
 //! The interpreter of one thread.
 
+mod integers;
 mod sandbox;
 
 use std::collections::HashMap;
@@ -55,6 +56,8 @@ pub struct Input<'i> {
     pub args: Args<'i>,
     /// The most bytes that the script may allocate, and the most bytes of its reply.
     pub memory: usize,
+    /// The most arguments and results of a call of `unpack` together. 0 leaves only Luau's limit.
+    pub unpack_limit: u32,
 }
 
 /// The bytes in the heaps of all interpreters.
@@ -66,8 +69,10 @@ impl Vm {
     /// # Errors
     /// When memory runs out.
     pub fn new() -> Result<Vm, ScriptError> {
-        let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH;
+        let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let (lua, context) = (Lua::new_with(libraries, LuaOptions::new())?, Rc::<Context>::default());
+        // SAFETY: only the `Vm` runs code, and it keeps the context.
+        unsafe { integers::wrap_all(&lua, &context)? };
         let (sandbox, writer) = (Sandbox::new(&lua, &context)?, ReplyWriter::new(&lua, &context)?);
         let interrupted = Rc::clone(&context);
         lua.set_interrupt(move |lua| {
@@ -192,6 +197,7 @@ impl Vm {
     }
 
     fn call(&self, function: &Function, input: Input<'_>, reply: &mut Reply) -> Result<(), ScriptError> {
+        self.context.unpack_limit.set(input.unpack_limit);
         self.writer.write(&self.protected(function, &[input.keys, input.args])?, reply)
     }
 

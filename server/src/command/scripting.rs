@@ -5,6 +5,7 @@ mod host;
 pub(crate) mod script;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::{Args, Reply};
 use forebay_script::{Input, LuaHost, Script, ScriptError, ScriptFlags, Sha, Vm};
@@ -134,7 +135,8 @@ fn read_input<'c>(call: &Call<'c>, no_number: CommandError) -> Result<Input<'c>,
     let count = count.map_err(|_| CommandError::text("ERR Number of keys can't be negative"))?;
     let keys = call.args.skip(3).take(count);
     let keys = keys.ok_or(CommandError::text("ERR Number of keys can't be greater than number of args"))?;
-    Ok(Input { keys, args: call.args.skip(3 + count), memory: memory_limit(call.node) })
+    let unpack_limit = call.node.settings.lua_unpack_limit.load(Relaxed) as u32;
+    Ok(Input { keys, args: call.args.skip(3 + count), memory: memory_limit(call.node), unpack_limit })
 }
 
 /// Runs a script that has these flags, or none.

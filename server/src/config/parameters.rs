@@ -27,6 +27,12 @@ pub(super) static PARAMETERS: &[Setting] = &[
     row("latency-tracking", "BOOL", "yes", "Keep a latency histogram for each command"),
     row("latency-tracking-info-percentiles", "NUMBERS", "50 99 99.9", "The percentiles in INFO latencystats"),
     of_data("busy-reply-threshold", "MILLIS", "5000", "Clients get BUSY once a script has run this long; 0 for never"),
+    of_data(
+        "lua-unpack-limit",
+        "COUNT",
+        "0",
+        "The most values of unpack in a script; 8000 as in Redis, or 0 for a million",
+    ),
     of_data("stop-writes-on-bgsave-error", "BOOL", "no", "Refuse commands that add data while periodic saves fail"),
     of_data("compress-over", "SIZE", "0", "Compress strings that are longer than this and than 1kb; 0 for none"),
     of_data("maxmemory-samples", "COUNT", "5", "Entries that a sampling eviction policy compares"),

@@ -52,6 +52,7 @@ pub struct Settings {
     pub slowlog_max_len: AtomicUsize,
     /// After a script has run for this many milliseconds, other clients get `BUSY`. 0 for never.
     pub busy_reply_threshold: AtomicU64,
+    pub lua_unpack_limit: AtomicU64,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`.
     pub scripts_may_debug: AtomicBool,
     /// Events that take this many milliseconds enter the latency history. 0 for none.
@@ -204,6 +205,7 @@ impl Default for Settings {
             slowlog_log_slower_than: AtomicI64::new(defaults::SLOW_MICROS),
             slowlog_max_len: AtomicUsize::new(defaults::SLOW_ENTRIES),
             busy_reply_threshold: AtomicU64::new(defaults::BUSY_MILLIS),
+            lua_unpack_limit: AtomicU64::new(0),
             scripts_may_debug: AtomicBool::new(false),
             latency_monitor_threshold: AtomicU64::new(0),
             latency_tracking: AtomicBool::new(true),

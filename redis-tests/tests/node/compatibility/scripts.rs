@@ -132,3 +132,27 @@ fn commands_of_a_script_have_their_own_events() {
         }
     }
 }
+
+#[test]
+fn unpack_has_the_limit_of_redis_only_on_request() {
+    let node = start(&["--threads", "1"]);
+    let unpack = |count: i64| {
+        let script = "local t = {} for i = 1, tonumber(ARGV[1]) do t[i] = i end return select('#', unpack(t))";
+        node.connect().command(&format!("EVAL \"{script}\" 0 {count}"))
+    };
+    assert_eq!(unpack(20_000), Reply::Integer(20_000));
+    assert_eq!(node.connect().command("CONFIG SET lua-unpack-limit 8000"), Reply::ok());
+    assert_eq!(unpack(7999), Reply::Integer(7999));
+    assert!(unpack(8000).words().contains("too many results to unpack"));
+}
+
+#[test]
+fn a_variable_named_arg_keeps_its_value_and_a_long_fraction_gets_a_hint() {
+    let node = start(&[]);
+    let run = |script: &str| node.connect().command(&format!("EVAL \"{script}\" 0"));
+    assert_eq!(run("local arg = 7 return (function(...) return arg end)(1)"), Reply::Integer(7));
+    assert_eq!(run("return (function(arg, ...) return arg.arg end)({arg = 7}, 1)"), Reply::Integer(7));
+    assert!(run("return redis.call('incrby', 'n', '' .. 4.35 * 100)").words().contains("write tostring(number)"));
+    assert!(!run("return redis.call('incrby', 'n', '4.35')").words().contains("tostring"));
+    assert_eq!(run("return redis.call('incrby', 'n', tostring(4.35 * 100))"), Reply::Integer(435));
+}

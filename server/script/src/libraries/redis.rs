@@ -75,7 +75,7 @@ fn call(lua: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value> {
     reply.clear();
     with_args(context, args, |args| context.with_host(|host| host.call(args, &mut reply)))?;
     let read = |mut bytes: &[u8]| match bytes {
-        [b'-', line @ ..] => Err(ScriptError(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()).into()),
+        [b'-', line @ ..] => Err(error_of(line, args).into()),
         [b':', ..] => replies::read(lua, &mut bytes),
         _ => stack::converting(lua, bytes.len(), || replies::read(lua, &mut bytes)),
     };
@@ -89,6 +89,17 @@ fn call(lua: &Lua, context: &Context, args: &StackArgs) -> mlua::Result<Value> {
         reply.shrink_to(KEPT_REPLY);
     }
     value
+}
+
+/// Luau's `..` prints more digits than Redis', and only a fork of Luau could change that.
+#[cold]
+fn error_of(line: &[u8], args: &StackArgs) -> ScriptError {
+    let mut line = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
+    let is_nearly_whole = |value| matches!(value, StackValue::Text(text) if number::is_nearly_whole(text));
+    if line.contains("not an integer") && args.iter().any(is_nearly_whole) {
+        line += " (`..` prints 17 digits of a number: write tostring(number) to get the 14 of Redis)";
+    }
+    ScriptError(line)
 }
 
 /// As [`call`], but an error reply is returned as a value.

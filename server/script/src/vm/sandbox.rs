@@ -7,7 +7,7 @@ use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use crate::context::Context;
 use crate::error::{at_caller, for_lua, line_of};
-use crate::libraries::{bit, cjson, cmsgpack, redis, structs};
+use crate::libraries::{bit, cjson, cmsgpack, random, redis, structs};
 use crate::number;
 use crate::script::Bytecode;
 
@@ -39,11 +39,15 @@ impl Sandbox {
             library.raw_set(old, library.raw_get::<Function>(new)?)?;
         }
         add_replacements(lua, &globals)?;
+        random::add_to(own.raw_get("math")?, lua, context)?;
+        let clock: Function = own.raw_get::<Table>("os")?.raw_get("clock")?;
+        globals.raw_set("os", lua.create_table_from([("clock", clock)])?)?;
         globals.raw_set("_VERSION", "Lua 5.1")?;
         globals.raw_set("bit", bit::library(lua, context)?)?;
         globals.raw_set("cjson", cjson::library(lua, context)?)?;
         globals.raw_set("cmsgpack", cmsgpack::library(lua, context)?)?;
         globals.raw_set("redis", redis::library(lua, context)?)?;
+        globals.raw_set("server", globals.raw_get::<Table>("redis")?)?;
         globals.raw_set("struct", structs::library(lua, context)?)?;
         globals.raw_set("_G", &globals)?;
         let parameters = lua.create_table_with_capacity(2, 0)?;
@@ -66,7 +70,7 @@ impl Sandbox {
 
     /// The globals of one library while it is being loaded.
     pub(super) fn globals_for_loading(&self, lua: &Lua) -> mlua::Result<Table> {
-        let globals = lua.create_table_from([("redis", &self.for_loading)])?;
+        let globals = lua.create_table_from([("redis", &self.for_loading), ("server", &self.for_loading)])?;
         globals.set_metatable(Some(self.strict.clone()))?;
         globals.set_readonly(true);
         Ok(globals)

@@ -16,10 +16,6 @@ use crate::call::{Call, parse_timeout};
 use crate::error::CommandError;
 use crate::events::Classes;
 
-const LAST_IN_GROUP: CommandError = CommandError::text(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
-     specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
-);
 const NEW_WITHOUT_GROUP: CommandError = CommandError::text(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
 );
@@ -134,15 +130,17 @@ impl<'a> StreamRead<'a> {
         self.read_several(call, keyspace, &starts)
     }
 
-    /// The id after which a key is read. `None` for the group's new entries.
+    /// The id after which a key is read. `None` for the group's new entries, or without a group for no entry.
     fn start(&self, key: &Key<'_>, stream: Option<&Stream>, id: &[u8]) -> Result<Option<StreamId>, CommandError> {
         match (self.reader, id) {
             (Some(Reader { group, .. }), _) if stream.is_none_or(|stream| !stream.groups.contains_key(group)) => {
                 Err((group::missing(key.bytes(), group) + " in XREADGROUP with GROUP option").into())
             }
-            (Some(_), b"$") => Err(LAST_IN_GROUP),
+            (Some(_), b"$") => Err(meaningless_in_group('$')),
             (Some(_), b">") => Ok(None),
             (None, b"$") => Ok(Some(stream.map_or(StreamId::ZERO, |stream| stream.log.last_id))),
+            (Some(_), b"+") => Err(meaningless_in_group('+')),
+            (None, b"+") => Ok(stream.and_then(|stream| stream.log.last()?.id.previous())),
             (None, b">") => Err(NEW_WITHOUT_GROUP),
             // As in Redis, the highest id is another name for `>`.
             _ => id::parse(id).map(|id| (id != StreamId::MAX).then_some(id)),
@@ -259,6 +257,13 @@ impl<'a> StreamRead<'a> {
         let tail = [b"NOACK", &b"STREAMS"[..], key.bytes(), &self.ids[number]];
         replicate(call, keyspace, key, &[&head, &tail[usize::from(self.needs_ack)..]].concat());
     }
+}
+
+fn meaningless_in_group(id: char) -> CommandError {
+    CommandError::from(format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty result set."
+    ))
 }
 
 fn unbalanced(in_group: bool) -> CommandError {

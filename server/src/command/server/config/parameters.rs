@@ -179,6 +179,7 @@ static WITH_EFFECT: &[Parameter] = &[
     ),
     Parameter::new("busy-reply-threshold", integer(0, LONG), Effect::Unsigned(|s| &s.busy_reply_threshold))
         .alias("lua-time-limit"),
+    Parameter::new("lua-unpack-limit", integer(0, INT), Effect::Unsigned(|s| &s.lua_unpack_limit)),
     Parameter::new("slowlog-log-slower-than", integer(-1, LONG), Effect::Integer(|s| &s.slowlog_log_slower_than)),
     Parameter::new(
         "slowlog-max-len",
