@@ -1,6 +1,6 @@
 # Three nodes that discover each other by the DNS name `forebay`, a Postgres with example data, Prometheus and Grafana:
 #
-#   FOREBAY_REQUIRE_CLUSTER_SECRET=true docker compose -f deploy/compose.yaml up --build
+#   FOREBAY_PRESET=none FOREBAY_REQUIRE_CLUSTER_SECRET=true docker compose -f deploy/compose.yaml up --build
 #   redis-cli -a forebay GET product:1                         # the first node; port 6378 is the second, 6377 the third
 #   docker compose -f deploy/compose.yaml exec postgres psql -U shop -c 'UPDATE products SET price = 1 WHERE id = 1'
 #   redis-cli -a forebay GET product:1                         # the new price
@@ -19,8 +19,9 @@ x-node: &node
   environment:
     FOREBAY_DISCOVER: dns:forebay
     FOREBAY_BOOTSTRAP_EXPECT: 3
-    # For a new cluster. An application that was written for one Redis server needs together.
-    FOREBAY_PLACEMENT: ${FOREBAY_PLACEMENT:-spread}
+    # For a new cluster. An application that was written for one Redis server needs single-server.
+    FOREBAY_PRESET: ${FOREBAY_PRESET:-none}
+    FOREBAY_PLACEMENT: ${FOREBAY_PLACEMENT:-}
     FOREBAY_ORIGIN: postgres://shop:shop@postgres:5432/shop
     FOREBAY_GROUPS: /etc/forebay/groups.toml
     FOREBAY_REQUIREPASS: ${FOREBAY_REQUIREPASS:-forebay}
@@ -32,8 +33,8 @@ x-node: &node
     FOREBAY_ANNOUNCE_ALONE: "true"
     FOREBAY_SAVE: ${FOREBAY_SAVE:-60s}
     FOREBAY_MAXMEMORY: 256mb
-    # For queues, choose noeviction: it evicts only loaded rows.
-    FOREBAY_MAXMEMORY_POLICY: ${FOREBAY_MAXMEMORY_POLICY:-allkeys-lrfu}
+    # The default depends on the preset. noeviction evicts only loaded rows.
+    FOREBAY_MAXMEMORY_POLICY: ${FOREBAY_MAXMEMORY_POLICY:-}
   # Healthy once all slots are in place, so that `up --wait` can restart the nodes one by one. The image has no curl.
   healthcheck:
     test: [CMD, bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2112 && printf 'GET /settled HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '^HTTP/1.. 200' <&3"]

@@ -28,6 +28,7 @@ pub mod counters;
 pub mod dns;
 pub mod durability;
 pub mod failover_client;
+pub mod haproxy;
 pub mod history;
 pub mod linearizability;
 pub mod link_proxy;

@@ -16,6 +16,7 @@ mod origin_url;
 mod parameters;
 mod parse;
 mod port_offset;
+mod preset;
 mod reader;
 mod secret_arguments;
 mod setting;
@@ -35,7 +36,7 @@ use forebay_store::EvictionPolicy;
 
 use crate::command::server::config::ParameterValue;
 use crate::events::Classes;
-use crate::node::identity::{DebugCommands, OnUnsure};
+use crate::node::identity::{DebugCommands, OnUnsure, Preset};
 use crate::replication::read_leases::ReplicaReads;
 use crate::system::ecs;
 use access::{read_aclfile, read_other_password, read_peer_tls, read_secrets, read_tls};
@@ -125,7 +126,9 @@ pub struct Config {
     /// The network is trusted: listeners beyond loopback need neither a password nor TLS.
     pub insecure: bool,
     pub debug_commands: DebugCommands,
-    pub on_unsure: OnUnsure,
+    pub preset: Preset,
+    /// `None` for the default.
+    pub on_unsure: Option<OnUnsure>,
     /// The full names of the commands that clients may not call.
     pub disabled_commands: Vec<&'static str>,
     /// The host names of `--http-host`.
@@ -222,7 +225,15 @@ impl Invocation {
             let has_groups = command_line.task.has_groups();
             Some(ConfigFile::parse(path.display().to_string(), text, has_groups, &mut faults))
         });
-        let mut reader = SettingsReader { command_line: &command_line, environment, file, faults, ignored: Vec::new() };
+        let mut reader = SettingsReader {
+            command_line: &command_line,
+            environment,
+            file,
+            faults,
+            ignored: Vec::new(),
+            preset: Preset::None,
+        };
+        reader.preset = reader.value("preset", preset::parse);
         let config = Config::read(&mut reader, path);
         match reader.faults.is_empty() {
             true => Ok(Invocation { task: command_line.task, config }),
@@ -286,7 +297,8 @@ impl Config {
             tls,
             insecure,
             debug_commands: reader.value("enable-debug-command", parse::debug_commands),
-            on_unsure: reader.value("on-unsure", parse::on_unsure),
+            preset: reader.preset,
+            on_unsure: reader.optional("on-unsure", parse::on_unsure),
             disabled_commands: reader.all("disable-commands", disabled::commands).concat(),
             http_hosts: reader.all("http-host", parse::host),
             grace: reader.value("grace", parse::time),

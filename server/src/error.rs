@@ -64,7 +64,8 @@ impl CommandError {
     pub fn cross_slot(one: &[u8], other: &[u8]) -> CommandError {
         CommandError::from(format!(
             "CROSSSLOT the keys '{}' and '{}' are in different slots, which can have different owners: give their names a \
-             common {{hash tag}}, or place all slots on one node (forebay cluster placement together)",
+             common {{hash tag}}, or place all slots on one node (forebay cluster placement together). \
+             An application for one Redis server needs --preset single-server",
             String::from_utf8_lossy(one),
             String::from_utf8_lossy(other)
         ))

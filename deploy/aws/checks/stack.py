@@ -406,14 +406,6 @@ class FromCloudFormation:
     def task(self, task: dict[str, Any]) -> dict[str, Any]:
         [definition] = task["containerdefinitions"]
         container = container_of(definition)
-        # Parameters of the template whose defaults are those of the product.
-        for name, default in [
-            ("FOREBAY_PLACEMENT", "spread"),
-            ("FOREBAY_ON_UNSURE", "error"),
-            ("FOREBAY_MIN_ACKS", "1"),
-        ]:
-            if container["environment"].get(name) == default:
-                del container["environment"][name]
         described = pick(task, "cpu memory") | {"container": container}
         described["capability_lists"] = self.capability_lists(task["family"])
         described["start"] = self.policy(task["executionrolearn"])

@@ -10,6 +10,7 @@ locals {
       FOREBAY_ORIGIN_REPLICA   = join(" ", slice(local.origin_urls, 1, length(local.origin_urls)))
       FOREBAY_FEED_NAME        = replace(var.name, "-", "_")
       FOREBAY_MAXMEMORY_POLICY = var.maxmemory_policy
+      FOREBAY_PRESET           = var.preset
       FOREBAY_SAVE             = "1h"
       GROUPS_TOML              = var.groups
       TASK_MEMORY_MIB          = tostring(var.node_size.memory)

@@ -195,13 +195,24 @@ variable "groups" {
   }
 }
 
-variable "maxmemory_policy" {
-  description = "The eviction policy. For queues, choose noeviction, which evicts only loaded rows."
+variable "preset" {
+  description = "single-server for an application that was written for one Redis server. With none, each node owns a share of the keys."
   type        = string
-  default     = "allkeys-lrfu"
+  default     = "none"
 
   validation {
-    condition     = can(regex("^(noeviction|allkeys-(lrfu|lru|lfu|random|fifo)|volatile-(lrfu|lru|lfu|random|ttl))$", var.maxmemory_policy))
+    condition     = contains(["none", "single-server"], var.preset)
+    error_message = "Set preset to none or single-server."
+  }
+}
+
+variable "maxmemory_policy" {
+  description = "The eviction policy. By default allkeys-lrfu, and with the preset noeviction, which evicts only loaded rows."
+  type        = string
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(noeviction|allkeys-(lrfu|lru|lfu|random|fifo)|volatile-(lrfu|lru|lfu|random|ttl))?$", var.maxmemory_policy))
     error_message = "Set maxmemory_policy to a policy of docs/operations.md, such as allkeys-lrfu or noeviction."
   }
 }

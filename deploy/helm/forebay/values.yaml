@@ -25,6 +25,8 @@ groups: ""
 
 # Settings by their keys in the configuration file, such as `tables: all` or `min_acks: 2`.
 settings:
+  # For a new cluster. An application that was written for one Redis server needs single-server.
+  preset: none
   # Keep it at about 80 % of resources.limits.memory.
   maxmemory: 800mb
   # The interval of snapshots, or "off". Each volume needs room for two of them.

@@ -111,10 +111,7 @@ fn check_restricted(node: &Node, session: &Session, command: &Command) -> Result
     if flags.contains(Flags::INTERNAL) && !session.is_internal {
         return Err(CommandError::from(format!("ERR unknown command '{}'", command.full_name)));
     }
-    if flags.contains(Flags::CLUSTER_MODE)
-        && session.entry_port == EntryPort::Open
-        && node.topology.load().is_together()
-    {
+    if flags.contains(Flags::CLUSTER_MODE) && session.entry_port == EntryPort::Open && node.is_single_server() {
         return Err(CommandError::text("ERR This instance has cluster support disabled"));
     }
     if flags.contains(Flags::PROTECTED) && !may_debug(node, session) {

@@ -11,7 +11,9 @@ use forebay_origin::length;
 use tracing::{debug, info};
 
 use crate::member::LocalMember;
-use crate::member::settings::{DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ORIGIN, POLICY, TABLES, UNSET};
+use crate::member::settings::{
+    DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ON_UNSURE, ORIGIN, POLICY, PRESET, TABLES, UNSET,
+};
 use crate::node::Node;
 use crate::node::groups::foreign;
 use crate::system::beat;
@@ -61,8 +63,10 @@ pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumb
     true
 }
 
-fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 9] {
+fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 11] {
     [
+        (PRESET, node.identity.preset.name().to_owned()),
+        (ON_UNSURE, node.on_unsure().name().to_owned()),
         (MIN_ACKS, here.min_acks.to_string()),
         (POLICY, node.reported_policy().to_string()),
         (NODE_TIMEOUT, format!("{}ms", here.settings.node_timeout.as_millis())),

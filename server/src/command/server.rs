@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::cluster::Role;
 use crate::call::spec::{Categories, Flags, Spec};
 use crate::call::{Call, Flow};
+use crate::client::session::EntryPort;
 use crate::error::CommandError;
 use crate::node::Node;
 use crate::system::stall;
@@ -28,6 +29,8 @@ pub(super) const TABLE: &[Spec] = &[
         .on_node(lolwut::lolwut)
         .differs("Ignores `VERSION`.")
         .docs("server", "5.0.0", "", "Draws the pool that this server is named after.", "[VERSION version]"),
+    promotion("replicaof", "5.0.0"),
+    promotion("slaveof", "1.0.0"),
     Spec::new(
         "role",
         1,
@@ -63,6 +66,27 @@ pub(super) const TABLE: &[Spec] = &[
         .tips(&["nondeterministic_output"])
         .docs("server", "2.6.0", "O(1)", "Returns the server's time.", ""),
 ];
+
+const fn promotion(name: &'static str, since: &'static str) -> Spec {
+    let flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE).union(Flags::NO_ASYNC_LOADING);
+    Spec::new(name, 3, flags, Categories::empty())
+        .on_node(replicaof)
+        .differs("Takes only `NO ONE`, which has no effect.")
+        .docs("server", since, "O(1)", "Confirms that the server accepts writes.", "NO ONE")
+}
+
+fn replicaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {
+    if call.session.entry_port == EntryPort::Direct {
+        return Err(CommandError::text("ERR REPLICAOF not allowed in cluster mode."));
+    }
+    if !call.is(1, "no") || !call.is(2, "one") {
+        return Err(CommandError::text(
+            "ERR this server does not use Redis' replication: copy a server with `forebay import --follow`, or add a node with --join",
+        ));
+    }
+    call.reply.ok();
+    Ok(Flow::Continue)
+}
 
 /// Replies with the seconds since 1970, and the microseconds of the current second.
 fn time(call: &mut Call<'_>) -> Result<Flow, CommandError> {

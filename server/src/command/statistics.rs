@@ -35,7 +35,10 @@ pub(crate) fn count(
 /// Writes an error reply and counts it.
 #[cold]
 pub(crate) fn answer_error(node: &Node, error: &CommandError, reply: &mut Reply) {
-    let line = error.line();
+    let mut line = error.line();
+    if matches!(error, CommandError::OutOfMemory) {
+        line.extend(node.memory_hint().unwrap_or_default().bytes());
+    }
     count_error(node, &line);
     reply.error(&line);
 }
@@ -48,8 +51,8 @@ pub(crate) fn count_error(node: &Node, line: &[u8]) {
     if node.telemetry.errors.count(code) && code == "CROSSSLOT" {
         tracing::warn!(
             "a request was refused with CROSSSLOT, because its keys are in different slots. If the application \
-             expects one Redis server, run `forebay cluster placement together`. Further refusals are only counted, \
-             in forebay_errors_total"
+             expects one Redis server, run `forebay cluster placement together`, and start the nodes with --preset \
+             single-server. Further refusals are only counted, in forebay_errors_total"
         );
     }
 }

@@ -113,7 +113,7 @@ impl FrontendConfig {
 impl ClusterConfig {
     fn read(reader: &mut SettingsReader<'_>) -> Option<ClusterConfig> {
         let peer_port = reader.port_or_off("peer-port");
-        let config = ClusterConfig {
+        let mut config = ClusterConfig {
             peer_port: peer_port.unwrap_or_default(),
             raft_port: reader.port("raft-port"),
             join: reader.all("join", parse::host_and_port),
@@ -130,7 +130,9 @@ impl ClusterConfig {
             hot_key_reads: reader.value("hot-key-reads", parse::count),
             weight: reader.value("weight", parse::weight),
         };
-        if config.min_acks > config.copies {
+        if reader.is_of_preset("min-acks") {
+            config.min_acks = config.min_acks.min(config.copies);
+        } else if config.min_acks > config.copies {
             let ClusterConfig { copies, min_acks, .. } = config;
             let problem =
                 format!("a write needs acknowledgements from {min_acks} replicas, but an entry has only {copies}");

@@ -325,7 +325,7 @@ pub(super) fn reads(text: &str) -> Result<Reads, Complaint> {
 }
 
 pub(super) fn on_unsure(text: &str) -> Result<OnUnsure, Complaint> {
-    choice(text, &[("error", OnUnsure::Error), ("disconnect", OnUnsure::Disconnect)])
+    choice(text, &[OnUnsure::Error, OnUnsure::Disconnect].map(|action| (action.name(), action)))
 }
 
 pub(super) fn log_level(text: &str) -> Result<tracing::Level, Complaint> {
@@ -346,7 +346,7 @@ pub(super) fn log_format(text: &str) -> Result<LogFormat, Complaint> {
     choice(text, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
 }
 
-fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, Complaint> {
+pub(super) fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, Complaint> {
     let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
     found.map(|(_, value)| *value).ok_or_else(|| {
         let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();

@@ -1,5 +1,5 @@
 //! Finds the value of a setting. A flag overrides the environment, the environment overrides the
-//! file, the file overrides the default.
+//! file, the file overrides the preset, the preset overrides the default.
 
 use std::cmp::Ordering;
 use std::ffi::OsString;
@@ -10,6 +10,7 @@ use forebay_origin::{Fault, Span, TextFileError, read_text_file};
 use super::command_line::CommandLine;
 use super::file::ConfigFile;
 use super::setting::{Setting, Topic};
+use crate::node::identity::Preset;
 
 /// Looks up the value of an environment variable.
 pub(super) type Environment<'e> = dyn Fn(&str) -> Option<OsString> + 'e;
@@ -22,6 +23,7 @@ pub(super) struct SettingsReader<'r> {
     pub(super) faults: Vec<Fault>,
     /// Warnings about variables that have no effect.
     pub(super) ignored: Vec<Fault>,
+    pub(super) preset: Preset,
 }
 
 /// Why a text is not a valid value of a setting.
@@ -99,6 +101,10 @@ impl SettingsReader<'_> {
         Some(beside.unwrap_or(path))
     }
 
+    pub(super) fn is_of_preset(&self, name: &str) -> bool {
+        matches!(self.given(Setting::named(name)).1[..], [Source::Default])
+    }
+
     /// Adds a fault of a setting whose value is valid by itself, but does not fit the other
     /// settings.
     pub(super) fn refuse(&mut self, name: &str, complaint: Complaint) {
@@ -158,7 +164,9 @@ impl SettingsReader<'_> {
             return (texts, sources);
         }
         let values = self.file.iter().flat_map(|file| file.values(setting));
-        values.map(|value| (value.text.clone(), Source::File(value.span.clone()))).unzip()
+        let mut values = values.map(|value| (value.text.clone(), Source::File(value.span.clone()))).peekable();
+        let of_preset = super::preset::value(self.preset, setting.name).filter(|_| values.peek().is_none());
+        values.chain(of_preset.map(|text| (text.to_owned(), Source::Default))).unzip()
     }
 
     fn fault(&mut self, setting: &Setting, source: &Source, complaint: Complaint) {

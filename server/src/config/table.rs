@@ -164,6 +164,14 @@ static SETTINGS: &[Setting] = &[
         .of_nodes(NO_DATA),
     Setting::new(
         Topic::Cluster,
+        "preset",
+        "NAME",
+        "none",
+        "single-server, for an application that was written for one Redis server, changes these defaults: --placement \
+         together, --min-acks 2, --on-unsure disconnect, --maxmemory-policy noeviction and --lua-unpack-limit 8000",
+    ),
+    Setting::new(
+        Topic::Cluster,
         "placement",
         "NAME",
         "spread",

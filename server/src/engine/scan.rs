@@ -83,7 +83,8 @@ impl Engine {
         cursor: Cursor,
         (topology, members): (&Topology, &[&Member]),
     ) -> Result<Option<Vec<Listing>>, CommandError> {
-        let numbers = [cursor.slot.into(), cursor.position, cursor.process.into(), members.len() as u64];
+        let owners = if topology.is_together() { 1 } else { members.len() as u64 };
+        let numbers = [cursor.slot.into(), cursor.position, cursor.process.into(), owners];
         let numbers = numbers.map(|number| number.to_string());
         let options = (2..args.len()).filter_map(|at| args.get(at));
         let part: Vec<&[u8]> = [b"FOREBAY.SCAN".as_slice()]

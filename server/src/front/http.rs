@@ -103,6 +103,7 @@ fn health_router(engine: &Arc<Engine>) -> Router<Arc<Engine>> {
     let routes = Router::new()
         .route("/health", get(health::health))
         .route("/ready", get(health::ready))
+        .route("/owner", get(health::owner))
         .route("/settled", get(health::settled));
     routes.route_layer(from_fn_with_state(Arc::clone(engine), password::require_for_full))
 }

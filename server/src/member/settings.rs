@@ -6,6 +6,9 @@ use std::time::Duration;
 use forebay_cluster::ClusterState;
 use forebay_cluster::membership::NODE_TIMEOUT;
 
+pub const PRESET: &str = "preset";
+/// Frontends read it. Nodes may differ in it, because it concerns only their own clients.
+pub const ON_UNSURE: &str = "on-unsure";
 pub const MIN_ACKS: &str = "min-acks";
 pub const POLICY: &str = "maxmemory-policy";
 pub const LAST_COPY_WAIT: &str = "last-copy-wait";
@@ -22,7 +25,8 @@ pub const KEYS: &str = "keys";
 pub const UNSET: &str = "none";
 
 /// Each compared setting, with the effect of a difference.
-const COMPARED: [(&str, &str); 8] = [
+const COMPARED: [(&str, &str); 9] = [
+    (PRESET, "clients get other guarantees after a failover"),
     (MIN_ACKS, "a write is only as safe as its key's owner demands"),
     (POLICY, "a full node can evict keys that the others would keep"),
     (NODE_TIMEOUT, "a failover takes the longest time"),

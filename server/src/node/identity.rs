@@ -33,7 +33,9 @@ pub struct Identity {
     pub zone: Option<String>,
     /// The value of `--enable-debug-command`.
     pub debug_commands: DebugCommands,
-    pub on_unsure: OnUnsure,
+    pub preset: Preset,
+    /// `None` for the default. See [`Node::on_unsure`](super::Node::on_unsure).
+    pub on_unsure: Option<OnUnsure>,
     /// The files with damaged content that the data directory had after the start.
     pub damaged_files: usize,
 }
@@ -52,6 +54,31 @@ pub enum OnUnsure {
     Error,
     /// As when a Redis server fails. Job queues recover from that, but take an error as final.
     Disconnect,
+}
+
+impl OnUnsure {
+    pub fn name(self) -> &'static str {
+        match self {
+            OnUnsure::Error => "error",
+            OnUnsure::Disconnect => "disconnect",
+        }
+    }
+}
+
+/// The value of `--preset`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Preset {
+    None,
+    SingleServer,
+}
+
+impl Preset {
+    pub fn name(self) -> &'static str {
+        match self {
+            Preset::None => "none",
+            Preset::SingleServer => "single-server",
+        }
+    }
 }
 
 /// The host names under which the HTTP API answers, besides `localhost` and IP addresses.

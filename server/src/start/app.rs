@@ -296,6 +296,7 @@ fn build(
         config_file: config.file.clone(),
         zone: address.zone.clone(),
         debug_commands: config.debug_commands,
+        preset: config.preset,
         on_unsure: config.on_unsure,
         // A full disk may have had no room for the journal's damaged bytes.
         damaged_files: directory.map_or(0, data_files::count_damaged).max(usize::from(behind.was_damaged())),

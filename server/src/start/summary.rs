@@ -12,6 +12,7 @@ use super::app::Ports;
 use crate::config::Config;
 use crate::inspect::overview::lack_of_groups;
 use crate::node::Node;
+use crate::node::identity::Preset;
 
 /// The interval of the checks for readiness. A lease or a feed begins without a notification.
 const POLL: Duration = Duration::from_millis(25);
@@ -35,6 +36,7 @@ pub(crate) async fn log_when_ready(node: &Arc<Node>, config: &Config, ports: Por
     let summary = Summary { node, config, ports, groups };
     info!("Forebay {} is ready, as {}", env!("CARGO_PKG_VERSION"), summary.role());
     info!("{}", summary.addresses());
+    summary.log_preset();
     info!("serving {}", summary.served());
     let feeds = [Some(Feed::Wal), Some(Feed::Notify), Some(Feed::Kafka), None];
     for line in feeds.into_iter().filter_map(|feed| summary.changes(feed)) {
@@ -59,6 +61,23 @@ impl Summary<'_> {
             nodes if self.node.is_frontend() => format!("a frontend of a cluster of {nodes}"),
             1 => "a single node".to_owned(),
             nodes => format!("a node of a cluster of {nodes}"),
+        }
+    }
+
+    fn log_preset(&self) {
+        let is_alone = self.node.topology.load().is_alone();
+        match (self.config.preset, self.node.is_single_server()) {
+            (Preset::SingleServer, true) => info!("--preset single-server: clients see one Redis server"),
+            (Preset::SingleServer, false) => warn!(
+                "despite --preset single-server, this cluster spreads its keys, so commands with several keys can get \
+                 CROSSSLOT: run `forebay cluster placement together`"
+            ),
+            (Preset::None, false) if !is_alone => {
+                info!(
+                    "each node owns a share of the keys; an application for one Redis server needs --preset single-server"
+                );
+            }
+            (Preset::None, _) => {}
         }
     }
 

@@ -7,6 +7,9 @@ zones           = ["eu-west-1a", "eu-west-1b", "eu-west-1c"]
 # For a new stack. A running stack needs the two steps of "The cluster secret" in ../../README.md.
 require_cluster_secret = true
 
+# single-server suits an application for one Redis server. With none, each node owns a share of the keys.
+preset = "none"
+
 node_count = 6
 spot       = true
 

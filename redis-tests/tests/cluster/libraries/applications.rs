@@ -11,11 +11,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use forebay_redis_tests::cluster::balancer::Balancer;
+use forebay_redis_tests::cluster::haproxy::Haproxy;
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::programs::{StopFile, installed, output, script_path};
@@ -41,7 +43,15 @@ macro_rules! applications {
         }
         mod cluster {
             $(#[test] #[ignore = "run it by make test-applications"]
-            fn $name() { super::run_while_nodes_are_killed(super::ClusterOptions::with(super::FOR_FRAMEWORKS), $application); })*
+            fn $name() { super::run_with_preset(super::Way::AnyNode, $application); })*
+        }
+        mod frontend {
+            $(#[test] #[ignore = "run it by make test-applications"]
+            fn $name() { super::run_with_preset(super::Way::Frontend, $application); })*
+        }
+        mod haproxy {
+            $(#[test] #[ignore = "run it by make test-applications"]
+            fn $name() { super::run_with_preset(super::Way::Haproxy, $application); })*
         }
     };
 }
@@ -69,15 +79,19 @@ applications!(
     sidekiq: super::sidekiq(),
 );
 
-/// All keys have the same owner, and an acknowledged write survives its death.
-const TOGETHER: &str = "--placement together --min-acks 2";
+const PRESET: &str = "--preset single-server";
 
-/// As [`TOGETHER`], and an unknown result resets the connection.
-const FOR_FRAMEWORKS: &str = "--placement together --min-acks 2 --on-unsure disconnect";
+/// How a program reaches a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    AnyNode,
+    Frontend,
+    Haproxy,
+}
 
 /// The Go libraries behave as cluster clients if a node says that it is one of a cluster.
 fn one_node() -> Server {
-    let args = ["--placement", "together"].map(str::to_owned).to_vec();
+    let args = ["--preset", "single-server"].map(str::to_owned).to_vec();
     Server::Forebay(Forebay::start(ForebayOptions { args, ..ForebayOptions::default() }).expect("the node starts"))
 }
 
@@ -104,8 +118,8 @@ fn one_node_loads_leaderboards() {
 #[ignore = "run it by make test-applications"]
 fn a_cluster_loads_leaderboards() {
     let database = scores();
-    let options = ClusterOptions::with(TOGETHER).in_front_of(&database.url(), LEADERBOARDS);
-    run_while_nodes_are_killed(options, python("leaderboard.py").with(&database.url()));
+    let options = ClusterOptions::with(PRESET).in_front_of(&database.url(), LEADERBOARDS);
+    run_while_nodes_are_killed(options, Way::AnyNode, python("leaderboard.py").with(&database.url()));
 }
 
 fn scores() -> Database {
@@ -117,7 +131,7 @@ fn scores() -> Database {
 #[test]
 #[ignore = "run it by make test-applications"]
 fn a_backlog_of_bullmq_survives_the_end_of_all_nodes() {
-    let mut cluster = Cluster::start(ClusterOptions::with(&format!("{FOR_FRAMEWORKS} --save 1h")));
+    let mut cluster = Cluster::start(ClusterOptions::with(&format!("{PRESET} --save 1h")));
     let address = cluster.nodes[0].address();
     let backlog = |arguments: &str| {
         let mut command = node(0, "bullmq_backlog.mjs").command;
@@ -141,6 +155,35 @@ fn a_backlog_of_bullmq_survives_the_end_of_all_nodes() {
     backlog("work 11000");
 }
 
+// ---- haproxy ------------------------------------------------------------------------------------
+
+#[test]
+#[ignore = "run it by make test-applications"]
+fn haproxy_prefers_the_owner_and_refuses_no_client_during_a_failover() {
+    let mut cluster = Cluster::start(ClusterOptions::with(PRESET));
+    let haproxy = Haproxy::before(&cluster);
+    let connect = || Connection::open_within(haproxy.address, TIMEOUT).expect("a connection");
+    let process = |mut client: Connection| client.figure("server", "process_id");
+    for _ in 0..3 {
+        let owner = owner_of_all_slots(&cluster);
+        let (expected, other) = (process(cluster.nodes[owner].connect()), cluster.others(owner)[0]);
+        assert!(eventually(TIMEOUT, || (0..9).all(|_| process(connect()) == expected)));
+        assert_eq!(connect().command("SET key 1"), Reply::ok());
+        cluster.nodes[owner].kill();
+        let (killed, direct) = (Instant::now(), cluster.nodes[other].connect());
+        let time = |mut client: Connection| {
+            assert_eq!(client.command("GET key"), Reply::bulk("1"));
+            killed.elapsed()
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| println!("a node answers after {:.2?}", time(direct)));
+            println!("haproxy answers after {:.2?}", time(connect()));
+        });
+        cluster.nodes[owner].restart();
+        await_settled(&cluster);
+    }
+}
+
 // ---- faults -------------------------------------------------------------------------------------
 
 fn run_while_connections_close(server: &Server, application: Application) {
@@ -156,16 +199,29 @@ fn run_while_connections_close(server: &Server, application: Application) {
     });
 }
 
+fn run_with_preset(way: Way, application: Application) {
+    if way == Way::Haproxy && application.needs_lasting_connections {
+        return println!("skipped: the owner's death closes the connections, which this library does not survive");
+    }
+    run_while_nodes_are_killed(ClusterOptions::with(PRESET), way, application);
+}
+
 /// The owner of all slots is killed and restarted, and then another node.
-fn run_while_nodes_are_killed(options: ClusterOptions, application: Application) {
+fn run_while_nodes_are_killed(options: ClusterOptions, way: Way, application: Application) {
     let mut cluster = Cluster::prepare(options);
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     await_settled(&cluster);
     let owner = owner_of_all_slots(&cluster);
     let [second, spared] = cluster.others(owner)[..] else { panic!("three nodes") };
     let balancer = Balancer::before(cluster.addresses());
-    let address =
-        if application.needs_lasting_connections { cluster.nodes[spared].address() } else { balancer.address() };
+    let haproxy = (way == Way::Haproxy).then(|| Haproxy::before(&cluster));
+    let frontend = (way == Way::Frontend).then(|| cluster.add_frontend(&[0, 1, 2]));
+    let address = match (&haproxy, frontend) {
+        (Some(haproxy), _) => haproxy.address,
+        (_, Some(frontend)) => cluster.frontends[frontend].address(),
+        _ if application.needs_lasting_connections => cluster.nodes[spared].address(),
+        _ => balancer.address(),
+    };
     application.run(address, |await_rounds| {
         for victim in [owner, second] {
             cluster.nodes[victim].kill();

@@ -34,6 +34,8 @@ const OF_OPERATORS: [&str; 12] = [
 const PARAMETERS: [(&str, &str); 4] =
     [("notify-keyspace-events", ""), ("databases", "16"), ("timeout", "0"), ("proto-max-bulk-len", "536870912")];
 
+const PRESET: &str = "--preset single-server: it includes --placement together";
+
 /// The default of `--maxclients`.
 const MAXCLIENTS: u64 = 10_000;
 
@@ -149,18 +151,23 @@ impl Survey {
         if self.is_cluster {
             "--placement spread: the applications already keep related keys in one slot".to_owned()
         } else if !joint.is_empty() {
-            format!("--placement together: the keys of these commands must have one owner: {}", joint.join(", "))
+            format!("{PRESET}, because the keys of these commands must have one owner: {}", joint.join(", "))
         } else if self.calls.is_empty() {
-            "--placement together: it behaves as one primary, whatever commands the applications use".to_owned()
+            format!("{PRESET}, so it works whatever commands the applications use")
         } else {
-            "--placement spread: no command that has run needs several keys at one owner".to_owned()
+            "--placement spread: no command that has run needs several keys at one owner. For queues and locks, \
+             choose --preset single-server"
+                .to_owned()
         }
     }
 
     fn policy(&self) -> Option<String> {
         let name = self.infos[0].get("maxmemory_policy")?;
         Some(match name.parse::<EvictionPolicy>() {
-            _ if name == "noeviction" => "--maxmemory-policy noeviction: only loaded rows are evicted".to_owned(),
+            _ if name == "noeviction" => {
+                "--maxmemory-policy noeviction: only loaded rows are evicted. A cache with TTLs needs volatile-lrfu"
+                    .to_owned()
+            }
             Ok(_) if name.starts_with("volatile") => {
                 format!("--maxmemory-policy {name}: keys without a TTL, such as queues, are never evicted")
             }

@@ -1,11 +1,12 @@
-//! `/health` and `/ready`, by which load balancers decide whether to send requests to this node,
-//! and `/settled`, by which a rolling restart decides whether to go on.
+//! `/health`, `/ready` and `/owner`, by which load balancers decide whether to send requests to this
+//! node, and `/settled`, by which a rolling restart decides whether to go on.
 
 use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
+use forebay_cluster::SLOT_COUNT;
 
 use super::serve::Connection;
 use super::{api, console};
@@ -60,6 +61,18 @@ pub(super) async fn settled(State(engine): State<Arc<Engine>>) -> (StatusCode, S
         }
         ((StatusCode::OK, _), _) => (StatusCode::OK, "settled\n".to_owned()),
         (not_ready, _) => not_ready,
+    }
+}
+
+/// As [`ready`], but 503 unless this node owns all slots. While they move, no node passes.
+pub(super) async fn owner(State(engine): State<Arc<Engine>>) -> (StatusCode, String) {
+    let topology = engine.node().topology.load();
+    match readiness(engine.node()) {
+        (StatusCode::OK, _) if (0..SLOT_COUNT).all(|slot| topology.is_here(slot)) => {
+            (StatusCode::OK, "owner\n".to_owned())
+        }
+        (StatusCode::OK, _) => (StatusCode::SERVICE_UNAVAILABLE, "ready, but not the owner of all slots\n".to_owned()),
+        not_ready => not_ready,
     }
 }
 

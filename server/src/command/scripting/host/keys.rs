@@ -27,7 +27,8 @@ impl ScriptHost<'_, '_> {
         if let Some(key) = keys.iter().find(|key| !self.holds(key)) {
             return Err(CommandError::from(format!(
                 "CROSSSLOT the script uses the key {}, which is not in the slot of its declared keys: declare a key, and \
-                 give all names a common {{hash tag}}, or place all slots on one node (forebay cluster placement together)",
+                 give all names a common {{hash tag}}, or place all slots on one node (forebay cluster placement together). \
+                 An application for one Redis server needs --preset single-server",
                 shown_key(key.bytes())
             )));
         }

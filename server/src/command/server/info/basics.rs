@@ -142,7 +142,7 @@ pub(super) fn cpu(report: &mut Report<'_>) {
 /// `redis-cli --cluster` requires the field. Client libraries that ask whether they are connected
 /// to a cluster read `redis_mode` instead (`EntryPort::mode`).
 pub(super) fn cluster(report: &mut Report<'_>) {
-    let is_single_server = report.session.entry_port == EntryPort::Open && report.node.topology.load().is_together();
+    let is_single_server = report.session.entry_port == EntryPort::Open && report.node.is_single_server();
     report.field("cluster_enabled", u8::from(!is_single_server));
     let state = report.node.cluster.as_ref().map(|cluster| Arc::clone(&cluster.state().borrow()));
     let is_settled = state.is_none_or(|state| state.is_settled());

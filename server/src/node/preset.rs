@@ -1,0 +1,35 @@
+//! The effects of `--preset` that no other setting has.
+
+use forebay_store::EvictionPolicy;
+
+use super::Node;
+use super::identity::{OnUnsure, Preset};
+use crate::member::settings::{ON_UNSURE, PRESET};
+
+impl Node {
+    /// A frontend without its own choice follows the nodes that have the preset.
+    pub fn on_unsure(&self) -> OnUnsure {
+        let of_nodes = || {
+            let states = self.cluster.as_ref().filter(|_| self.is_frontend())?.state();
+            let state = states.borrow();
+            let wanted = [(PRESET, Preset::SingleServer.name()), (ON_UNSURE, OnUnsure::Disconnect.name())];
+            let disconnects = |number| wanted.iter().all(|(name, value)| state.setting(number, name) == Some(value));
+            state.members().any(|member| disconnects(member.number)).then_some(OnUnsure::Disconnect)
+        };
+        self.identity.on_unsure.or_else(of_nodes).unwrap_or(OnUnsure::Error)
+    }
+
+    /// True if the open port answers as a server without cluster mode.
+    pub fn is_single_server(&self) -> bool {
+        self.topology.load().is_together() || self.cluster.is_none() && self.identity.preset == Preset::SingleServer
+    }
+
+    /// The end of the error `OOM`. The user of the preset has not chosen its policy by name.
+    pub fn memory_hint(&self) -> Option<&'static str> {
+        let is_of_preset =
+            self.identity.preset == Preset::SingleServer && self.reported_policy() == EvictionPolicy::NoEviction;
+        is_of_preset.then_some(
+            " --preset single-server evicts only loaded rows. For a cache with TTLs, add --maxmemory-policy volatile-lrfu",
+        )
+    }
+}
