@@ -20,10 +20,14 @@ pub(crate) fn whole(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number)).then_some(number as i64)
 }
 
-/// The integer that most library functions of Lua 5.1 take a number for.
+/// The integer that Lua 5.1 takes a number for. Beyond 2^63, this is its result on x86.
+pub(crate) fn truncated(number: f64) -> i64 {
+    whole(number.trunc()).unwrap_or(i64::MIN)
+}
+
+/// Most of its library functions keep only these bits.
 pub(crate) fn low_bits(number: f64) -> i32 {
-    // Beyond 2^63, x86 gives 0.
-    whole(number.trunc()).unwrap_or_default() as i32
+    truncated(number) as i32
 }
 
 /// True for a text with a fraction that Lua 5.1 would have printed as an integer.

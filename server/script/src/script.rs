@@ -152,8 +152,7 @@ impl Bytecode {
         let replaced = ["tostring", "pcall", "xpcall", "getmetatable", "unpack", "math.ldexp"];
         let compiler = Compiler::new().set_disabled_builtins(replaced);
         let bytes = compiler.compile(source).map_err(|error| message_of(&error))?;
-        let with_arg = varargs::may_read_arg(&bytes).then(|| varargs::declare_arg(source)).flatten();
-        let bytes = with_arg.and_then(|source| compiler.compile(source).ok()).unwrap_or(bytes);
+        let bytes = varargs::compile_with_arg(&compiler, source, &bytes).unwrap_or(bytes);
         Ok(Bytecode { id: NEXT_ID.fetch_add(1, Relaxed), bytes })
     }
 }

@@ -183,7 +183,8 @@ pub(super) fn interval_or_off(text: &str) -> Result<Option<Duration>, Complaint>
     time_above_zero(text).map(Some).map_err(|_| Complaint::new(format!("`{text}` is not an interval"), hint))
 }
 
-/// Also reads Redis' pairs of seconds and changes. With the shortest of their times, no save comes later than there.
+/// Also reads Redis' pairs of seconds and changes. With the shortest of their times, no save comes
+/// later than there.
 pub(super) fn save_interval(text: &str) -> Result<Option<Duration>, Complaint> {
     let numbers: Result<Vec<u32>, _> = text.trim_matches('"').split_whitespace().map(str::parse).collect();
     let Some(pairs) = numbers.ok().filter(|numbers| numbers.len().is_multiple_of(2)) else {

@@ -97,7 +97,8 @@ impl<'n> Audit<'n> {
         Ok(if is_undefined || self.load(name).await? != loaded { Verdict::Undefined } else { Verdict::Stale })
     }
 
-    /// ORMs add a LIMIT even where only one row can match. If it cuts no row, it explains no difference.
+    /// ORMs add a LIMIT even where only one row can match. If it cuts no row, it explains no
+    /// difference.
     async fn without_idle_limit<'q>(&mut self, key: &Bytes, query: &'q str) -> &'q str {
         match difference::split_limit(query) {
             Some((rest, rows)) if self.look.exceeds(self.origin, key, rest, rows).await == Ok(false) => rest,

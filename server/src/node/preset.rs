@@ -29,7 +29,8 @@ impl Node {
         let is_of_preset =
             self.identity.preset == Preset::SingleServer && self.reported_policy() == EvictionPolicy::NoEviction;
         is_of_preset.then_some(
-            " --preset single-server evicts only loaded rows. For a cache with TTLs, add --maxmemory-policy volatile-lrfu",
+            " --preset single-server evicts only loaded rows. Raise --maxmemory, or for a cache with TTLs, \
+             add --maxmemory-policy volatile-lrfu",
         )
     }
 }

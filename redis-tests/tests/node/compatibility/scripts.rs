@@ -150,7 +150,7 @@ fn unpack_has_the_limit_of_redis_only_on_request() {
 fn a_variable_named_arg_keeps_its_value_and_a_long_fraction_gets_a_hint() {
     let node = start(&[]);
     let run = |script: &str| node.connect().command(&format!("EVAL \"{script}\" 0"));
-    assert_eq!(run("local arg = 7 return (function(...) return arg end)(1)"), Reply::Integer(7));
+    assert_eq!(run("local arg = {arg = 7} return (function(...) return arg.arg end)('arg')"), Reply::Integer(7));
     assert_eq!(run("return (function(arg, ...) return arg.arg end)({arg = 7}, 1)"), Reply::Integer(7));
     assert!(run("return redis.call('incrby', 'n', '' .. 4.35 * 100)").words().contains("write tostring(number)"));
     assert!(!run("return redis.call('incrby', 'n', '4.35')").words().contains("tostring"));

@@ -1,5 +1,6 @@
-//! Sends every write command of a server during `--follow`, with random arguments from its own `COMMAND DOCS`.
-//! Each request has keys of its own, so that no later event makes up for a missing one.
+//! Sends every write command of a server during `--follow`, with random arguments from its own
+//! `COMMAND DOCS`. Each request has keys of its own, so that no later event makes up for a missing
+//! one.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +20,16 @@ use super::{forebay, redis, succeeds, url};
 const REQUESTS: usize = 16;
 const ATTEMPTS: usize = 2000;
 
-/// `live` and `gaps` test flushes and functions. The others debug, or need a second server or a cluster.
+/// `live` and `gaps` test flushes and functions. The others debug, or need a second server or a
+/// cluster.
 const LEFT_OUT: [&str; 9] =
     ["flushall", "flushdb", "swapdb", "function", "pfdebug", "migrate", "cluster", "sflush", "trimslots"];
 
 /// The groups of commands whose values Forebay does not have.
 const FOREIGN: [&str; 2] = ["array", "module"];
 
-/// One request, and those that create its keys. Each field, member, group and consumer is named `1`.
+/// One request, and those that create its keys. Each field, member, group and consumer is named
+/// `1`.
 #[derive(Default)]
 struct Write {
     setup: Vec<String>,
@@ -146,7 +149,8 @@ impl Generator {
         };
         write.setup.extend(creation.split('|').map(|line| line.replace("KEY", &key)));
         write.setup.extend(self.random.random_ratio(1, 3).then(|| format!("EXPIRE {key} 100000000")));
-        // Forebay gives a released entry to this consumer, and would otherwise list one more than the source.
+        // Forebay gives a released entry to this consumer, and would otherwise list one more than
+        // the source.
         let releases = write.args[0] == b"xnack" && creation.contains("XGROUP");
         write.setup.extend(releases.then(|| format!("XGROUP CREATECONSUMER {key} 1 \"\"")));
         write.args.push(key.into());

@@ -43,6 +43,7 @@ fn only_a_client_that_changes_keys_fails_the_cut_over() {
 fn changes_while_events_are_off_fail_the_import() {
     let debugging = [&EVENTS[..], &["--enable-debug-command", "yes"]].concat();
     let without_hashes = [&RESTRICTED[..], &["--notify-keyspace-events", "Eg$"]].concat();
+    let only_strings = [&RESTRICTED[..], &["--notify-keyspace-events", "E$"]].concat();
     for (args, commands, part) in [
         (&EVENTS[..], "CONFIG SET notify-keyspace-events Eg", "does not publish all keyspace events"),
         (
@@ -52,6 +53,7 @@ fn changes_while_events_are_off_fail_the_import() {
         ),
         (&EVENTS, "FLUSHALL|CONFIG RESETSTAT", "only in Forebay: 1"),
         (&debugging, "DEBUG POPULATE 3", "missing in Forebay: 3"),
+        (&only_strings, "SET b 1|GETDEL a", "only in Forebay: 1"),
         (&without_hashes, "SET a 2|HSET hash a 1", "missing in Forebay: 1"),
     ] {
         let (source, node) = (redis(args), forebay());
@@ -60,6 +62,22 @@ fn changes_while_events_are_off_fail_the_import() {
         run_all(&mut source.connect(), &format!("MULTI|{commands}|EXEC"));
         cut_over(import, 1, part);
     }
+}
+
+#[test]
+fn a_snapshot_hides_no_write_without_an_event() {
+    let (source, node) = (redis(&RESTRICTED), forebay());
+    let import = following(&source, node.address());
+    source.connect().run_all(["SET a 1", "SAVE"].map(str::to_owned));
+    cut_over(import, 1, "no events");
+}
+
+#[test]
+fn ordinary_writes_need_no_verification_without_config() {
+    let (source, node) = (redis(&[&RESTRICTED[..], &EVENTS].concat()), forebay());
+    let import = following(&source, node.address());
+    run_all(&mut source.connect(), "ZINCRBY board 1 ann|GEOADD places 1 1 home|SET a 1|GETDEL a|PFADD visitors ann");
+    assert!(!cut_over(import, 0, "changes applied").contains("all keys"));
 }
 
 #[test]

@@ -188,7 +188,8 @@ fn a_sync_covers_new_objects_that_take_a_name_over() {
 #[test]
 fn a_current_read_costs_one_query_and_no_transaction_while_nothing_is_committed() {
     const READS: u64 = 100;
-    // While the writer that would wake it is open, `notify` polls by a timer, with or without reads.
+    // While the writer that would wake it is open, `notify` polls by a timer, with or without
+    // reads.
     for (feed, has_timer) in [("wal", false), ("notify", false), ("notify", true)] {
         let mut store = Store::start(&format!("{}feed = '{feed}'\nreads = 'current'", cast()));
         let [mut earlier, mut writer] = [(); 2].map(|()| Psql::open(&store.database.url()));

@@ -70,7 +70,7 @@ fn verify_tells_old_values_from_undefined_ones() {
 fn a_limit_excuses_a_difference_only_if_it_cuts_rows() {
     let groups = [
         ("prisma", "SELECT b.name FROM users a JOIN users b USING (id) WHERE a.id = $1 LIMIT 1 OFFSET 0"),
-        ("django", "SELECT name FROM users WHERE id = $1 limit 21"),
+        ("django", "SELECT name FROM users WHERE users.id = $1 limit 21"),
         ("any", "SELECT name FROM users WHERE id >= $1 LIMIT 1"),
     ];
     let groups = groups.map(|(name, load)| group(name, load, "invalidated_by = ['other']")).concat();

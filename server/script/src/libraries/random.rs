@@ -17,7 +17,8 @@ const STATE_BITS: u64 = (1 << 48) - 1;
 /// The lowest 16 bits of the state after a seed.
 const BELOW_SEED: u64 = 0x330E;
 
-/// The first state is random, because the interpreters of all threads and nodes would otherwise repeat each other.
+/// The first state is random, because the interpreters of all threads and nodes would otherwise
+/// repeat each other.
 pub(crate) fn add_to(math: Table, lua: &Lua, context: &Rc<Context>) -> mlua::Result<()> {
     let (library, state) = (Builder { lua, context, table: math }, Rc::new(Cell::new(RandomState::new().hash_one(0))));
     let seeded = Rc::clone(&state);

@@ -1,4 +1,7 @@
-//! Gives each function with `...` the table `arg` of Lua 5.1, by adding its declaration to the source.
+//! Gives each function with `...` the table `arg` of Lua 5.1, by adding its declaration to the
+//! source.
+
+use mlua::chunk::Compiler;
 
 /// It has no line break, so errors keep their lines.
 const DECLARATION: &[u8] = b" local arg = _G.table.pack(...);";
@@ -6,15 +9,22 @@ const DECLARATION: &[u8] = b" local arg = _G.table.pack(...);";
 /// The name with its length, as it stands among the constants of bytecode.
 const CONSTANT: &[u8] = b"\x03arg";
 
-/// False if the code reads no global `arg`. Bytecode has no names of local variables.
-pub(super) fn may_read_arg(bytecode: &[u8]) -> bool {
-    find(bytecode, CONSTANT).is_some()
+/// It compiles to nothing. But Luau reads a global with another instruction if the source assigns
+/// it.
+const ASSIGNMENT: &[u8] = b"if false then arg = nil end ";
+
+/// The bytecode with the declarations. `None` unless `plain` reads the global `arg`, which is an
+/// error. So a script's own variable of that name keeps its meaning.
+pub(super) fn compile_with_arg(compiler: &Compiler, source: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+    find(plain, CONSTANT)?;
+    compiler.compile([ASSIGNMENT, source].concat()).ok().filter(|other| other != plain)?;
+    compiler.compile(declare_arg(source)).ok()
 }
 
-/// The source must be valid. `None` if it needs no declaration.
-pub(super) fn declare_arg(source: &[u8]) -> Option<Vec<u8>> {
+/// The source must be valid.
+fn declare_arg(source: &[u8]) -> Vec<u8> {
     let (mut declared, mut rest, mut last) = (Vec::new(), source, &b""[..]);
-    let (mut may_declare, mut has_variable) = (false, false);
+    let mut may_declare = false;
     while let Some(token) = rest.split_off(..token_length(rest)) {
         declared.extend_from_slice(token);
         match token {
@@ -22,13 +32,13 @@ pub(super) fn declare_arg(source: &[u8]) -> Option<Vec<u8>> {
             [byte] if byte.is_ascii_whitespace() => continue,
             b"function" => may_declare = true,
             // A parameter of this name stays visible.
-            b"arg" if last != b"." && last != b":" => (may_declare, has_variable) = (false, true),
+            b"arg" if last != b"." && last != b":" => may_declare = false,
             b")" if std::mem::take(&mut may_declare) && last == b"..." => declared.extend_from_slice(DECLARATION),
             _ => {}
         }
         last = token;
     }
-    (has_variable && declared.len() > source.len()).then_some(declared)
+    declared
 }
 
 /// The length of the first word, string, comment or sign. It is 1 for an empty text.

@@ -1,8 +1,9 @@
 //! Makes Luau's library functions read integers as Redis' Lua 5.1 does.
 //!
-//! Luau converts a number straight to 32 bits, so the result for a larger one depends on the CPU. Lua 5.1 reads
-//! positions in strings with 64 bits, and keeps the lowest 32 bits of other integers. Each wrapper replaces such
-//! arguments on the stack, and then runs Luau's function in its own frame. That costs no second call.
+//! Luau converts a number straight to 32 bits, so the result for a larger one depends on the CPU.
+//! Lua 5.1 reads positions in strings with 64 bits, and keeps the lowest 32 bits of other integers.
+//! Each wrapper replaces such arguments on the stack, and then runs Luau's function in its own
+//! frame. That costs no second call.
 
 use std::ffi::{CStr, c_int};
 use std::ptr;
@@ -59,7 +60,8 @@ pub(super) unsafe fn wrap_all(lua: &Lua, context: &Context) -> mlua::Result<()> 
     for wrapped in &WRAPPED {
         let (library, name) = (lua.globals().raw_get::<Table>(wrapped.library)?, wrapped.name.to_string_lossy());
         let own: Function = library.raw_get(&*name)?;
-        // SAFETY: the closure runs in a protected call with `own` on the stack, and owns nothing. The name is static.
+        // SAFETY: the closure runs in a protected call with `own` on the stack, and owns nothing.
+        // The name is static.
         let wrapper: Function = unsafe {
             lua.exec_raw(own, |state| {
                 ffi::lua_pushlightuserdata(state, ptr::from_ref(wrapped).cast_mut().cast());
@@ -73,8 +75,9 @@ pub(super) unsafe fn wrap_all(lua: &Lua, context: &Context) -> mlua::Result<()> 
 }
 
 unsafe extern "C-unwind" fn call(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: the upvalues are those of `wrap_all`, and scripts cannot reach them. Luau's functions have no upvalues,
-    // and do not yield. A C function has 20 free places on its stack. No value here needs a drop after an error.
+    // SAFETY: the upvalues are those of `wrap_all`, and scripts cannot reach them. Luau's functions
+    // have no upvalues, and do not yield. A C function has 20 free places on its stack. No value
+    // here needs a drop after an error.
     unsafe {
         let wrapped = &*ffi::lua_tolightuserdata(state, ffi::lua_upvalueindex(2)).cast::<Wrapped>();
         let context = &*ffi::lua_tolightuserdata(state, ffi::lua_upvalueindex(3)).cast::<Context>();
@@ -85,7 +88,7 @@ unsafe extern "C-unwind" fn call(state: *mut ffi::lua_State) -> c_int {
             let read = if wrapped.kind == Kind::Positions {
                 let mut length = 0;
                 ffi::lua_tolstring(state, 1, &raw mut length);
-                given.clamp(-1.0 - length as f64, 1.0 + length as f64)
+                (number::truncated(given) as f64).clamp(-1.0 - length as f64, 1.0 + length as f64)
             } else {
                 number::low_bits(given).into()
             };

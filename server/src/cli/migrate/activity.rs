@@ -10,7 +10,9 @@ use crate::call::spec::Flags;
 /// Events that no command causes, each with its counter.
 pub(super) const UPKEEP: [(&str, &str); 2] = [("expired", "expired_keys"), ("evicted", "evicted_keys")];
 
-/// The group of commands and events that Forebay does not know.
+const CHANGES: &str = "rdb_changes_since_last_save";
+
+/// The class of commands and events that Forebay does not know.
 const OTHER: &str = "other";
 
 /// The counters at one moment.
@@ -32,19 +34,45 @@ impl Activity {
         sum(self).saturating_sub(sum(before))
     }
 
-    /// The count of changes alone proves no write, because PFCOUNT raises it. Neither do the calls, because a
-    /// waiting worker's BRPOP changes nothing.
-    pub(super) fn is_written_since(&self, before: &Activity) -> bool {
-        let [now, then] = [self, before].map(|it| it.info.number("rdb_changes_since_last_save").unwrap_or(0));
+    /// True if the count of changes has risen, and a command that `counts` may have caused it. The
+    /// count alone proves no write, because PFCOUNT and expiring fields raise it.
+    fn has_counted(&self, before: &Activity, counts: impl Fn(&str) -> bool) -> bool {
+        let [now, then] = [self, before].map(|it| it.info.number(CHANGES).unwrap_or(0));
         // A snapshot resets the count.
-        now != then && now > 0 && !self.write_groups_since(before).is_empty()
+        now != then && now > 0 && self.writes_since(before).any(counts)
     }
 
-    /// The groups of the commands that have run, and may have written.
-    pub(super) fn write_groups_since(&self, before: &Activity) -> BTreeSet<&'static str> {
+    /// Leaves out commands such as BRPOP, which idle workers send. Their events show their writes.
+    pub(super) fn is_written_since(&self, before: &Activity) -> bool {
+        self.has_counted(before, |name| !is_blocking(name) || is_copied_again(name))
+    }
+
+    /// True if a write should have had an event.
+    pub(super) fn owes_event_since(&self, before: &Activity) -> bool {
+        self.has_counted(before, |name| !is_blocking(name) && !is_copied_again(name))
+    }
+
+    /// The classes of the events that commands may have caused.
+    pub(super) fn classes_since(&self, before: &Activity) -> BTreeSet<&'static str> {
+        let has_changed = |field: &str| self.info.get(field) != before.info.get(field);
+        let may_be_written = self.info.get(CHANGES).is_none()
+            || [CHANGES, "rdb_saves", "rdb_last_save_time"].into_iter().any(has_changed);
+        // The only event of these commands can be `del` or `expire`.
+        let is_also_generic = |name: &str| matches!(name, "getdel" | "getex" | "bitop") || name.ends_with("store");
+        let classes = |name| [class_of(name)].into_iter().chain(is_also_generic(name).then_some("generic"));
+        self.writes_since(before).filter(|_| may_be_written).flat_map(classes).collect()
+    }
+
+    /// The commands that have run, and may have written.
+    fn writes_since(&self, before: &Activity) -> impl Iterator<Item = &str> {
         let may_write = |name: &str| spec(name).map_or(!is_of_operators(name), |it| it.flags.contains(Flags::WRITE));
-        let run = self.calls.iter().filter(|(name, calls)| before.calls.get(*name) != Some(calls) && may_write(name));
-        run.map(|(name, _)| group_of(name)).chain(self.calls.is_empty().then_some(OTHER)).collect()
+        let run = self.calls.iter().filter(|(name, calls)| before.calls.get(*name) != Some(calls));
+        run.map(|(name, _)| &**name).filter(move |name| may_write(name)).chain(self.calls.is_empty().then_some(OTHER))
+    }
+
+    /// Before Redis 7, the count of CONFIG includes the import's own CONFIG GET of each check.
+    pub(super) fn was_configured_since(&self, before: &Activity) -> bool {
+        self.calls_since(before, &["config|set"]) > 0 || self.calls_since(before, &["config"]) > 1
     }
 
     /// The events of [`UPKEEP`] that were due.
@@ -67,8 +95,25 @@ impl Activity {
     }
 }
 
-/// The group of a command, or of an event. Most events have the name of a command.
-pub(super) fn group_of(name: &str) -> &'static str {
-    let upkeep = UPKEEP.into_iter().find_map(|(event, _)| (event == name).then_some(event));
-    upkeep.or_else(|| Some(spec(name.split(['_', '-', '|']).next()?)?.group)).unwrap_or(OTHER)
+/// The class of an event, or of a command's events. Most events have the name of a command.
+pub(super) fn class_of(name: &str) -> &'static str {
+    match (name, name.split(['_', '-', '|']).next().and_then(spec).map(|spec| spec.group)) {
+        ("expired" | "hexpired", _) => "expired",
+        ("evicted", _) => "evicted",
+        (_, Some("bitmap" | "hyperloglog")) => "string",
+        (_, Some("geo")) => "sorted-set",
+        ("sort" | "sortstore", _) => "list",
+        (_, Some(group)) => group,
+        _ if name.starts_with('z') => "sorted-set",
+        _ => OTHER,
+    }
+}
+
+fn is_blocking(name: &str) -> bool {
+    spec(name).is_some_and(|spec| spec.flags.contains(Flags::BLOCKING))
+}
+
+/// True for the commands of streams and functions, some of which have no events.
+fn is_copied_again(name: &str) -> bool {
+    name.starts_with('x') || class_of(name) == "scripting"
 }

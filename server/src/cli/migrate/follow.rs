@@ -8,13 +8,14 @@
 //!    all keys of a shard in the order in which it has read them.
 //! 3. A server sends the events of all earlier changes before the reply to a PING. So after the
 //!    reply, no change is unknown. A lost connection is an error, because its events are lost too.
-//! 4. Some changes have no event. A flush, a swap of databases and a change of the server's role are errors.
-//!    Streams and functions are copied again at the cut-over.
-//! 5. If the server's counters leave a *doubt* that each other change had its event, the import verifies all keys.
+//! 4. Some changes have no event. A flush, a swap of databases and a change of the server's role
+//!    are errors. Streams and functions are copied again at the cut-over.
+//! 5. If the server's counters leave a *doubt* that each other change had its event, the import
+//!    verifies all keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::activity::{Activity, UPKEEP, group_of};
+use super::activity::{Activity, UPKEEP, class_of};
 use super::address::ServerAddress;
 use super::connection::{Connection, Response};
 use super::instance::{Instance, ServerInfo};
@@ -23,8 +24,8 @@ use super::{MigrateError, Outcome, refused};
 /// The most changed keys that may wait to be copied.
 const MOST_CHANGED: usize = 10_000_000;
 
-/// Events that need no copy. The import's own read of a missing key causes `keymiss`. `expired` needs one, because
-/// Valkey also sends it for `EXPIRE key 0`.
+/// Events that need no copy. The import's own read of a missing key causes `keymiss`. `expired`
+/// needs one, because Valkey also sends it for `EXPIRE key 0`.
 const IGNORED: [&str; 2] = ["keymiss", "new"];
 
 const FLUSHES: [&str; 6] = ["flushall", "flushdb", "swapdb", "sflush", "trimslots", "cluster|flushslot"];
@@ -44,12 +45,13 @@ pub(super) struct Subscription {
     changed: KeysByDatabase,
     /// The counters at the last check.
     checked: Activity,
-    /// The groups of the events since then.
+    /// The classes of the events since then.
     heard: BTreeSet<&'static str>,
-    /// If the server hides its parameters: the groups that have had no event since their last command.
-    unheard: Option<BTreeSet<&'static str>>,
-    /// False if the server hides its parameters, and has sent no event of a write yet.
-    pub(super) is_proven: bool,
+    /// The classes of all earlier events, and those that the counters have called for.
+    proven: BTreeSet<&'static str>,
+    needed: BTreeSet<&'static str>,
+    /// True if the server refuses CONFIG.
+    pub(super) is_hidden: bool,
     doubt: Option<&'static str>,
 }
 
@@ -66,24 +68,16 @@ impl Subscription {
         let mut connection = Connection::open(address)?;
         let subscribed = connection.call(&["PSUBSCRIBE", "__keyevent@*__:*", "__keyspace@*__:*"]);
         subscribed.map_err(|error| refused(error.to_string(), ENABLE))?;
-        let (checked, is_proven) = (Activity::of(source)?, check_parameter(source)?);
-        let (changed, heard, doubt) = Default::default();
-        Ok(Subscription {
-            connection,
-            changed,
-            checked,
-            heard,
-            unheard: (!is_proven).then(BTreeSet::new),
-            is_proven,
-            doubt,
-        })
+        let (checked, is_hidden) = (Activity::of(source)?, !check_parameter(source)?);
+        let (changed, heard, proven, needed, doubt) = Default::default();
+        Ok(Subscription { connection, changed, checked, heard, proven, needed, is_hidden, doubt })
     }
 
     /// The reason why events may be missing.
     pub(super) fn doubt(&self) -> Option<String> {
-        let group = self.unheard.iter().flatten().next();
+        let class = self.needed.difference(&self.proven).find(|class| self.is_hidden && **class != "scripting");
         let reason =
-            self.doubt.map(str::to_owned).or_else(|| Some(format!("may publish no events of the kind `{}`", group?)));
+            self.doubt.map(str::to_owned).or_else(|| Some(format!("may publish no events of the kind `{}`", class?)));
         Some(format!("{} {}", self.connection.name, reason?))
     }
 
@@ -115,45 +109,31 @@ impl Subscription {
         Ok(std::mem::take(&mut self.changed))
     }
 
-    /// Fails if the server has made changes without events. True if a client has written since the last check.
+    /// Fails if the server has made changes without events. True if a client has written since the
+    /// last check.
     pub(super) fn check(&mut self, source: &mut Instance) -> Outcome<bool> {
-        let before = std::mem::replace(&mut self.checked, Activity::of(source)?);
+        let (before, mut heard) =
+            (std::mem::replace(&mut self.checked, Activity::of(source)?), std::mem::take(&mut self.heard));
+        // These events may belong to the next counters, so they also stay for the next check.
         self.receive()?;
-        if self.unheard.is_none() && !check_parameter(source)? {
-            self.unheard = Some(BTreeSet::new());
-        }
-        let (name, now, heard) = (&source.connection.name, &self.checked, std::mem::take(&mut self.heard));
+        heard.extend(&self.heard);
+        self.is_hidden = self.is_hidden || !check_parameter(source)?;
+        let (name, now) = (&source.connection.name, &self.checked);
         if now.calls_since(&before, &FLUSHES) > 0 {
             return Err(refused(format!("{name} has run FLUSHALL, FLUSHDB or SWAPDB, which have no events"), REPEAT));
         }
         if now.was_replica_since(&before) {
             return Err(refused(format!("{name} has become a replica, which has no events for a full sync"), REPEAT));
         }
-        let has_events = heard.iter().any(|group| UPKEEP.iter().all(|(event, _)| event != group));
-        let (is_written, groups) = (now.is_written_since(&before), now.write_groups_since(&before));
-        self.is_proven |= has_events;
-        if is_written && !self.is_proven {
+        let (owes_event, classes) = (self.is_hidden && now.owes_event_since(&before), now.classes_since(&before));
+        self.proven.extend(&heard);
+        self.needed.extend(classes.iter().copied().chain(now.upkeep_since(&before)));
+        if owes_event && self.proven.iter().all(|class| UPKEEP.iter().any(|(event, _)| event == class)) {
             return Err(refused(format!("{name} is written, but publishes no events"), ENABLE));
         }
-        self.note_doubts(&before, &heard);
-        Ok(is_written || has_events && !groups.is_empty())
-    }
-
-    fn note_doubts(&mut self, before: &Activity, heard: &BTreeSet<&str>) {
-        let (now, is_hidden) = (&self.checked, self.unheard.is_some());
-        let is_written = now.is_written_since(before);
-        let doubts = [
-            (now.was_reset_since(before), "has reset its statistics, which can hide a flush"),
-            (now.calls_since(before, &DEBUGGING) > 0, "has run DEBUG, which can change keys without events"),
-            (now.calls_since(before, &["config|set"]) > 0, "has changed its parameters, which can pause its events"),
-            (is_hidden && is_written && heard.is_empty(), "has counted changes without events"),
-        ];
-        self.doubt = self.doubt.or(doubts.into_iter().find_map(|(holds, reason)| holds.then_some(reason)));
-        if let Some(unheard) = &mut self.unheard {
-            unheard.extend(now.write_groups_since(before).into_iter().filter(|_| is_written));
-            unheard.extend(now.upkeep_since(before));
-            unheard.retain(|group| !heard.contains(group));
-        }
+        let is_silent = (owes_event && heard.is_empty()).then_some("has counted changes without events");
+        self.doubt = self.doubt.or(is_silent).or(doubt_of(now, &before));
+        Ok(now.is_written_since(&before) || !heard.is_disjoint(&classes))
     }
 
     fn note(&mut self, channel: &[u8], message: &[u8]) -> Outcome {
@@ -162,7 +142,7 @@ impl Subscription {
         if IGNORED.contains(&event) {
             return Ok(());
         }
-        self.heard.insert(group_of(if event == "hexpired" { "expired" } else { event }));
+        self.heard.insert(class_of(event));
         let keys = self.changed.entry(db).or_default();
         keys.insert(key.to_vec());
         if keys.len() > MOST_CHANGED {
@@ -185,6 +165,15 @@ fn parse_event<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<(u16, &'m [u8
     let (db, rest) = rest.split_at(rest.iter().position(|byte| *byte == b'_')?);
     let (db, name) = (str::from_utf8(db).ok()?.parse().ok()?, rest.strip_prefix(b"__:")?);
     Some(if kind == b"__keyevent@" { (db, name, message) } else { (db, message, name) })
+}
+
+fn doubt_of(now: &Activity, before: &Activity) -> Option<&'static str> {
+    let doubts = [
+        (now.was_reset_since(before), "has reset its statistics, which can hide a flush"),
+        (now.calls_since(before, &DEBUGGING) > 0, "has run DEBUG, which can change keys without events"),
+        (now.was_configured_since(before), "has changed its parameters, which can pause its events"),
+    ];
+    doubts.into_iter().find_map(|(holds, reason)| holds.then_some(reason))
 }
 
 /// Fails if some events are off. False if the server hides its parameters.

@@ -105,7 +105,7 @@ fn check_link(source: &Instance) -> Outcome {
 
 fn still_written(source: &Instance) -> MigrateError {
     let problem = format!("{} is still being written, so Forebay lacks the last changes", source.connection.name);
-    refused(problem, "run the import again with --prune, and stop all writes before Ctrl-C")
+    refused(problem, "run the import again with --prune, and stop all writers and workers before Ctrl-C")
 }
 
 fn copy(copies: &mut [ShardCopy<'_>], options: &ImportOptions, progress: &Progress) -> Outcome {
@@ -140,11 +140,11 @@ fn prune(shards: &Shards, to: &ServerAddress, copies: &mut [ShardCopy<'_>], prog
 }
 
 fn subscribe(shards: &Shards, copies: &mut [ShardCopy<'_>], progress: &Progress) -> Outcome {
-    let mut is_proven = true;
+    let mut is_hidden = false;
     for (copy, address) in copies.iter_mut().zip(&shards.addresses) {
-        is_proven &= copy.subscription.insert(Subscription::open(address, &mut copy.source)?).is_proven;
+        is_hidden |= copy.subscription.insert(Subscription::open(address, &mut copy.source)?).is_hidden;
     }
-    if !is_proven {
+    if is_hidden {
         progress.say(UNPROVEN);
     }
     Ok(())
@@ -214,10 +214,14 @@ impl<'p> ShardCopy<'p> {
 
     /// Copies changes until a signal. `behind` counts the shards that have not caught up.
     fn follow(&mut self, behind: &AtomicUsize) -> Outcome {
-        let mut has_caught_up = false;
+        let (mut has_caught_up, mut has_warned) = (false, false);
         self.check_events()?;
         while self.progress.check_stop().is_ok() {
             self.check_events_if_due()?;
+            if let Some(doubt) = self.subscription.as_ref().and_then(Subscription::doubt).filter(|_| !has_warned) {
+                self.progress.say(&format!("note: the cut-over may have to verify all keys, because {doubt}"));
+                has_warned = true;
+            }
             let began = Instant::now();
             let has_changed = self.copy_changes()?;
             let was_caught_up = has_caught_up;
@@ -243,7 +247,8 @@ impl<'p> ShardCopy<'p> {
         if self.stays_quiet(QUIET_AFTER_WRITES)? { Ok(()) } else { Err(still_written(&self.source)) }
     }
 
-    /// Copies the last changes, and the data whose changes have no events. False if a client writes meanwhile.
+    /// Copies the last changes, and the data whose changes have no events. False if a client writes
+    /// meanwhile.
     fn stays_quiet(&mut self, time: Duration) -> Outcome<bool> {
         self.check_events()?;
         let (began, mut is_written) = (Instant::now(), false);

@@ -106,7 +106,8 @@ impl<'p> Target<'p> {
         Ok(())
     }
 
-    /// Deletes the libraries that it has loaded, unless one of `sources` has the same first line, with the name.
+    /// Deletes the libraries that it has loaded, unless one of `sources` has the same first line,
+    /// with the name.
     pub(super) fn retain_libraries(&mut self, sources: &[Vec<u8>]) -> Outcome {
         let is_gone = |(_, loaded): &(String, Vec<u8>)| sources.iter().all(|source| head(source) != head(loaded));
         for (name, _) in std::mem::take(&mut self.libraries).into_iter().filter(is_gone) {

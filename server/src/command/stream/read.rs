@@ -130,7 +130,8 @@ impl<'a> StreamRead<'a> {
         self.read_several(call, keyspace, &starts)
     }
 
-    /// The id after which a key is read. `None` for the group's new entries, or without a group for no entry.
+    /// The id after which a key is read. `None` for the group's new entries, or without a group for
+    /// no entry.
     fn start(&self, key: &Key<'_>, stream: Option<&Stream>, id: &[u8]) -> Result<Option<StreamId>, CommandError> {
         match (self.reader, id) {
             (Some(Reader { group, .. }), _) if stream.is_none_or(|stream| !stream.groups.contains_key(group)) => {

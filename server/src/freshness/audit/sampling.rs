@@ -32,8 +32,8 @@ const RECENT: u64 = 60;
 
 const LONGEST_REST: Duration = Duration::from_secs(600);
 
-/// A group's pause after a failure. It doubles with each failure in a row, because the query may write or be too
-/// slow. After a passing failure, such as a lagging feed, the audit is soon back.
+/// A group's pause after a failure. It doubles with each failure in a row, because the query may
+/// write or be too slow. After a passing failure, such as a lagging feed, the audit is soon back.
 struct Rest {
     length: Duration,
     until: Instant,

@@ -1,5 +1,5 @@
-//! `/health`, `/ready` and `/owner`, by which load balancers decide whether to send requests to this
-//! node, and `/settled`, by which a rolling restart decides whether to go on.
+//! `/health`, `/ready` and `/owner`, by which load balancers decide whether to send requests to
+//! this node, and `/settled`, by which a rolling restart decides whether to go on.
 
 use std::sync::Arc;
 

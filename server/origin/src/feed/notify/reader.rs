@@ -8,8 +8,9 @@
 //!    after it has taken its snapshot.
 //! 3. Rows stay for [`KEPT`] after they were read, because a former feed leader may still be reading.
 //!    A new file of the table counts as a loss.
-//! 4. Every reader deletes rows in the order of their commits. So after a longer time between two polls, no
-//!    unread row is gone if a row of an earlier poll is still there. Otherwise that counts as a loss, too.
+//! 4. Every reader deletes rows in the order of their commits. So after a longer time between two
+//!    polls, no unread row is gone if a row of an earlier poll is still there. Otherwise that
+//!    counts as a loss, too.
 //!
 //! A writer wakes the reader by NOTIFY only if it gets the *bell*, an advisory lock. So at most one
 //! commit at a time takes NOTIFY's server-wide lock. A busy reader holds the bell itself.
