@@ -46,26 +46,31 @@ Parameters:
     Type: String
     Description: Load keys such as users:42 from these tables, without groups. For example all, or users,orders.
     Default: ""
+  Preset:
+    Type: String
+    Description: Choose single-server for an application that was written for one Redis server. It decides Placement, OnUnsure, MinAcks and MaxmemoryPolicy where these are empty.
+    Default: none
+    AllowedValues: [none, single-server]
   Placement:
     Type: String
     Description: For a new cluster. With together, one node owns all keys, as a single Redis server does.
-    Default: spread
-    AllowedValues: [spread, together]
+    Default: ""
+    AllowedValues: ["", spread, together]
   OnUnsure:
     Type: String
     Description: If a failure leaves a command's result unknown. Job queues need disconnect.
-    Default: error
-    AllowedValues: [error, disconnect]
+    Default: ""
+    AllowedValues: ["", error, disconnect]
   MinAcks:
     Type: String
     Description: The replicas that must have a write before it is acknowledged.
-    Default: "1"
-    AllowedValues: ["1", "2", "3"]
+    Default: ""
+    AllowedValues: ["", "1", "2", "3"]
   MaxmemoryPolicy:
     Type: String
     Description: The eviction policy. For queues, choose noeviction, which evicts only loaded rows.
-    Default: allkeys-lrfu
-    AllowedValues: [allkeys-lrfu, volatile-lrfu, noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random, volatile-ttl, allkeys-fifo]
+    Default: ""
+    AllowedValues: ["", allkeys-lrfu, volatile-lrfu, noeviction, allkeys-lru, volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random, volatile-ttl, allkeys-fifo]
   SaveInterval:
     Type: String
     Description: The interval of snapshots on EFS, such as 10m, or off. EFS charges for each byte written.
@@ -1525,6 +1530,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -1711,6 +1717,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -1872,6 +1879,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2036,6 +2044,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2201,6 +2210,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2366,6 +2376,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2531,6 +2542,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2696,6 +2708,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -2861,6 +2874,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -3026,6 +3040,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -3191,6 +3206,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -3356,6 +3372,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}
@@ -3493,6 +3510,7 @@ Resources:
             - !If [UsesKafkaPassword, {Name: FOREBAY_FEED_SASL, Value: !Ref KafkaLogin}, !Ref "AWS::NoValue"]
             - !If [UsesKafkaIam, {Name: FOREBAY_FEED_TOKEN_COMMAND, Value: msk-token}, !Ref "AWS::NoValue"]
             - {Name: FOREBAY_TABLES, Value: !Ref Tables}
+            - {Name: FOREBAY_PRESET, Value: !Ref Preset}
             - {Name: FOREBAY_PLACEMENT, Value: !Ref Placement}
             - {Name: FOREBAY_MIN_ACKS, Value: !Ref MinAcks}
             - {Name: FOREBAY_MAXMEMORY_POLICY, Value: !Ref MaxmemoryPolicy}

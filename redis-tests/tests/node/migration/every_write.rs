@@ -167,6 +167,7 @@ fn values(name: &str, kind: &str) -> &'static [&'static str] {
         ("operation", _) => &["NOT", "XOR"],
         ("min" | "max", _) => &["-", "+", "0", "1"],
         ("id" | "ID", _) => &["1", "3", ">"],
+        _ if name.ends_with("digest") => &["0123456789abcdef"],
         _ if name.starts_with("num") => &["1"],
         (_, "string") => &["1", "1", "2", "3"],
         _ => &["1", "1", "0", "-1", "9"],

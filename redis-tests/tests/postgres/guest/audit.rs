@@ -71,14 +71,16 @@ fn a_limit_excuses_a_difference_only_if_it_cuts_rows() {
     let groups = [
         ("prisma", "SELECT b.name FROM users a JOIN users b USING (id) WHERE a.id = $1 LIMIT 1 OFFSET 0"),
         ("django", "SELECT name FROM users WHERE users.id = $1 limit 21"),
+        ("plain", "SELECT name FROM users WHERE id = $1 LIMIT 1"),
+        ("traced", "SELECT name FROM users WHERE id = $1 FETCH FIRST 1 ROW ONLY /* shop */"),
         ("any", "SELECT name FROM users WHERE id >= $1 LIMIT 1"),
     ];
     let groups = groups.map(|(name, load)| group(name, load, "invalidated_by = ['other']")).concat();
     let schema = format!("{USERS} CREATE TABLE other (id int PRIMARY KEY)");
     let mut guest = Guest::start(&schema, &groups, &["--audit-interval", "off"]);
-    guest.client.command("MGET prisma:1 django:1 any:1");
+    guest.client.command("MGET prisma:1 django:1 plain:1 traced:1 any:1");
     guest.database.sql("UPDATE users SET name = 'Eva'");
-    assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("removed: 2"));
+    assert!(guest.node.administer(&["groups", "verify"]).unwrap_err().contains("removed: 4"));
     assert_eq!(guest.figure("audited_undefined"), 1);
 }
 

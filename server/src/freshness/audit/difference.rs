@@ -45,9 +45,14 @@ pub(super) fn may_be_order(query: &str, one: Option<&Value>, other: Option<&Valu
 /// Splits a query at its last clause, if that is a constant LIMIT that skips no row.
 pub(super) fn split_limit(query: &str) -> Option<(&str, u32)> {
     let lower = query.to_ascii_lowercase();
-    let at = lower.rfind("limit")?;
-    match Vec::from_iter(lower[at..].trim_end().trim_end_matches(';').split_whitespace())[..] {
-        ["limit", rows] | ["limit", rows, "offset", "0"] => Some((&query[..at], rows.parse().ok()?)),
+    let at = lower.rfind("limit").max(lower.rfind("fetch"))?;
+    let clause = lower[at..].trim_end().trim_end_matches(';');
+    // ORMs append comments for tracing.
+    let comment = clause.strip_suffix("*/").and_then(|clause| clause.rsplit_once("/*"));
+    match Vec::from_iter(comment.map_or(clause, |(clause, _)| clause).split_whitespace())[..] {
+        ["limit", rows] | ["limit", rows, "offset", "0"] | ["fetch", _, rows, _, "only"] => {
+            Some((&query[..at], rows.parse().ok()?))
+        }
         _ => None,
     }
 }
@@ -59,10 +64,6 @@ fn picks_any_rows(query: &str) -> bool {
     let is_ordered = |clause: &[&str]| clause.iter().skip_while(|word| **word != "order").any(|word| *word == "id");
     let cuts = |word: &&str| ["limit", "offset", "fetch"].contains(word);
     let numbers_rows = words.windows(2).any(|pair| pair == ["distinct", "on"] || pair[1] == "over");
-    let has_one_table = !words.contains(&"join") && words.iter().filter(|word| **word == "from").count() == 1;
-    if has_one_table && words.windows(3).any(|words| words == ["where", "id", "1"]) && query.contains("= $1") {
-        return false;
-    }
     words.contains(&"any_value")
         || numbers_rows && !is_ordered(&words)
         || words
@@ -129,7 +130,6 @@ mod tests {
             ("SELECT", r#"{"a":1,"b":2}"#, r#"{"a":2,"b":1}"#, false),
             ("SELECT string_agg(name, '')", "annbob", "bobann", true),
             ("SELECT", "2026-01-12", "2026-01-21", false),
-            ("SELECT a FROM t WHERE id = $1 LIMIT 1", "1", "2", false),
             ("SELECT", "12", "21", false),
             ("SELECT", "[1,1]", "[1]", false),
             ("SELECT id FROM t LIMIT 1", "1", "2", true),
