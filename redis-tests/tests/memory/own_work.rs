@@ -211,7 +211,9 @@ fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
     let fourth = cluster.prepare_node();
     let name = format!("{}:{}", cluster.nodes[fourth].host(), PORTS.peer);
     for step in (0..3).cycle().take_while(|_| Instant::now() < until) {
-        let mut draining = None;
+        let (mut draining, paused) = (None, random.random_range(0..if step == 0 { 3 } else { 4 }));
+        // The command fails if the only node that it knows is paused before it answers.
+        let asked = format!("{}:{}", cluster.nodes[(paused + 1) % 4].host(), PORTS.peer);
         match step {
             0 => {
                 let node = &mut cluster.nodes[random.random_range(1..3)];
@@ -222,7 +224,7 @@ fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
             _ => {
                 draining = Some(
                     forebay_command()
-                        .args(["cluster", "drain", &name, "--node", &name])
+                        .args(["cluster", "drain", &name, "--node", &asked])
                         .stdout(Stdio::null())
                         .spawn()
                         .unwrap(),
@@ -230,7 +232,7 @@ fn pauses_during_joins_refills_drains_and_saves_lose_and_evict_nothing() {
             }
         }
         thread::sleep(Duration::from_millis(random.random_range(100..1000)));
-        let paused = &cluster.nodes[random.random_range(0..cluster.running().count())];
+        let paused = &cluster.nodes[paused];
         paused.pause();
         thread::sleep(Duration::from_millis(random.random_range(1000..10_000)));
         paused.resume();
