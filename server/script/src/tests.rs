@@ -91,7 +91,7 @@ fn every_table_that_a_script_can_reach_is_read_only() {
         local _, failure = coroutine.resume(coroutine.create(function() redis.call() end))
         walk(getmetatable(failure)) walk(getmetatable(cjson.null))
         return count";
-    assert_eq!(run(walk, &[]), ":12\r\n");
+    assert_eq!(run(walk, &[]), ":13\r\n");
 }
 
 #[test]
