@@ -4,7 +4,7 @@ use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::films::{FILMS, films, group};
 use forebay_redis_tests::http;
-use forebay_redis_tests::process::loopback;
+use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
 
 use super::derived::Store;
@@ -73,7 +73,7 @@ fn a_group_without_entries_or_subscribers_needs_no_reverse_query() {
         store.commit(&format!("UPDATE actor SET name = 'z{round}' WHERE actor_id = 38"));
         store.figure("reverse_queries") > before
     };
-    assert!(forebay_redis_tests::process::eventually(Store::TIMEOUT, || !needs_query(&mut store)));
+    assert!(eventually(Store::TIMEOUT, || !needs_query(&mut store)));
 
     let (mut locker, mut reader) = (Psql::open(&store.database.url()), store.server.connect());
     locker.run("SELECT pg_advisory_lock(1)").expect("the database answers");
@@ -123,7 +123,12 @@ fn a_small_group_is_emptied_without_a_search_and_waiting_commits_merge() {
     let epoch = |store: &mut Store| {
         store.client.command("CLUSTER INFO").words().lines().find(|it| it.contains("current_epoch")).map(str::to_owned)
     };
-    let (before, rename) = (epoch(&mut store), "UPDATE actor SET name = 'z' || name WHERE actor_id = 0");
+    let (mut before, rename) = (epoch(&mut store), "UPDATE actor SET name = 'z' || name WHERE actor_id = 0");
+    // The node announces the types of its keys within a second, which also raises the epoch.
+    assert!(eventually(Store::TIMEOUT, || {
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        std::mem::replace(&mut before, epoch(&mut store)) == before
+    }));
     assert_eq!(store.client.command("SET actors:3 written"), Reply::ok());
     assert_eq!(store.effect(&keys("actors", 3), rename), (3, 3));
     assert_eq!((store.figure("changed_keys"), epoch(&mut store)), (3, before.clone()));
