@@ -411,8 +411,8 @@ SORT J ALPHA|SORT J|SORT J DESC LIMIT S S|SORT W ALPHA DESC|SORT Y ALPHA|SORT J 
 XADD x Q F V|XADD x Q F V F V|XADD x 3-* F V|XADD x 7-* F V|XADD x 7-* f V|XADD K Q F V|XADD x NOMKSTREAM Q F|XADD x MAXLEN S 7-* F V
 XLEN x|XLEN K|XRANGE x Q Q|XRANGE x - + COUNT S|XREVRANGE x + Q|XDEL x Q Q|XTRIM x MINID Q|XTRIM x MAXLEN ~ S LIMIT S|XTRIM x MAXLEN N
 XGROUP CREATE x g 0 MKSTREAM|XGROUP CREATE x g Q MKSTREAM|XGROUP SETID x g Q|XGROUP DESTROY x F|XGROUP DELCONSUMER x g F|RENAME x K
-XREAD COUNT S STREAMS x Q|XREAD STREAMS x K 0 Q|XREADGROUP GROUP g F COUNT S STREAMS x >|XREADGROUP GROUP g F STREAMS x >|XPENDING x g
-XREADGROUP GROUP g F STREAMS x Q|XACK x g Q Q|XCLAIM x g F 0 Q Q|XCLAIM x g F 0 Q FORCE JUSTID|XAUTOCLAIM x g F 0 Q COUNT S|COPY x K REPLACE
+XREAD COUNT S STREAMS x AFTER_ID|XREAD STREAMS x K 0 AFTER_ID|XREADGROUP GROUP g F COUNT S STREAMS x >|XREADGROUP GROUP g F STREAMS x >|XPENDING x g
+XREADGROUP GROUP g F STREAMS x AFTER_ID|XACK x g Q Q|XCLAIM x g F 0 Q Q|XCLAIM x g F 0 Q FORCE JUSTID|XAUTOCLAIM x g F 0 Q COUNT S|COPY x K REPLACE
 MULTI|MULTI|MULTI|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD|UNWATCH";
 
 /// A random command.
@@ -434,6 +434,8 @@ fn argument(word: &str, random: &mut StdRng) -> Vec<u8> {
         "R" => pick(&["-inf", "+inf", "0", "1", "(1", "2", "(3.25", "-1.5", "nan", "("], random),
         "H" => pick(&["-", "+", "[a", "(a", "[g", "[zz", "(", "[", "b"], random),
         "S" => pick(&["0", "1", "2", "3", "-1", "-2", "-3", "100", "-100"], random),
+        // Redis 7.0 refuses `+` here. `cases/valkey.cases` compares it with Valkey.
+        "AFTER_ID" => pick(&["0", "1", "3", "3-1", "7-0", "7-1", "7-2", "(3", "-", "++", "$", "1-", "007"], random),
         "Q" => pick(&["0", "1", "3", "3-1", "7-0", "7-1", "7-2", "(3", "-", "+", "$", "1-", "007"], random),
         "F" => pick(&FIELDS, random),
         "I" => pick(&INTEGERS, random),
