@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::data::{assert_same, contents};
+use super::data::{assert_same, contents, run_all};
 use super::live::{EVENTS, cut_over, following};
 use super::{forebay, redis, succeeds, url};
 
@@ -66,7 +66,9 @@ pub(super) fn follow_every_write(source: &RedisServer) {
     }
     println!("{} requests; the server has {} write commands", writes.len(), names.len());
     old.command("FLUSHALL");
-    old.run_all(writes.iter().flat_map(|write| write.setup.clone()));
+    for write in &writes {
+        run_all(&mut old, &write.setup.join("|"));
+    }
     let import = following(source, node.address());
     for write in &writes {
         assert!(write.send(&mut old));
@@ -86,7 +88,7 @@ pub(super) fn follow_every_write(source: &RedisServer) {
 
 impl Write {
     fn rehearse(&self, client: &mut Connection) -> bool {
-        client.run_all(self.setup.clone());
+        run_all(client, &self.setup.join("|"));
         self.send(client)
     }
 
