@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::RedisServer;
 use forebay_redis_tests::sizes;
@@ -13,7 +14,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::data::{assert_same, contents, run_all};
-use super::live::{EVENTS, cut_over, following};
+use super::live::{EVENTS, TIMEOUT, cut_over, following};
 use super::{forebay, redis, succeeds, url};
 
 /// The requests for each command, and the most attempts to find as many that the server accepts.
@@ -65,14 +66,27 @@ pub(super) fn follow_every_write(source: &RedisServer) {
         }
     }
     println!("{} requests; the server has {} write commands", writes.len(), names.len());
-    old.command("FLUSHALL");
-    for write in &writes {
-        run_all(&mut old, &write.setup.join("|"));
+    let (bitfields, others): (Vec<_>, Vec<_>) = writes.into_iter().partition(|write| write.args[0] == b"bitfield");
+    let follow = |writes: &[Write], old: &mut Connection| {
+        old.command("FLUSHALL");
+        node.connect().command("FLUSHALL");
+        for write in writes {
+            run_all(old, &write.setup.join("|"));
+        }
+        let import = following(source, node.address());
+        assert!(writes.iter().all(|write| write.send(old)));
+        import
+    };
+    // BITFIELD can pad a string without an event. The import must fail exactly then.
+    let import = follow(&bitfields, &mut old);
+    // The second marker is copied in a later round than all of the requests.
+    for marker in ["first", "second"] {
+        old.command(&format!("SET {marker} 1"));
+        assert!(eventually(TIMEOUT, || node.connect().command(&format!("EXISTS {marker}")) == Reply::Integer(1)));
     }
-    let import = following(source, node.address());
-    for write in &writes {
-        assert!(write.send(&mut old));
-    }
+    let differs = contents(&mut old, "*") != contents(&mut node.connect(), "*");
+    cut_over(import, differs.into(), if differs { "has run BITFIELD" } else { "changes applied" });
+    let import = follow(&others, &mut old);
     assert!(!cut_over(import, 0, "changes applied").contains("verif"));
     assert_same(&contents(&mut old, "*"), &contents(&mut node.connect(), "*"));
     succeeds(&["import", &url(source.address()), "--to", &url(node.address()), "--verify-only"], &["no difference"]);

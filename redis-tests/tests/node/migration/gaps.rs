@@ -52,6 +52,7 @@ fn changes_while_events_are_off_fail_the_import() {
             "different values: 1",
         ),
         (&EVENTS, "FLUSHALL|CONFIG RESETSTAT", "only in Forebay: 1"),
+        (&EVENTS, "BITFIELD a OVERFLOW FAIL INCRBY u8 9 -1", "different values: 1"),
         (&debugging, "DEBUG POPULATE 3", "missing in Forebay: 3"),
         (&only_strings, "SET b 1|GETDEL a", "only in Forebay: 1"),
         (&without_hashes, "SET a 2|HSET hash a 1", "missing in Forebay: 1"),
@@ -77,6 +78,7 @@ fn ordinary_writes_need_no_verification_without_config() {
     let (source, node) = (redis(&[&RESTRICTED[..], &EVENTS].concat()), forebay());
     let import = following(&source, node.address());
     run_all(&mut source.connect(), "ZINCRBY board 1 ann|GEOADD places 1 1 home|SET a 1|GETDEL a|PFADD visitors ann");
+    run_all(&mut source.connect(), "BITFIELD counts INCRBY u8 0 1");
     assert!(!cut_over(import, 0, "changes applied").contains("all keys"));
 }
 

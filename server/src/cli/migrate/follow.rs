@@ -53,6 +53,10 @@ pub(super) struct Subscription {
     /// True if the server refuses CONFIG.
     pub(super) is_hidden: bool,
     doubt: Option<&'static str>,
+    /// The counters before the subscription.
+    first: Activity,
+    /// The events `setbit` since then, on the channels of events and on those of keys.
+    bit_events: [u64; 2],
 }
 
 impl Subscription {
@@ -65,20 +69,31 @@ impl Subscription {
             let problem = format!("{address} is a replica, which can lag, and has no events for a full sync");
             return Err(refused(problem, "name its primary, at ElastiCache the primary endpoint"));
         }
-        let mut connection = Connection::open(address)?;
+        let (first, mut connection) = (Activity::of(source)?, Connection::open(address)?);
         let subscribed = connection.call(&["PSUBSCRIBE", "__keyevent@*__:*", "__keyspace@*__:*"]);
         subscribed.map_err(|error| refused(error.to_string(), ENABLE))?;
         let (checked, is_hidden) = (Activity::of(source)?, !check_parameter(source)?);
-        let (changed, heard, proven, needed, doubt) = Default::default();
-        Ok(Subscription { connection, changed, checked, heard, proven, needed, is_hidden, doubt })
+        let (changed, heard, proven, needed, doubt, bit_events) = Default::default();
+        Ok(Subscription { connection, changed, checked, heard, proven, needed, is_hidden, doubt, first, bit_events })
     }
 
     /// The reason why events may be missing.
     pub(super) fn doubt(&self) -> Option<String> {
         let class = self.needed.difference(&self.proven).find(|class| self.is_hidden && **class != "scripting");
-        let reason =
-            self.doubt.map(str::to_owned).or_else(|| Some(format!("may publish no events of the kind `{}`", class?)));
+        let reason = self
+            .doubt
+            .or(self.doubt_of_bitfields())
+            .map(str::to_owned)
+            .or_else(|| Some(format!("may publish no events of the kind `{}`", class?)));
         Some(format!("{} {}", self.connection.name, reason?))
+    }
+
+    /// If `OVERFLOW FAIL` refuses all changes of a BITFIELD, the server still creates or pads the
+    /// string.
+    fn doubt_of_bitfields(&self) -> Option<&'static str> {
+        let [fields, bits] = ["bitfield", "setbit"].map(|name| self.checked.calls_since(&self.first, &[name]));
+        let lacks_event = fields > 0 && self.bit_events.iter().all(|events| *events < fields + bits);
+        lacks_event.then_some("has run BITFIELD, which can lengthen a string without an event")
     }
 
     /// True if the counters show a write since the last check.
@@ -143,6 +158,7 @@ impl Subscription {
             return Ok(());
         }
         self.heard.insert(class_of(event));
+        self.bit_events[usize::from(channel.starts_with(b"__keyspace"))] += u64::from(event == "setbit");
         let keys = self.changed.entry(db).or_default();
         keys.insert(key.to_vec());
         if keys.len() > MOST_CHANGED {
