@@ -28,8 +28,8 @@ use former::FormerSlots;
 pub struct Cluster {
     pub participant: Participant,
     pub peers: Peers,
-    /// The thread for connections outside the worker threads, such as those for HTTP requests and
-    /// for replication. Each worker thread has its own connections to other nodes.
+    /// The thread for connections outside the worker threads, such as those for HTTP requests.
+    /// Each worker thread has its own connections to other nodes.
     pub thread: RuntimeThread,
     /// The number of requests that were forwarded to other nodes.
     pub forwarded: AtomicU64,

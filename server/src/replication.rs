@@ -50,6 +50,7 @@ mod full_sync;
 mod huge;
 mod joint;
 mod outbox;
+mod pacing;
 mod peer;
 pub mod read_leases;
 mod reconcile;

@@ -1,16 +1,15 @@
-//! Tasks that a worker thread with little to do runs itself, without waking their own thread.
+//! Tasks that a worker thread runs itself, without waking their own thread.
 //!
-//! A change passes several tasks on its way to a replica. If they wait for other threads, the
-//! client's next read is often at the replica before the change. So a worker can [`collect`] the
-//! tasks that it wakes, and [`run`] them before it replies to the client. A busy worker collects no
-//! task. The tasks then run on their own threads, where the changes of many requests share a
-//! message.
+//! A change passes several tasks on its way to a replica, and waking a thread costs more than their
+//! work. So a worker can [`defer`] them to the end of its round, when the changes of all its
+//! requests share a message. A worker with little to do can also [`collect`] the tasks that it
+//! wakes, and [`run`] them before it replies to the client.
 //!
 //! A load passes its group's task on its way to the database and back. With a [`Socket`], a worker
 //! runs this task for the database's reply, too, so that a lone miss stays on one thread.
 //!
 //! **Invariant.** *No wake-up is lost.* Each task has a *home*: the future that [`task`] returns,
-//! on an ordinary runtime. A wake-up either wakes the home, or puts the task into the list of the
+//! on an ordinary runtime. A wake-up either wakes the home, or puts the task into a list of the
 //! waking thread. That thread polls each listed task, or wakes its home, before it sleeps.
 
 mod socket;
@@ -30,8 +29,8 @@ use futures_util::future::BoxFuture;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// The most polls in one round of a worker. Sending a change takes about four for each replica, and
-/// a slot has six replicas at most.
+/// The most polls of a round's collected tasks, and of one [`run_now`]. Sending a change takes
+/// about four for each replica, and a slot has six replicas at most.
 const POLLS_PER_ROUND: usize = 32;
 
 /// The longest time that a task's home blocks its runtime while a worker polls the task. The worker
@@ -41,6 +40,9 @@ const PATIENCE: Duration = Duration::from_millis(1);
 thread_local! {
     /// The polls that this thread may still make in its round. Always 0 unless it is a worker.
     static POLLS_LEFT: Cell<usize> = const { Cell::new(0) };
+    /// True if this thread is a worker that will call [`end_round`] soon.
+    static IS_IN_ROUND: Cell<bool> = const { Cell::new(false) };
+    static DEFERRED: RefCell<Vec<Waker>> = const { RefCell::new(Vec::new()) };
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Outside) };
     /// True if [`COLLECTED`] may have tasks. It is read for each reply, and is cheaper than the
     /// list.
@@ -78,10 +80,53 @@ pub fn task(future: impl Future<Output = ()> + Send + 'static) -> impl Future<Ou
 }
 
 /// Begins a round of this worker thread. It collects tasks only if it `has_time`. The thread must
-/// call [`run`] before it sleeps.
+/// call [`run`] and [`end_round`] before it sleeps.
 #[inline]
 pub fn begin_round(has_time: bool) {
+    IS_IN_ROUND.set(true);
     POLLS_LEFT.set(if has_time { POLLS_PER_ROUND } else { 0 });
+}
+
+/// Runs the deferred tasks. The caller must not hold a lock.
+#[inline]
+pub fn end_round() {
+    while let Some(waker) = DEFERRED.with_borrow_mut(Vec::pop) {
+        run_now(|| waker.wake());
+    }
+}
+
+/// Leaves all tasks to their own threads until the next round, because this one is stuck or exits.
+pub fn abandon_round() {
+    IS_IN_ROUND.set(false);
+    POLLS_LEFT.set(0);
+    end_round();
+    release();
+}
+
+/// Wakes `waker` at the end of this worker's round, and runs the woken tasks then. Other threads
+/// wake it at once.
+#[inline]
+pub fn defer(waker: &Waker) {
+    if !IS_IN_ROUND.get() {
+        return waker.wake_by_ref();
+    }
+    DEFERRED.with_borrow_mut(|deferred| {
+        if !deferred.iter().any(|known| known.data() == waker.data()) {
+            deferred.push(waker.clone());
+        }
+    });
+}
+
+/// Calls `wake`. A worker runs the woken tasks at once, even if it is busy. The caller must not
+/// hold a lock.
+pub fn run_now(wake: impl FnOnce()) {
+    if !IS_IN_ROUND.get() || PHASE.get() != Phase::Outside {
+        return wake();
+    }
+    let left = POLLS_LEFT.replace(POLLS_PER_ROUND);
+    collect(wake);
+    run();
+    POLLS_LEFT.set(if IS_IN_ROUND.get() { left } else { 0 });
 }
 
 /// True if this thread is a worker with little to do in its present round.
@@ -110,8 +155,7 @@ pub fn run() {
 }
 
 /// Leaves the collected tasks to their own threads.
-#[inline]
-pub fn release() {
+fn release() {
     while let Some(task) = next_collected() {
         task.home.wake();
     }
@@ -272,6 +316,32 @@ mod tests {
         run();
         assert_eq!(end.try_recv(), Ok(7));
         assert!(!first.was_woken() && !second.was_woken());
+    }
+
+    #[test]
+    fn a_busy_worker_runs_a_task_on_demand_unless_it_is_stuck() {
+        let (last, mut end) = mpsc::unbounded_channel();
+        let (start, relay) = Spawned::relay(last);
+        begin_round(false);
+        run_now(|| start.send(7).expect("the task runs"));
+        assert!(end.try_recv() == Ok(7) && !relay.was_woken() && !has_time());
+        abandon_round();
+        run_now(|| start.send(8).expect("the task runs"));
+        assert!(end.is_empty() && relay.was_woken());
+    }
+
+    #[test]
+    fn a_deferred_waker_is_woken_once_however_the_round_ends() {
+        for end in [end_round, abandon_round] {
+            let wakes = Arc::<Wakes>::default();
+            let waker = Waker::from(Arc::clone(&wakes));
+            begin_round(false);
+            defer(&waker);
+            defer(&waker);
+            assert_eq!(wakes.0.load(Relaxed), 0);
+            end();
+            assert_eq!(wakes.0.load(Relaxed), 1);
+        }
     }
 
     #[test]

@@ -40,6 +40,7 @@ pub struct Socket {
     /// It is dropped first, because a queue can remove only an open socket.
     watcher: Watcher,
     socket: socket2::Socket,
+    is_urgent: bool,
 }
 
 enum Watcher {
@@ -64,6 +65,7 @@ struct Registration {
 /// The events of one socket.
 #[derive(Default)]
 struct Signal {
+    is_urgent: bool,
     is_readable: AtomicBool,
     /// The system reports the end of a stream only once, and maybe together with its last bytes.
     has_ended: AtomicBool,
@@ -89,7 +91,8 @@ pub fn report(event: &Event) {
         signal.has_ended.store(true, Release);
     }
     signal.is_readable.store(true, Release);
-    crate::collect(|| signal.reader.wake());
+    let wake = || signal.reader.wake();
+    if signal.is_urgent { crate::run_now(wake) } else { crate::collect(wake) }
 }
 
 impl Drop for Watching {
@@ -108,7 +111,13 @@ impl Socket {
     /// # Errors
     /// When the system cannot watch the socket.
     pub fn new(socket: OwnedFd) -> io::Result<Socket> {
-        Ok(Socket { watcher: Watcher::runtime(socket.as_raw_fd())?, socket: socket.into() })
+        Ok(Socket { watcher: Watcher::runtime(socket.as_raw_fd())?, socket: socket.into(), is_urgent: false })
+    }
+
+    /// Lets even a busy worker run the reader, because that is cheaper than waking its thread.
+    #[must_use]
+    pub fn urgent(self) -> Socket {
+        Socket { is_urgent: true, ..self }
     }
 
     fn is_watched_here(&self) -> bool {
@@ -122,10 +131,37 @@ impl Socket {
     fn watch_here(&mut self) -> io::Result<()> {
         let descriptor = self.socket.as_raw_fd();
         self.watcher = match QUEUE.with_borrow(Clone::clone) {
-            Some(queue) => Watcher::Worker(Registration::new(queue, descriptor)?),
+            Some(queue) => Watcher::Worker(Registration::new(queue, descriptor, self.is_urgent)?),
             None => Watcher::runtime(descriptor)?,
         };
         Ok(())
+    }
+
+    /// Call it after a write has moved the socket. The task may already wait for bytes, and only
+    /// the former watcher had its waker.
+    fn keep_reader(&self, context: &mut Context<'_>) {
+        match &self.watcher {
+            Watcher::Worker(registration) => registration.signal.reader.register(context.waker()),
+            Watcher::Runtime(watched) if watched.poll_read_ready(context).is_ready() => context.waker().wake_by_ref(),
+            Watcher::Runtime(_) => {}
+        }
+    }
+
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        send: impl Fn(&socket2::Socket) -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        if !self.is_watched_here() {
+            self.watch_here()?;
+            self.keep_reader(context);
+        }
+        loop {
+            match send(&self.socket) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready!(self.poll_room(context))?,
+                written => return Poll::Ready(written),
+            }
+        }
     }
 
     /// Waits for room in the socket. Only the runtime watches for that, because it is rare.
@@ -135,7 +171,10 @@ impl Socket {
                 Watcher::Runtime(watched) => {
                     return watched.poll_write_ready(context).map_ok(|mut room| room.clear_ready());
                 }
-                Watcher::Worker(_) => self.watcher = Watcher::runtime(self.socket.as_raw_fd())?,
+                Watcher::Worker(_) => {
+                    self.watcher = Watcher::runtime(self.socket.as_raw_fd())?;
+                    self.keep_reader(context);
+                }
             }
         }
     }
@@ -189,15 +228,19 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if !self.is_watched_here() {
-            self.watch_here()?;
-        }
-        loop {
-            match self.socket.send(bytes) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready!(self.poll_room(context))?,
-                written => return Poll::Ready(written),
-            }
-        }
+        self.poll_send(context, |socket| socket.send(bytes))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(context, |socket| socket.send_vectored(parts))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -218,8 +261,8 @@ impl Watcher {
 }
 
 impl Registration {
-    fn new(queue: Arc<Queue>, descriptor: RawFd) -> io::Result<Registration> {
-        let signal = Arc::<Signal>::default();
+    fn new(queue: Arc<Queue>, descriptor: RawFd, is_urgent: bool) -> io::Result<Registration> {
+        let signal = Arc::new(Signal { is_urgent, ..Signal::default() });
         let key = queue.signals.lock().insert(Arc::clone(&signal));
         let registration = Registration { queue, key, descriptor, signal };
         let token = Token(FIRST_TOKEN + key);

@@ -1,21 +1,23 @@
-//! A worker thread's own connection to another node.
+//! A connection to another node for one stream: a worker thread's requests, or a replication feed.
 
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 
-use super::WINDOW;
 use super::link::{CONNECT, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT};
-use super::worker::{WorkerExecutor, WorkerStream, WorkerThread};
-use crate::access::Access;
+use super::worker::{InlineExecutor, WorkerExecutor, WorkerThread};
+use super::{MAX_FRAME, WINDOW, inline};
+use crate::access::{Access, handshake};
 use crate::connector::Connector;
 
 /// A connection for gRPC calls. After this value is dropped, the connection closes as soon as its
@@ -36,37 +38,56 @@ impl Connection {
         address: &str,
         access: &Access,
     ) -> Result<Connection, Failure> {
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT:?}"));
         let stream = Connector::new(address, access, CONNECT).connect().await?;
-        let stream: Box<dyn WorkerStream> = worker.register_socket(stream.into_std()?)?;
-        let stream: Box<dyn WorkerStream> = match &access.tls {
-            None => stream,
-            Some(tls) => {
-                let agreed = tokio::time::timeout(CONNECT, tls.connect(address, stream));
-                Box::new(agreed.await.map_err(late)??)
-            }
-        };
-        let (requests, connection) = http2::Builder::new(WorkerExecutor(Rc::clone(&worker)))
-            .timer(TokioTimer::new())
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(4 * WINDOW)
-            .keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .handshake(TokioIo::new(stream))
-            .await?;
-        worker.spawn(Box::pin(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to a peer has ended");
-            }
-        }));
+        let stream = secured(worker.register_socket(stream.into_std()?)?, address, access).await?;
+        let (requests, connection) = builder(WorkerExecutor(Rc::clone(&worker))).handshake(stream).await?;
+        worker.spawn(Box::pin(drive(connection)));
         Ok(Connection(requests))
+    }
+
+    /// As [`Self::open`], but all workers can run the connection's tasks. Its replies arrive at the
+    /// thread that has written last.
+    pub(crate) async fn open_inline(address: &str, access: &Access) -> Result<Connection, Failure> {
+        let stream = Connector::new(address, access, CONNECT).connect().await?;
+        let stream = secured(inline::Socket::new(stream.into_std()?.into())?.urgent(), address, access).await?;
+        let (requests, connection) = builder(InlineExecutor).handshake(stream).await?;
+        tokio::spawn(inline::task(drive(connection)));
+        Ok(Connection(requests))
+    }
+}
+
+async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    address: &str,
+    access: &Access,
+) -> io::Result<TokioIo<Either<S, Box<TlsStream<S>>>>> {
+    let Some(tls) = &access.tls else { return Ok(TokioIo::new(Either::Left(stream))) };
+    let stream = handshake::in_time(CONNECT, tls.connect(address, stream)).await?;
+    Ok(TokioIo::new(Either::Right(Box::new(stream))))
+}
+
+fn builder<E: Clone>(executor: E) -> http2::Builder<E> {
+    let mut builder = http2::Builder::new(executor);
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(WINDOW)
+        .initial_connection_window_size(4 * WINDOW)
+        .max_frame_size(MAX_FRAME)
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    builder
+}
+
+async fn drive(connection: impl Future<Output = hyper::Result<()>>) {
+    if let Err(error) = connection.await {
+        tracing::debug!(%error, "a connection to a peer has ended");
     }
 }
 
 impl Service<http::Request<Body>> for Connection {
     type Response = http::Response<Incoming>;
     type Error = hyper::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, hyper::Error>>>>;
+    type Future = BoxFuture<'static, Result<Self::Response, hyper::Error>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         self.0.poll_ready(context)

@@ -58,11 +58,13 @@ pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<B
 /// Passes incoming frames on until either side ends the feed. A receiver that is an [`inline`] task
 /// may process them on this thread.
 pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>) -> Result<(), Status> {
+    let mut closed = std::pin::pin!(incoming.closed());
     loop {
         let frame = tokio::select! {
+            biased;
             frame = stream.message() => frame?,
             // The receiver was dropped.
-            () = incoming.closed() => return Ok(()),
+            () = &mut closed => return Ok(()),
         };
         let Some(Frame { content }) = frame else {
             return Ok(());
@@ -70,7 +72,6 @@ pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender
         let Ok(place) = incoming.reserve().await else {
             return Ok(());
         };
-        inline::collect(|| place.send(content));
-        inline::run();
+        inline::run_now(|| place.send(content));
     }
 }

@@ -41,7 +41,7 @@ pub use hello::{CallerRefusal, Hello};
 pub use link::{CallError, PeerCall};
 pub use peers::Peers;
 pub use queue::{gather_on_this_thread, send_gathered, send_gathered_replies};
-pub use serve::{Answer, Caller, PeerHandler, PeerService};
+pub use serve::{Answer, Caller, CallerStream, PeerHandler, PeerService};
 pub use sockets::Listener;
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};
 pub use worker::{Entered, WorkerSocket, WorkerThread, enter, here as worker_here, number as worker_number};
@@ -67,3 +67,6 @@ const MAX_MESSAGE: usize = MAX_CONTENT + 64;
 
 /// A stream's flow-control window (HTTP/2): large, so that it does not split batches.
 pub(crate) const WINDOW: u32 = 4 << 20;
+
+/// The largest frame of HTTP/2. Each takes a system call, so the messages of a round should fit.
+const MAX_FRAME: u32 = 128 << 10;

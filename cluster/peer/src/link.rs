@@ -145,9 +145,6 @@ struct PendingCalls {
     /// The time of the last failed attempt to connect, and the reason. The next attempt comes after
     /// [`RETRY`].
     failed: Option<(tokio::time::Instant, String)>,
-    /// The connection on which streams are opened, as long as it works, and the version of the
-    /// password that it has proved.
-    channel: Option<(Channel, u64)>,
     /// Calls that failed before they got a number.
     unnumbered: u64,
     failures: Failures,
@@ -212,6 +209,16 @@ impl Link {
     #[inline]
     pub(crate) fn call(self: &Arc<Self>, epoch: u64, content: &[u8], can_repeat: bool) -> PeerCall {
         self.call_with(epoch, content.len(), can_repeat, |queue, number| queue.push(number, content))
+    }
+
+    pub(crate) fn call_untimed(self: &Arc<Self>, epoch: u64, content: &[u8], can_repeat: bool) -> PeerCall {
+        let mut own = 0;
+        let call = self.call_with(epoch, content.len(), can_repeat, |queue, number| {
+            own = number;
+            queue.push(number, content)
+        });
+        self.calls.lock().under_way.entry(own).and_modify(|pending| pending.began = None);
+        call
     }
 
     /// Sends a large request, whose parts are not copied.
@@ -319,7 +326,6 @@ impl Link {
         queue.close();
         let mut calls = self.calls.lock();
         calls.queue = None;
-        calls.channel = None;
         // If the other node has refused this node, it has carried out none of the requests.
         let is_refused = matches!(&ended, Err(status) if status.code() == Code::PermissionDenied);
         let last_sent = if is_refused { 0 } else { queue.last_taken() };
@@ -431,8 +437,10 @@ impl Link {
     /// Opens a replication feed to the node.
     pub(crate) async fn open_feed(&self, to: NodeNumber) -> Result<PeerFeed, FeedError> {
         let hello = (*self.settings.hello.lock()).ok_or(FeedError::NotYet)?;
-        let channel = self.channel().await.map_err(|error| FeedError::Unreachable(in_words(&error)))?;
-        let mut client = limited(PeerClient::new(channel));
+        let origin = self.origin().map_err(|status| FeedError::Unreachable(status.message().to_owned()))?;
+        let connection = Connection::open_inline(&self.address, &self.settings.access).await;
+        let connection = connection.map_err(|error| FeedError::Unreachable(in_words(&*error)))?;
+        let mut client = limited(PeerClient::with_origin(connection, origin));
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
         let stream =
@@ -441,30 +449,23 @@ impl Link {
                 _ => FeedError::Unreachable(refusal::of(&status, self.settings.access.tls.is_some())),
             })?;
         let address = self.address.clone();
-        self.settings.runtime.spawn(async move {
+        tokio::spawn(crate::inline::task(async move {
             if let Err(status) = feed::receive(stream.into_inner(), sender).await {
                 debug!(peer = address, reason = status.message(), "a replication feed has ended");
             }
-        });
+        }));
         Ok(PeerFeed { outgoing, incoming })
     }
 
     async fn channel(&self) -> Result<Channel, tonic::transport::Error> {
-        let version = self.settings.access.password.version();
-        if let Some((channel, _)) = self.calls.lock().channel.clone().filter(|(_, proven)| *proven == version) {
-            return Ok(channel);
-        }
         let connector = Connector::new(&self.address, &self.settings.access, CONNECT);
         let endpoint = connector
             .endpoint()?
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(4 * WINDOW)
             .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .executor(crate::worker::InlineExecutor);
-        let channel = endpoint.connect_with_connector(connector).await?;
-        self.calls.lock().channel = Some((channel.clone(), version));
-        Ok(channel)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+        endpoint.connect_with_connector(connector).await
     }
 }
 

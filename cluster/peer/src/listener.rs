@@ -39,7 +39,7 @@ use crate::arrivals::{Arrivals, Watched};
 use crate::connection_limit::{Admitted, ConnectionLimit};
 use crate::sockets::Listener;
 use crate::worker::WorkerExecutor;
-use crate::{WINDOW, WorkerThread, refusal};
+use crate::{MAX_FRAME, WINDOW, WorkerThread, refusal};
 
 /// The time from the connection to its first accepted request.
 const FIRST_REQUEST: Duration = Duration::from_secs(5);
@@ -209,6 +209,7 @@ impl PeerPort {
             .timer(TokioTimer::new())
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(4 * WINDOW)
+            .max_frame_size(MAX_FRAME)
             .keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .serve_connection(TokioIo::new(stream), CheckedService { routes, caller: Arc::clone(caller) });

@@ -63,6 +63,11 @@ impl Peers {
         self.link(links, address, own.is_some()).call(epoch, content, can_repeat)
     }
 
+    /// As [`Self::call`], for a request that may wait for an event. Its time is no latency.
+    pub fn call_untimed(&self, address: &str, epoch: u64, content: &[u8], can_repeat: bool) -> PeerCall {
+        self.link(&self.links, address, false).call_untimed(epoch, content, can_repeat)
+    }
+
     /// As [`Self::call`], with the parts of a large request, which are not copied.
     pub fn call_parts(&self, address: &str, epoch: u64, parts: Vec<Bytes>, can_repeat: bool) -> PeerCall {
         let own = worker::number().and_then(|worker| self.worker_links.get(worker));

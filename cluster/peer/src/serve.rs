@@ -49,15 +49,22 @@ pub struct Answer {
     queue: Arc<Queue>,
 }
 
-/// How often [`Answer::caller_has_gone`] looks at the connection.
+/// Tells whether a caller is still connected.
+#[derive(Clone)]
+pub struct CallerStream(Arc<Queue>);
+
+/// How often [`CallerStream::ended`] looks at the connection.
 const LOOK_AT_CALLER: Duration = Duration::from_millis(50);
 
 impl Answer {
     /// Returns soon after the caller has disconnected.
     pub async fn caller_has_gone(&self) {
-        while !self.queue.is_closed() {
-            tokio::time::sleep(LOOK_AT_CALLER).await;
-        }
+        self.stream().ended().await;
+    }
+
+    /// The stream by which the request has come.
+    pub fn stream(&self) -> CallerStream {
+        CallerStream(Arc::clone(&self.queue))
     }
 
     /// Sends the reply, of at most [`MAX_CALL`] bytes. A larger reply is replaced by an empty one.
@@ -73,6 +80,19 @@ impl Answer {
         let length = parts.iter().map(Bytes::len).sum();
         let parts = if length > MAX_CALL { vec![Bytes::from_static(too_large(length))] } else { parts };
         let _gone = self.queue.push_parts_anyway(self.number, parts);
+    }
+}
+
+impl CallerStream {
+    pub fn has_ended(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// Returns soon after the caller has disconnected.
+    pub async fn ended(&self) {
+        while !self.has_ended() {
+            tokio::time::sleep(LOOK_AT_CALLER).await;
+        }
     }
 }
 

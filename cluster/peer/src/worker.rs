@@ -28,14 +28,9 @@ pub trait WorkerThread {
 }
 
 /// A socket that belongs to one thread. All tasks of this thread can use it.
-pub trait WorkerSocket: WorkerStream + AsFd {}
+pub trait WorkerSocket: AsyncRead + AsyncWrite + Unpin + AsFd {}
 
-impl<S: WorkerStream + AsFd> WorkerSocket for S {}
-
-/// A [`WorkerSocket`], or TLS on top of one.
-pub trait WorkerStream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> WorkerStream for S {}
+impl<S: AsyncRead + AsyncWrite + Unpin + AsFd> WorkerSocket for S {}
 
 thread_local! {
     static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };

@@ -21,8 +21,8 @@ use crate::client::transaction::Transaction;
 use crate::events::RunEvents;
 use crate::hot::{Asker, Revocation};
 use crate::member::LocalMember;
-use crate::replication::Recorded;
 use crate::replication::read_leases::Suspensions;
+use crate::replication::{Recorded, Replication};
 use crate::users::Account;
 use crate::users::user::DEFAULT;
 use ahead::Ahead;
@@ -297,8 +297,9 @@ impl Session {
         if member.min_acks > 1 || by_all {
             let unacknowledged = &mut self.replicated.get_or_insert_default().unacknowledged;
             unacknowledged.by_all |= by_all;
-            for key in keys.iter().filter(|key| by_all || !member.replication.lacks_replicas(key.slot())) {
-                member.replication.seen(key.slot(), &mut unacknowledged.recorded);
+            let see = if by_all { Replication::seen } else { Replication::seen_unless_safe };
+            for key in keys {
+                see(&member.replication, key.slot(), &mut unacknowledged.recorded);
             }
         }
         for key in keys {

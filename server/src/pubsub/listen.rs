@@ -157,7 +157,7 @@ impl Link<'_> {
 
     async fn ask(&self, token: u64, ask: Ask) -> Option<SourceAnswer> {
         let request = wire::encode(&ListenerRequest { token, ask: Some(ask) });
-        let call = self.cluster.peers.call(
+        let call = self.cluster.peers.call_untimed(
             &self.member.description.peer_address(),
             self.node.topology.load().epoch(),
             &request,

@@ -74,6 +74,9 @@ impl SentRecords<'_> {
     /// Waits until all peers have processed them. The caller sets a time limit.
     pub async fn processed(&self) {
         for (peer, through) in &self.peers {
+            peer.outbox.await_acknowledgement(*through);
+        }
+        for (peer, through) in &self.peers {
             let wake = Arc::new(Notify::new());
             while peer.processed() < *through {
                 peer.wake_after(*through, &wake);
@@ -138,6 +141,13 @@ impl Recorded {
         }
     }
 
+    fn note_sent(&mut self, slot: u16, log: &SlotLog) {
+        if !log.replicas.is_empty() {
+            let ticket = |replica: &Replica| replica.is_sent_effects().then(|| replica.last_sent.get());
+            self.note(slot, log, log.replicas.iter().map(ticket));
+        }
+    }
+
     pub(super) fn add(&mut self, mark: Mark) {
         match self.marks.iter_mut().find(|known| known.is_of_same(&mark)) {
             Some(known) => known.replace(&mark),
@@ -191,10 +201,16 @@ impl Replication {
     /// Adds everything that was sent to the slot's replicas so far, as if the client had written
     /// it. Call it for a client that has read the slot. Adds nothing if the slot has no replicas.
     pub fn seen(&self, slot: u16, recorded: &mut Recorded) {
-        let log = self.log(slot).lock();
-        if !log.replicas.is_empty() {
-            let ticket = |replica: &Replica| replica.is_sent_effects().then(|| replica.peer.outbox.pushed());
-            recorded.note(slot, &log, log.replicas.iter().map(ticket));
+        recorded.note_sent(slot, &self.log(slot).lock());
+    }
+
+    /// As [`Self::seen`], but adds nothing if enough replicas have the slot's records, or if too
+    /// few are in sync for any write.
+    pub fn seen_unless_safe(&self, slot: u16, recorded: &mut Recorded) {
+        let (log, needed) = (self.log(slot).lock(), self.needed_replicas());
+        let in_sync = || log.replicas.iter().filter(|replica| replica.in_sync);
+        if in_sync().filter(|replica| replica.has_all()).count() < needed && in_sync().count() >= needed {
+            recorded.note_sent(slot, &log);
         }
     }
 
@@ -247,24 +263,15 @@ impl Replication {
     /// if this node's ownership of one of the slots has ended since, even if the node owns the slot
     /// again.
     pub fn replicas_with(&self, recorded: &Recorded) -> usize {
-        self.lowest_count(recorded).unwrap_or_default()
-    }
-
-    /// As [`Self::replicas_with`], but `None` if this node's ownership of one of the slots has
-    /// ended since.
-    fn lowest_count(&self, recorded: &Recorded) -> Option<usize> {
-        let mut marks: SmallVec<[&Mark; 4]> = recorded.marks.iter().collect();
+        let mut marks = recorded.marks.clone();
         marks.sort_unstable_by_key(|mark| mark.slot);
-        let mut fewest = None;
-        for of_slot in marks.chunk_by(|one, next| one.slot == next.slot) {
-            let held = self.count_in_slot(of_slot)?;
-            fewest = Some(fewest.map_or(held, |fewest: usize| fewest.min(held)));
-        }
-        Some(fewest.unwrap_or_default())
+        let slots = marks.chunk_by(|one, next| one.slot == next.slot);
+        slots.map(|of_slot| self.count_in_slot(of_slot)).min().flatten().unwrap_or_default()
     }
 
     /// The number of in-sync replicas that have the marked records. All marks must be of one slot.
-    fn count_in_slot(&self, marks: &[&Mark]) -> Option<usize> {
+    /// `None` if this node's ownership of the slot has ended since.
+    fn count_in_slot(&self, marks: &[Mark]) -> Option<usize> {
         let log = self.log(marks.first()?.slot).lock();
         if marks.iter().any(|mark| log.tenure() != Some(mark.tenure)) {
             return None;
@@ -281,6 +288,7 @@ impl Replication {
     /// that does not respond is waited for as long as the cluster counts it as in sync, so the
     /// caller sets a time limit.
     pub async fn held_by_all(&self, recorded: &Recorded) -> bool {
+        self.ask_peers(recorded);
         let wake = Arc::new(Notify::new());
         for mark in &recorded.marks {
             loop {
@@ -304,18 +312,31 @@ impl Replication {
     /// owner may lack the records. If there are fewer replicas, it never returns, so the caller
     /// sets a time limit.
     pub async fn acknowledged(&self, recorded: &Recorded, wanted: usize) -> bool {
+        self.ask_peers(recorded);
         if wanted == 0 || recorded.is_empty() {
             return true;
         }
-        let wake = Arc::new(Notify::new());
+        let (wake, mut marks) = (Arc::new(Notify::new()), recorded.marks.clone());
+        marks.sort_unstable_by_key(|mark| mark.slot);
+        let slots = || marks.chunk_by(|one, next| one.slot == next.slot);
+        // Peers process their records in order. So after the latest one, the others rarely wait.
+        let latest = slots().max_by_key(|of_slot| of_slot.iter().map(|mark| mark.ticket).max());
+        let mut awaited = None;
         loop {
-            recorded.marks.iter().for_each(|mark| self.wake_after(mark, &wake));
-            match self.lowest_count(recorded) {
-                None => return false,
-                Some(held) if held >= wanted => return true,
-                // A change of the cluster state does not wake this task, so the state is checked
-                // again from time to time.
-                Some(_) => drop(tokio::time::timeout(RECHECK_INTERVAL, wake.notified()).await),
+            let mut counts = latest.into_iter().chain(slots()).map(|of_slot| (of_slot, self.count_in_slot(of_slot)));
+            match counts.find(|(_, held)| *held < Some(wanted)) {
+                None => return true,
+                Some((_, None)) => return false,
+                // The next pass finds an acknowledgement that has come before this.
+                Some((of_slot, _)) if awaited.replace(of_slot[0].slot) != Some(of_slot[0].slot) => {
+                    of_slot.iter().for_each(|mark| self.wake_after(mark, &wake));
+                }
+                Some(_) => {
+                    // A change of the cluster state does not wake this task, so the state is
+                    // checked again from time to time.
+                    let _heard = tokio::time::timeout(RECHECK_INTERVAL, wake.notified()).await;
+                    awaited = None;
+                }
             }
         }
     }
@@ -366,6 +387,21 @@ impl Replication {
     /// way to it.
     fn holds(&self, slot: u16, peer: NodeNumber) -> bool {
         self.log(slot).lock().replica(peer).is_some_and(|replica| replica.has_processed(0))
+    }
+
+    /// Asks all peers for their acknowledgements at once, although a request waits for one at a
+    /// time.
+    fn ask_peers(&self, recorded: &Recorded) {
+        if recorded.is_empty() {
+            return;
+        }
+        for peer in self.peers.read().values() {
+            if let Some(last) =
+                recorded.marks.iter().filter(|mark| mark.peer == peer.number).map(|mark| mark.ticket).max()
+            {
+                peer.outbox.await_acknowledgement(last);
+            }
+        }
     }
 
     fn is_held(&self, mark: &Mark) -> bool {

@@ -15,6 +15,8 @@ use tokio::task::JoinSet;
 use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
 use super::full_sync::FullSyncs;
+use super::outbox::FRAME;
+use super::pacing;
 use super::peer::Peer;
 use super::read_leases::ReadLease;
 use super::{EffectStream, Host, Replication};
@@ -84,6 +86,7 @@ impl Replication {
     async fn send_records(&self, host: &dyn Host, peer: &Arc<Peer>, outgoing: mpsc::Sender<Bytes>) {
         let mut full_syncs = FullSyncs::new(peer);
         self.clocks.send(peer, host.now());
+        let mut has_asked = false;
         loop {
             if peer.is_retired() || outgoing.is_closed() {
                 return;
@@ -95,6 +98,9 @@ impl Replication {
                     "a peer is too far behind: its connection is closed, and replicas that miss changes get a full sync"
                 );
                 return;
+            }
+            if peer.has_requested() {
+                inline::go_home().await;
             }
             let has_more = full_syncs.step(self, host);
             match peer.outbox.take() {
@@ -116,12 +122,22 @@ impl Replication {
                     }
                 }
                 Some(frame) => {
+                    if frame.len() >= FRAME {
+                        inline::go_home().await;
+                    }
                     if outgoing.send(frame).await.is_err() {
+                        return;
+                    }
+                }
+                None if peer.outbox.take_request() || !has_asked => {
+                    has_asked = true;
+                    if outgoing.send(pacing::REQUEST).await.is_err() {
                         return;
                     }
                 }
                 None if has_more => {}
                 None => tokio::select! {
+                    biased;
                     () = peer.outbox.woken() => {}
                     () = outgoing.closed() => return,
                 },
@@ -129,6 +145,7 @@ impl Replication {
             if has_more {
                 // A full sync can take thousands of steps of a few microseconds each. Other tasks
                 // can run between them.
+                inline::go_home().await;
                 tokio::task::yield_now().await;
             }
         }
@@ -169,7 +186,7 @@ impl Replication {
     fn handle_reply(&self, host: &dyn Host, peer: &Peer, (base, lease): (u64, &Arc<ReadLease>), reply: ReplicaReply) {
         match reply {
             ReplicaReply::Processed { records, has_readers, .. } => {
-                peer.outbox.set_has_readers(has_readers);
+                peer.outbox.note_acknowledgement(base.saturating_add(records), has_readers);
                 let slots = peer.set_processed(base.saturating_add(records));
                 if slots.into_iter().any(|slot| self.is_newly_complete(slot, peer.number)) {
                     self.completed.notify_one();

@@ -2,6 +2,10 @@
 //! must be applied.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::task::{Wake, Waker};
 
 use bytes::{Bytes, BytesMut};
 use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
@@ -22,14 +26,10 @@ const LEAST_LIMIT: usize = 8 * 1024 * 1024;
 /// sent: see [`Outbox::is_pressed`].
 const PRESSED: usize = 8 * 1024 * 1024;
 
-/// If clients read from the peer's replicas, the writer's own thread sends up to this many records
-/// and bytes ([`inline`]). More come from a pipeline or a large value, and would delay its replies.
-pub(super) const FEW_RECORDS: u64 = 4;
-pub(super) const FEW_BYTES: usize = 16 * 1024;
-
 /// Small records are collected in a frame, the content of one message, until it has this many
-/// bytes. The sender takes a smaller frame if no other is ready.
-const FRAME: usize = 64 * 1024;
+/// bytes. The sender takes a smaller frame if no other is ready. Workers send and apply only
+/// smaller frames ([`inline`]), because full ones come from a backlog or a large value.
+pub(super) const FRAME: usize = 64 * 1024;
 
 /// Records of at least this many bytes are stored once, and shared by the outboxes of all peers.
 /// Smaller records are copied into each outbox.
@@ -48,13 +48,19 @@ pub(super) struct Outbox {
     state: Mutex<State>,
     /// Wakes the task that sends the records. It has to act when there is a record to send, the
     /// records were dropped, a full sync was requested, or the peer was removed.
-    wake: Notify,
+    sender: Arc<Sender>,
+    /// The same, for [`inline::defer`].
+    waker: Waker,
+    /// Increases whenever the outbox drops its records, under the lock of `state`. Records for an
+    /// earlier generation are refused, because the records before them were dropped.
+    generation: AtomicU64,
 }
 
+#[derive(Default)]
+struct Sender(Notify);
+
+#[derive(Default)]
 struct State {
-    /// Increases whenever the outbox drops its records. Records for an earlier generation are
-    /// refused, because the records before them were dropped.
-    generation: u64,
     /// The number of records that had ever been pushed when this generation began.
     base: u64,
     /// The number of records that have ever been pushed.
@@ -69,9 +75,11 @@ struct State {
     large: VecDeque<LargeRecord>,
     is_cut: bool,
     sender_waits: bool,
-    /// The number of records that had ever been pushed when the sender last took a frame.
-    pushed_at_take: u64,
-    /// True if clients read from the peer's replicas.
+    /// The last record that a request waits for.
+    awaited: u64,
+    /// The last record that the peer has acknowledged, or was asked to.
+    asked: u64,
+    /// True if clients read from the peer's replicas. It then acknowledges each frame.
     has_readers: bool,
 }
 
@@ -118,21 +126,8 @@ impl<'r> Shared<'r> {
 
 impl Outbox {
     pub(super) fn new() -> Outbox {
-        let state = State {
-            generation: 0,
-            base: 0,
-            pushed: 0,
-            open: BytesMut::new(),
-            closed: VecDeque::new(),
-            queued: 0,
-            taken: 0,
-            large: VecDeque::new(),
-            is_cut: false,
-            sender_waits: false,
-            pushed_at_take: 0,
-            has_readers: false,
-        };
-        Outbox { state: Mutex::new(state), wake: Notify::new() }
+        let sender = Arc::<Sender>::default();
+        Outbox { state: Mutex::default(), waker: Arc::clone(&sender).into(), sender, generation: AtomicU64::new(0) }
     }
 
     /// Adds records, and returns the number of the last one. The numbers count all records that
@@ -140,51 +135,85 @@ impl Outbox {
     /// is too far behind.
     pub(super) fn push(&self, generation: u64, record: &Shared<'_>) -> Option<u64> {
         let mut state = self.state.lock();
-        if state.generation != generation {
+        if self.generation() != generation {
             return None;
         }
         // Neither the new record nor the largest one that waits counts towards the limit.
         // Otherwise, an entry that is larger than the limit could not be sent while other entries
         // are written.
         if state.queued > LEAST_LIMIT && state.queued - state.largest() > limit() {
-            state.restart();
+            self.drop_records(&mut state);
             state.is_cut = true;
-            self.wake.notify_one();
+            self.wake();
             return None;
         }
         state.add(record);
-        self.wake_after_push(&mut state);
+        self.wake_sender(&mut state);
         Some(state.pushed)
     }
 
-    /// Wakes the sender if it waits. A few records for a peer with readers are sent by this thread,
-    /// before it replies to the writer.
-    fn wake_after_push(&self, state: &mut State) {
-        let are_few = state.pushed - state.pushed_at_take <= FEW_RECORDS && state.queued <= FEW_BYTES;
-        match std::mem::take(&mut state.sender_waits) {
-            true if state.has_readers && are_few => inline::collect(|| self.wake.notify_one()),
-            true => self.wake.notify_one(),
-            false if state.has_readers && !are_few => inline::release(),
-            false => {}
+    /// Wakes the sender if it waits. A worker runs it at the end of its round, or for a peer with
+    /// readers, before it replies to the writer. In the first case `sender_waits` stays true, so
+    /// that no worker's records wait for another worker's round.
+    fn wake_sender(&self, state: &mut State) {
+        if !state.sender_waits {
+            return;
+        }
+        if !state.closed.is_empty() {
+            state.sender_waits = false;
+            self.wake();
+        } else if state.has_readers && inline::has_time() {
+            state.sender_waits = false;
+            inline::collect(|| self.wake());
+        } else {
+            inline::defer(&self.waker);
         }
     }
 
-    /// Notes whether clients read from the peer's replicas.
-    pub(super) fn set_has_readers(&self, has_readers: bool) {
-        self.state.lock().has_readers = has_readers;
+    /// Makes sure that the peer acknowledges this record, even if no further one follows.
+    pub(super) fn await_acknowledgement(&self, record: u64) {
+        let mut state = self.state.lock();
+        state.awaited = state.awaited.max(record.min(state.pushed));
+        if state.must_ask() {
+            self.wake_sender(&mut state);
+        }
+    }
+
+    /// True if the sender must ask for an acknowledgement now, behind all frames so far.
+    pub(super) fn take_request(&self) -> bool {
+        let mut state = self.state.lock();
+        let asks = state.must_ask() && state.queued == 0;
+        if asks {
+            state.asked = state.pushed;
+        }
+        asks
+    }
+
+    /// Notes an acknowledgement, which also says whether clients read from the peer's replicas.
+    pub(super) fn note_acknowledgement(&self, through: u64, has_readers: bool) {
+        let mut state = self.state.lock();
+        (state.asked, state.has_readers) = (state.asked.max(through.min(state.pushed)), has_readers);
+        if state.must_ask() {
+            self.wake_sender(&mut state);
+        }
     }
 
     /// The current generation.
     pub(super) fn generation(&self) -> u64 {
-        self.state.lock().generation
+        self.generation.load(Acquire)
     }
 
     /// Drops all records and begins a new generation.
     pub(super) fn restart(&self) -> u64 {
         let mut state = self.state.lock();
-        state.restart();
+        self.drop_records(&mut state);
         state.is_cut = false;
-        state.generation
+        self.generation()
+    }
+
+    fn drop_records(&self, state: &mut State) {
+        self.generation.fetch_add(1, Release);
+        state.restart();
     }
 
     /// The number of records that have ever been pushed.
@@ -220,22 +249,31 @@ impl Outbox {
         let mut state = self.state.lock();
         let frame = if state.is_cut { None } else { state.take() };
         state.sender_waits = frame.is_none();
-        state.pushed_at_take = state.pushed;
         frame
     }
 
     /// Wakes the sender.
     pub(super) fn wake(&self) {
-        self.wake.notify_one();
+        self.waker.wake_by_ref();
     }
 
     /// Waits until [`Self::wake`] or a push wakes the sender.
     pub(super) async fn woken(&self) {
-        self.wake.notified().await;
+        self.sender.0.notified().await;
+    }
+}
+
+impl Wake for Sender {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 
 impl State {
+    fn must_ask(&self) -> bool {
+        self.awaited > self.asked && !self.has_readers
+    }
+
     fn add(&mut self, record: &Shared<'_>) {
         self.pushed += record.records;
         self.queued += record.len();
@@ -289,7 +327,6 @@ impl State {
     }
 
     fn restart(&mut self) {
-        self.generation += 1;
         self.base = self.pushed;
         self.open.clear();
         self.closed.clear();
@@ -374,13 +411,12 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_sends_only_a_few_records_and_only_for_readers() {
-        let many = FEW_RECORDS as usize + 1;
-        for (has_readers, records, size, is_sent) in
-            [(true, 1, 10, true), (false, 1, 10, false), (true, many, 10, false), (true, 1, FEW_BYTES + 1, false)]
+    fn a_worker_sends_small_frames_at_the_end_of_its_round_and_earlier_for_readers() {
+        for (has_readers, size, expected) in
+            [(true, 10, [true, true]), (false, 10, [false, true]), (true, FRAME, [false, false])]
         {
-            let outbox = std::sync::Arc::new(Outbox::new());
-            let own = std::sync::Arc::clone(&outbox);
+            let outbox = Arc::new(Outbox::new());
+            let own = Arc::clone(&outbox);
             let mut sender = Box::pin(inline::task(async move {
                 loop {
                     drain(&own);
@@ -388,12 +424,27 @@ mod tests {
                 }
             }));
             assert!(futures_util::FutureExt::now_or_never(&mut sender).is_none());
-            outbox.set_has_readers(has_readers);
+            outbox.note_acknowledgement(0, has_readers);
             inline::begin_round(true);
-            (0..records).for_each(|_| assert!(push(&outbox, 0, &vec![7; size]).is_some()));
-            inline::run();
-            assert_eq!(outbox.queued() == 0, is_sent, "{records} records of {size} bytes, readers: {has_readers}");
+            assert!(push(&outbox, 0, &vec![7; size]).is_some());
+            let is_sent = [inline::run, inline::end_round].map(|step| (step(), outbox.queued() == 0).1);
+            assert_eq!(is_sent, expected, "{size} bytes, readers: {has_readers}");
         }
+    }
+
+    #[test]
+    fn an_awaited_record_is_followed_by_one_request_unless_the_peer_has_readers() {
+        let outbox = Outbox::new();
+        outbox.await_acknowledgement(push(&outbox, 0, b"first").unwrap());
+        assert!(!outbox.take_request(), "the record must leave first");
+        drain(&outbox);
+        assert!(outbox.take_request() && !outbox.take_request());
+        outbox.note_acknowledgement(0, true);
+        outbox.await_acknowledgement(push(&outbox, 0, b"second").unwrap());
+        drain(&outbox);
+        assert!(!outbox.take_request());
+        outbox.note_acknowledgement(1, false);
+        assert!(outbox.take_request());
     }
 
     #[test]

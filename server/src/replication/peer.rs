@@ -116,6 +116,8 @@ impl Peer {
         self.waiters.lock().add(Waiter { record, wake: Arc::downgrade(wake) });
         if self.processed() >= record {
             wake.notify_one();
+        } else {
+            self.outbox.await_acknowledgement(record);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::Replication;
 use super::ack::Recorded;
 use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
-use super::slot_log::SlotLog;
+use super::slot_log::{Replica, SlotLog};
 use crate::changes::{KeyChange, Replay};
 use crate::guards::Guard;
 
@@ -25,8 +25,9 @@ use crate::guards::Guard;
 /// In bytes.
 const LARGE: usize = 1024;
 
-/// The most elements that are read to find out whether a collection is large.
-const MANY_ELEMENTS: usize = 256;
+/// An element of a collection counts as at least this many bytes, because a replica inserts each
+/// one.
+const ELEMENT: usize = 64;
 
 /// A buffer larger than this is freed after use. In bytes.
 const KEPT_SCRATCH: usize = 64 * 1024;
@@ -122,11 +123,15 @@ impl Replication {
     /// its shard's lock. Returns the records that replicas must process, as [`Self::record`] does.
     pub fn flush(&self, store: &Store, db: Option<u16>, serves: &mut dyn FnMut(u16) -> bool) -> (Garbage, Recorded) {
         let mut replicated = SlotSet::new();
-        let garbage = store.flush_slots(db, &mut |slot| {
+        let garbage = store.flush_slots(db, &mut |slot, is_empty| {
+            if !serves(slot) {
+                return false;
+            }
             // The cache misses of 16,384 logs would take several milliseconds.
             forebay_store::prefetch_value(self.log(store.flushed_soon_after(slot)));
             let mut log = self.log(slot).lock();
-            let is_flushed = serves(slot) && log.is_owner();
+            // A replica with all records has no entry that its owner lacks, except expired ones.
+            let is_flushed = log.is_owner() && !(is_empty && log.replicas.iter().all(Replica::has_all));
             if is_flushed {
                 self.grants.changed_slot(slot, db);
                 self.suspend_in(&mut log, slot);
@@ -300,11 +305,10 @@ fn args_of(replay: Replay<'_>) -> SmallVec<[&[u8]; 8]> {
     }
 }
 
-/// True if the value is larger than `limit` bytes. A collection with more than `limit` elements
-/// always counts as larger. Of other collections, at most [`MANY_ELEMENTS`] elements are read. So
-/// the result can be false for a larger collection whose first elements are short.
+/// True if the value counts as larger than `limit` bytes.
 fn is_larger_than(value: ValueRef<'_>, limit: usize) -> bool {
-    value.size() > MANY_ELEMENTS.max(limit) || value.content_bytes(MANY_ELEMENTS) > limit
+    let most = limit / ELEMENT;
+    !matches!(value, ValueRef::String(_)) && value.size() > most || value.content_bytes(most) > limit
 }
 
 pub(super) fn with_scratch<R>(act: impl FnOnce(&mut Vec<u8>) -> R) -> R {

@@ -18,11 +18,12 @@ use smallvec::SmallVec;
 use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
 use super::frames::{Assembler, whole_records};
 use super::huge::Arrival;
-use super::outbox::{FEW_BYTES, FEW_RECORDS};
+use super::outbox::FRAME;
+use super::pacing::Pacing;
 use super::read_leases::{LeaseHolder, ReplicaReads};
 use super::slot_log::{Duty, ReplicaState, SlotLog};
 use super::{EffectStream, Host, Replication};
-use crate::system::budget;
+use crate::system::{budget, stall};
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the feed ends, and the owner opens a new one.
@@ -74,7 +75,7 @@ impl Replication {
     async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) -> Result<(), FeedError> {
         let EffectStream { outgoing, mut incoming } = feed;
         let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
-        let (mut holder, mut arrival) = (LeaseHolder::new(self, feed), None);
+        let (mut holder, mut arrival, mut pacing) = (LeaseHolder::new(self, feed), None, Pacing::default());
         let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next_renewal = holder.next_renewal();
@@ -83,7 +84,7 @@ impl Replication {
             }
             let mut frame = tokio::select! {
                 biased;
-                frame = incoming.recv() => match frame {
+                frame = incoming.recv() => match frame.inspect(|frame| pacing.note_frame(frame)) {
                     Some(frame) => frame,
                     None => return Ok(()),
                 },
@@ -94,12 +95,12 @@ impl Replication {
             if let Some(arrival) = &mut arrival {
                 self.review(feed, arrival);
             }
-            let (mut replies, before) = (Vec::new(), records);
+            let (mut replies, time) = (Vec::new(), host.now());
             let has_readers = self.has_readers() || holder.is_active();
-            if !has_readers || frame.len() > FEW_BYTES {
+            if frame.len() >= FRAME || stall::is_on() {
                 inline::go_home().await;
             }
-            let (mut prefetched, now) = (0usize, self.clocks.earliest(host.now()));
+            let (mut prefetched, now) = (0usize, self.clocks.earliest(time));
             while let Some(bytes) = assembler.next(&mut frame)? {
                 prefetched = prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch(host, &frame));
                 let record = Record::read(&bytes)?;
@@ -110,9 +111,11 @@ impl Replication {
                 }
                 if holder.take(host, &record) {
                     records += u64::from(record.is_numbered());
+                    pacing.hurry();
                     continue;
                 }
-                if records - before >= FEW_RECORDS || bytes.len() > FEW_BYTES || !is_quick(&record) {
+                if bytes.len() >= FRAME || !is_quick(&record) {
+                    pacing.hurry();
                     inline::go_home().await;
                 }
                 // Checked first, so that the replica does not confirm a record that it cannot store.
@@ -146,7 +149,8 @@ impl Replication {
                 }
             }
             let shortage = host.shortage(from);
-            if records > before || shortage.is_some() || !replies.is_empty() {
+            if pacing.is_due(records, has_readers, time) || shortage.is_some() || !replies.is_empty() {
+                pacing.note_sent(records, has_readers, time);
                 // This reply comes last, so that the owner learns of failed records before it
                 // counts them as processed.
                 ReplicaReply::Processed { records, has_readers, shortage }.write(&mut replies);

@@ -163,6 +163,11 @@ impl Replica {
         self.peer.processed() >= from.max(ticket) && !self.is_outdated()
     }
 
+    /// True if the replica is complete, and has processed all records of the slot.
+    pub(super) fn has_all(&self) -> bool {
+        self.has_processed(self.last_sent.get())
+    }
+
     /// The record after which [`Self::has_processed`] is true for `ticket`. `None` if the replica
     /// needs a new `Follow` or a full sync first.
     pub(super) fn complete_after(&self, ticket: u64) -> Option<u64> {
@@ -240,7 +245,7 @@ impl SlotLog {
     pub(super) fn is_readable_at(&self, reader: NodeNumber, needed: usize) -> bool {
         let in_sync = || self.replicas.iter().filter(|replica| replica.in_sync);
         let is_reader = |replica: &Replica| replica.peer.number == reader;
-        let has_all = |replica: &&Replica| is_reader(replica) || replica.has_processed(replica.last_sent.get());
+        let has_all = |replica: &&Replica| is_reader(replica) || replica.has_all();
         in_sync().any(|replica| is_reader(replica) && replica.is_following())
             && (needed <= 1 || in_sync().filter(has_all).count() >= needed)
     }

@@ -287,7 +287,7 @@ impl Listener<'_> {
     /// cannot be reached, does not answer in time, or refuses the request. For example, it refuses
     /// a token that has ended.
     fn ask(&self, owner: &str, ask: &SubscriptionRequest) -> impl Future<Output = Option<Bytes>> + Send + use<> {
-        let call = self.cluster.peers.call(owner, self.node.topology.load().epoch(), &ask.write(), false);
+        let call = self.cluster.peers.call_untimed(owner, self.node.topology.load().epoch(), &ask.write(), false);
         async move {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?;
             message::of_known(answer)

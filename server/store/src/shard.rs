@@ -383,6 +383,17 @@ impl Shard {
         }
     }
 
+    /// For each of the shard's slots, true if it has entries in this database, or in any.
+    pub(crate) fn filled_slots(&self, db: Option<u16>, slots: usize) -> Vec<bool> {
+        let mut filled = vec![false; slots];
+        for (_, database) in self.databases().filter(|(other, _)| db.is_none_or(|db| db == *other)) {
+            for (slot, is_filled) in filled.iter_mut().enumerate() {
+                *is_filled |= !database.table(slot).is_empty();
+            }
+        }
+        filled
+    }
+
     /// Takes the entries of a slot from a database that exists.
     pub(crate) fn clear_table(&mut self, db: u16, slot: usize) -> Table<Entry> {
         self.pass.take_if(|pass| pass.is_of(db, slot));

@@ -179,12 +179,14 @@ impl Store {
     /// that are not emptied.
     ///
     /// `chosen` is called for every slot while the slot's shard is locked. So `chosen` can record
-    /// the flush of the slot in order with the slot's other changes.
-    pub fn flush_slots(&self, db: Option<u16>, chosen: &mut dyn FnMut(u16) -> bool) -> Garbage {
+    /// the flush of the slot in order with the slot's other changes. Its second argument is true if
+    /// there is nothing to remove.
+    pub fn flush_slots(&self, db: Option<u16>, chosen: &mut dyn FnMut(u16, bool) -> bool) -> Garbage {
         let mut garbage = Garbage::default();
         for (number, mut shard) in self.locked_shards().enumerate() {
-            for index in 0..self.placement.slots_per_shard() {
-                if chosen(self.placement.slot(number, index)) {
+            let filled = shard.filled_slots(db, self.placement.slots_per_shard());
+            for (index, is_filled) in filled.into_iter().enumerate() {
+                if chosen(self.placement.slot(number, index), !is_filled) {
                     shard.clear_slot(index, db, &mut garbage);
                 }
             }

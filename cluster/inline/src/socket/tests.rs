@@ -96,3 +96,14 @@ async fn a_worker_writes_more_than_the_socket_holds() {
     drop(socket);
     assert_eq!(reading.join().unwrap().unwrap(), BYTES);
 }
+
+/// HTTP/2 reads before it writes.
+#[tokio::test]
+async fn a_write_that_moves_the_socket_keeps_its_waiting_reader() {
+    let ((mut socket, mut server), mut worker, wakes) = (pair(), Worker::new(), Arc::<Wakes>::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    assert!(pin!(socket.read_u8()).poll(&mut Context::from_waker(&waker)).is_pending());
+    assert!(pin!(socket.write_all(b"?")).poll(&mut Context::from_waker(&waker)).is_ready());
+    server.write_all(b"!").unwrap();
+    assert_eq!((worker.round(), wakes.0.load(Acquire)), (1, 1));
+}

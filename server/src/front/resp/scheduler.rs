@@ -61,8 +61,8 @@ const BLOCK_SIZE: usize = 256;
 /// for new events.
 const POLLS_PER_ROUND: usize = 8;
 
-/// With up to this many events in a round, the thread has time to send loads, and to send and
-/// apply changes of replicas, itself ([`inline`]). One client's SET and GET cause up to three: a
+/// With up to this many events in a round, the thread has time to send loads itself, and to send
+/// changes before their replies ([`inline`]). One client's SET and GET cause up to three: a
 /// request, a change from another node, and a wake-up.
 const QUIET_EVENTS: usize = 3;
 
@@ -227,6 +227,7 @@ impl Scheduler {
             if poll_woken(&mut woken, &mut linger) {
                 return Ok(());
             }
+            inline::end_round();
             arrivals::end_round();
             // The tasks that were woken during the last pass are polled in the next round.
             self.woken.return_unpolled(&mut woken);

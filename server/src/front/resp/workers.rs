@@ -139,7 +139,7 @@ fn run(scheduler: Scheduler, arrivals: mpsc::Receiver<Arrival>, worker: Worker) 
         forebay_tasks::exit("worker");
     }
     // The last connection may have left loads behind, which other threads' requests share.
-    inline::begin_round(false);
+    inline::abandon_round();
     end_round();
     send_gathered();
 }

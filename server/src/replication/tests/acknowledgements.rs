@@ -130,6 +130,58 @@ fn a_flush_waits_for_replicas() {
     });
 }
 
+#[test]
+fn a_flush_skips_an_empty_slot_only_if_its_replicas_have_all_removals() {
+    run(async {
+        let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(b"{a}"));
+        cluster.settle(&slots()).await;
+        let owner = cluster.owner(slot);
+        let flush = || owner.replication.flush(&owner.store, None, &mut |_| true).1;
+        owner.replication.acknowledged(&owner.execute(0, &[b"set", b"{a}1", b"v"]), 1).await;
+        owner.execute(0, &[b"del", b"{a}1"]);
+        let recorded = flush();
+        assert_eq!((recorded.marks.len(), owner.replication.replicas_with(&recorded)), (1, 0));
+        owner.replication.acknowledged(&recorded, 1).await;
+        assert!(flush().is_empty());
+    });
+}
+
+#[test]
+fn a_wait_that_times_out_has_asked_the_replicas_of_all_its_slots() {
+    run(async {
+        let mut cluster = TestCluster::new(3, 2);
+        cluster.settle(&slots()).await;
+        let (owner, mut written) = (cluster.owner(0), Recorded::default());
+        for key in (0..100).map(|key| key.to_string()).filter(|key| owner.owns(slot_of(key.as_bytes()))) {
+            written.absorb(&owner.execute(0, &[b"set", key.as_bytes(), b"v"]));
+        }
+        tokio::select! {
+            _ = owner.replication.acknowledged(&written, 2) => panic!("a slot has one replica"),
+            () = yield_times(3_000) => assert_eq!(owner.replication.replicas_with(&written), 1),
+        }
+    });
+}
+
+#[test]
+fn a_read_waits_only_for_the_unacknowledged_changes_of_its_own_slot() {
+    run(async {
+        let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(b"{a}"));
+        cluster.settle(&slots()).await;
+        let owner = cluster.owner(slot);
+        owner.replication.needed_replicas.store(1, Relaxed);
+        let read = |slot| {
+            let mut recorded = Recorded::default();
+            owner.replication.seen_unless_safe(slot, &mut recorded);
+            recorded
+        };
+        owner.execute(0, &[b"set", b"{a}1", b"v"]);
+        let other = (0..slot).find(|other| owner.owns(*other)).expect("it owns half of the slots");
+        assert!(read(other).is_empty() && !read(slot).is_empty());
+        owner.replication.acknowledged(&read(slot), 1).await;
+        assert!(read(slot).is_empty() && owner.digest(slot) == cluster.other(slot).digest(slot));
+    });
+}
+
 /// A node that was started with fewer databases than the owner cannot store every change. It must
 /// not acknowledge a change that it cannot store.
 #[test]

@@ -25,8 +25,7 @@ impl NestedRounds {
         let stalls = Cell::new(0);
         stall::set_nested_round(Some(Rc::new(move || {
             // Tasks of other threads may take locks, so they stay on their threads.
-            inline::begin_round(false);
-            inline::release();
+            inline::abandon_round();
             joint_prefetch::forbid_pause();
             // One round can get stuck several times.
             let is_new_stall = stalls.replace(stall::begun()) != stalls.get();

@@ -141,7 +141,7 @@ fn a_flush_of_slots_empties_only_the_chosen_slots_and_invalidates_their_loads() 
         store.lock(slot, NOW).begin_load(&store.key(0, slot, b"loaded"))
     });
     let mut asked = 0;
-    let garbage = store.flush_slots(None, &mut |slot| {
+    let garbage = store.flush_slots(None, &mut |slot, _| {
         asked += 1;
         slot == SLOT
     });
@@ -199,8 +199,8 @@ fn after_the_flush_of_a_slot_the_counts_are_those_of_the_other_slots() {
         )
     };
     assert_eq!(counts(), (6, 4, i64::from(SLOT + OTHER) / 2, 8, 6));
-    drop(store.flush_slots(None, &mut |slot| slot == SLOT));
+    drop(store.flush_slots(None, &mut |slot, _| slot == SLOT));
     assert_eq!(counts(), (3, 2, i64::from(OTHER), 4, 3));
-    drop(store.flush_slots(None, &mut |_| true));
+    drop(store.flush_slots(None, &mut |_, _| true));
     assert_eq!(counts(), (0, 0, 0, 0, 0));
 }
