@@ -1,11 +1,11 @@
 //! The steps of requests about scripts that involve other nodes.
 //!
-//! A node gives each new script to the other nodes before it runs it. A node that has missed a
-//! script, for example because it has joined later, fetches it at its first EVALSHA. So no step
-//! needs every node's answer.
+//! A node gives each new script to the other nodes before it runs it, unless EVAL brings a flood of
+//! them. A node that has missed a script, for example because it has joined later, fetches it at
+//! its first EVALSHA. So no step needs every node's answer.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_resp::{Protocol, Reply};
@@ -90,7 +90,9 @@ impl Engine {
     /// Caches a script on all nodes that answer. Fails only at a frontend, which caches none.
     async fn share(&self, session: &Session, script: &Arc<Script>, origin: ScriptOrigin) -> Result<(), CommandError> {
         let word: &[u8] = if origin == ScriptOrigin::Load { b"load" } else { b"eval" };
-        let replies = self.ask_other_nodes(session, &[b"put", word, &script.source]).await;
+        let is_shared = origin == ScriptOrigin::Load || self.node.scripts.share_limit.allows(Instant::now());
+        let request = [b"put", word, &script.source];
+        let replies = if is_shared { self.ask_other_nodes(session, &request).await } else { Vec::new() };
         if self.node.is_frontend() {
             return replies
                 .iter()

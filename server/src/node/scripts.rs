@@ -20,4 +20,7 @@ pub struct Scripts {
     pub long: LongScripts,
     /// For `redis.log`.
     pub log_limit: LogLimit<600>,
+    /// Limits the new texts of EVAL that other nodes get. An application that exceeds it puts its
+    /// values into the text, and uses each text once.
+    pub share_limit: LogLimit<600>,
 }
