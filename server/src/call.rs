@@ -91,6 +91,9 @@ pub enum Flow {
     Unsettled,
     /// Forward the request, because this process is a frontend (`PUBLISH`).
     AtMember,
+    /// The reply is written. For a monitor of the whole cluster, it waits until all processes
+    /// record their commands.
+    Transcripts,
     /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
     Scripts,
     /// Reply OK when a snapshot is on the disk (`SAVE`).

@@ -15,7 +15,7 @@ pub mod table;
 pub(crate) mod transaction;
 
 pub(crate) mod blocking;
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod connection;
 mod elements;

@@ -29,6 +29,7 @@ mod patience;
 pub mod peers;
 mod place;
 mod prefetch;
+pub mod processes;
 pub mod replica_host;
 mod replica_reads;
 mod route;
@@ -80,6 +81,7 @@ pub struct Engine {
     node: Arc<Node>,
     table: &'static Table,
     flights: Flights,
+    frontends: processes::Frontends,
 }
 
 /// A request whose command is known.
@@ -141,7 +143,7 @@ impl Engine {
     /// Creates the engine of `node`. Loads run on the runtime `background`.
     pub fn new(node: Arc<Node>, background: tokio::runtime::Handle) -> Engine {
         let flights = Flights::new(Arc::clone(&node), background);
-        Engine { node, table: Table::get(), flights }
+        Engine { node, table: Table::get(), flights, frontends: Default::default() }
     }
 
     /// The node that requests run on.

@@ -8,7 +8,7 @@ pub mod freshness;
 pub mod gates;
 pub mod groups;
 pub mod identity;
-mod preset;
+pub mod preset;
 pub mod roles;
 pub mod scripts;
 pub mod settings;

@@ -6,6 +6,7 @@
 
 mod delivery;
 pub mod listeners;
+pub mod monitors;
 pub mod sources;
 pub mod wire;
 
@@ -23,6 +24,7 @@ use super::mailbox;
 use super::output_limits::OutputLimits;
 use crate::events::Classes;
 use listeners::{Backlog, RemoteListener};
+use monitors::Monitors;
 use sources::Source;
 
 /// Channels whose messages stay in their process. Client libraries subscribe to them whenever they
@@ -48,8 +50,7 @@ pub struct Channels {
     limits: Arc<OutputLimits>,
     /// `notify-keyspace-events`.
     classes: AtomicU16,
-    monitors: RwLock<Vec<Arc<Client>>>,
-    has_monitors: AtomicBool,
+    pub monitors: Monitors,
     /// Rises with each change of this process' subscriptions, under the registry's lock.
     pub version: watch::Sender<u64>,
     /// Notified when a source has learned a version.
@@ -88,7 +89,7 @@ struct Audience {
 #[derive(Default)]
 pub struct Subscribed(Option<Box<[BTreeSet<Bytes>; 3]>>);
 
-/// The subscribers that a count includes.
+/// The clients that a count or a monitor covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     Process,
@@ -132,25 +133,7 @@ impl Channels {
                 self.unsubscribe(client, kind, &name);
             }
         }
-        if client.is_monitor.swap(false, Relaxed) {
-            let mut monitors = self.monitors.write();
-            monitors.retain(|monitor| monitor.id != client.id);
-            self.has_monitors.store(!monitors.is_empty(), Relaxed);
-        }
-    }
-
-    /// Sends the client each command from now on (`MONITOR`).
-    pub fn add_monitor(&self, client: &Arc<Client>) {
-        if !client.is_monitor.swap(true, Relaxed) {
-            let mut monitors = self.monitors.write();
-            monitors.push(Arc::clone(client));
-            self.has_monitors.store(true, Relaxed);
-        }
-    }
-
-    #[inline]
-    pub fn has_monitors(&self) -> bool {
-        self.has_monitors.load(Relaxed)
+        self.monitors.remove(client);
     }
 
     /// The number of names that this process' clients have subscribed to.

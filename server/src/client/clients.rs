@@ -48,6 +48,8 @@ pub struct Client {
     /// When the client was last active: it sent or received data, or its request stopped waiting.
     /// The client's idle time begins here.
     pub last_active_at: AtomicI64,
+    /// The time of day at which its latest requests arrived, or 0 if there was no monitor.
+    pub arrival_micros: AtomicU64,
     pub db: AtomicU16,
     pub protocol: AtomicU8,
     /// [`Command::id`](crate::call::command::Command::id) of the last command; `u32::MAX` before
@@ -137,6 +139,12 @@ const TIME_TO_LOG_IN: UnixMillis = 1_000;
 const PUSHES: u8 = 0x80;
 
 impl Clients {
+    /// Counts from a random id, so that no two processes of a cluster use the same ids. They stay
+    /// exact as floating-point numbers.
+    pub fn with_unique_ids() -> Clients {
+        Clients { last_id: AtomicU64::new(rand::random_range(1 << 32..1 << 52)), ..Clients::default() }
+    }
+
     /// Registers a connection, unless there are `limit` connections already.
     pub fn admit(
         &self,
@@ -235,6 +243,7 @@ impl Client {
             descriptor,
             connected_at: now,
             last_active_at: AtomicI64::new(now),
+            arrival_micros: AtomicU64::new(0),
             db: AtomicU16::new(0),
             protocol: AtomicU8::new(2),
             last_command: AtomicU32::new(u32::MAX),

@@ -13,10 +13,12 @@ use crate::call::{Call, Flow};
 use crate::client::session::Replies;
 use crate::error::CommandError;
 
+pub(crate) use kill::NO_SUCH_CLIENT;
 pub(super) use tracking::end as end_tracking;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = ANY_TIME.union(Flags::ADMIN);
+const OF_OTHERS: Flags = ADMIN.union(Flags::ALL_PROCESSES);
 const O_OF_CLIENTS: &str = "O(N) where N is the number of client connections";
 
 pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING, Categories::empty())
@@ -66,7 +68,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
             .on_node(list::info)
             .tips(&["nondeterministic_output"])
             .docs("connection", "6.2.0", "O(1)", "Returns the details of the connection.", ""),
-        Spec::new("kill", -3, ADMIN, Categories::CONNECTION).on_node(kill::kill).docs(
+        Spec::new("kill", -3, OF_OTHERS, Categories::CONNECTION).on_node(kill::kill).docs(
             "connection",
             "2.4.0",
             O_OF_CLIENTS,
@@ -74,7 +76,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
             "<ip:port | <ID client-id | TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB> | USER username | \
              ADDR ip:port | LADDR ip:port | SKIPME <YES | NO>> ...>",
         ),
-        Spec::new("list", -2, ADMIN, Categories::CONNECTION)
+        Spec::new("list", -2, OF_OTHERS, Categories::CONNECTION)
             .on_node(list::list)
             .tips(&["nondeterministic_output"])
             .docs(
@@ -103,7 +105,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
                 "With ON, commands of the connection do not change the LRU and LFU data of keys.",
                 "<ON | OFF>",
             ),
-        Spec::new("pause", -3, ADMIN, Categories::CONNECTION).on_node(pause::pause).docs(
+        Spec::new("pause", -3, OF_OTHERS, Categories::CONNECTION).on_node(pause::pause).docs(
             "connection",
             "2.9.50",
             "O(1)",
@@ -151,7 +153,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
             "Returns the tracking options of the connection.",
             "",
         ),
-        Spec::new("unblock", -3, ADMIN, Categories::CONNECTION)
+        Spec::new("unblock", -3, OF_OTHERS, Categories::CONNECTION)
             .on_node(pause::unblock)
             .differs("Does not interrupt `WAIT`.")
             .docs(
@@ -161,7 +163,7 @@ pub(super) const TABLE: &[Spec] = &[Spec::new("client", -2, Flags::KEEPS_CACHING
                 "Ends the wait of a connection for an element of a list or sorted set.",
                 "client-id [TIMEOUT | ERROR]",
             ),
-        Spec::new("unpause", 2, ADMIN.union(Flags::IGNORES_PAUSE), Categories::CONNECTION)
+        Spec::new("unpause", 2, OF_OTHERS.union(Flags::IGNORES_PAUSE), Categories::CONNECTION)
             .on_node(pause::unpause)
             .docs("connection", "6.2.0", "O(N) Where N is the number of paused clients", "Ends a CLIENT PAUSE.", ""),
     ])

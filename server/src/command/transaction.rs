@@ -14,7 +14,7 @@ use crate::system::stall;
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 const FAST: Flags = ALWAYS.union(Flags::FAST);
-const MULTI: Flags = FAST.union(Flags::IN_TRANSACTION).union(Flags::CONTINUES_BATCH);
+const MULTI: Flags = FAST.union(Flags::IN_TRANSACTION).union(Flags::CONTINUES_BATCH).union(Flags::BEGINS_TRANSACTION);
 const EXEC: Flags = ALWAYS
     .difference(Flags::ALLOW_BUSY)
     .union(Flags::SKIP_SLOWLOG)

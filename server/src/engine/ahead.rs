@@ -13,7 +13,7 @@ use forebay_resp::Reply;
 
 use super::forward::{self, ForwardOutcome};
 use crate::call::command::Command;
-use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState};
+use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState, SentTransaction};
 use crate::hot::Grant;
 
 /// The engine's next step for a request.
@@ -30,6 +30,10 @@ pub(super) enum Next {
     /// why there is none. With a [`Grant`], this node may cache the reply. The last field is the
     /// node that the request was sent to. It is `None` if the reply comes from this node's cache.
     Ended(ForwardOutcome, Option<Grant>, Option<Incarnation>),
+    /// Nothing is left to do: the command's transaction was sent, and the client has `QUEUED`.
+    Queued,
+    /// Answer EXEC with the outcome of its transaction at this node.
+    Executed(SentTransaction, ForwardOutcome, Incarnation),
 }
 
 /// Returns the engine's next step for the next request. Removes the request, unless it has to
@@ -42,6 +46,15 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
             move_reply(&mut ahead.read, length, reply);
             return Next::Replied { by: None, failed: false };
         }
+        Some(RequestState::Multi) => {
+            reply.ok();
+            return Next::Replied { by: None, failed: false };
+        }
+        Some(RequestState::Queued) => {
+            reply.raw(super::transaction::QUEUED);
+            return Next::Queued;
+        }
+        Some(RequestState::Exec(sent)) => return next_of_exec(ahead, sent, command, epoch),
         Some(RequestState::Sent(bundle)) => bundle,
     };
     let Bundle { sent, state } = &mut ahead.bundles[bundle];
@@ -65,6 +78,19 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
             }
         }
     }
+}
+
+fn next_of_exec(ahead: &mut Ahead, exec: SentTransaction, command: &Command, epoch: impl Fn() -> u64) -> Next {
+    let Bundle { sent, state } = &mut ahead.bundles[exec.bundle];
+    let outcome = match state {
+        BundleState::Waiting(_) => {
+            ahead.order.push_front(RequestState::Exec(exec));
+            return Next::Wait;
+        }
+        BundleState::Failed(error) => forward::unanswered(error, command, epoch()),
+        BundleState::Answered(answers) => forward::take(answers).unwrap_or(ForwardOutcome::Uncertain),
+    };
+    Next::Executed(exec, outcome, sent.to)
 }
 
 /// Moves the first `length` bytes of `from` to the end of `to`.

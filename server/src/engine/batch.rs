@@ -16,15 +16,16 @@ use forebay_cluster::Topology;
 use forebay_resp::{Args, Reply};
 use forebay_store::{Key, MAX_PREFETCHED};
 
-use super::{Engine, FirstRun, Request, Step, gates};
+use super::{Engine, FirstRun, Request, Step, Wait, gates};
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::client::session::Session;
 use crate::replication::read_leases::LeaseTime;
 use crate::system::clock::Instant;
 
-/// The most requests in one batch.
-pub const BATCH_REQUESTS: usize = 64;
+/// The most requests in one batch. In a pipeline of small transactions, only half of them have a
+/// key.
+pub const BATCH_REQUESTS: usize = 2 * BATCH_KEYS;
 
 /// The most keys in one batch.
 const BATCH_KEYS: usize = MAX_PREFETCHED;
@@ -109,6 +110,7 @@ impl<'b> Batch<'_, 'b> {
             return !self.requests.is_full();
         }
         let keys = match args.get(1) {
+            Some(_) if command.has_one_key && self.keys.is_full() => return false,
             Some(key) if command.has_one_key => Ok(self.add_key(session.db, key)),
             _ => match self.add_keys(session.db, command, args).transpose() {
                 Some(keys) => keys,
@@ -120,7 +122,7 @@ impl<'b> Batch<'_, 'b> {
         self.flags |= command.spec.flags;
         let keeps_session =
             matches!(command.spec.run, Run::Keys(_)) || command.spec.flags.contains(Flags::CONTINUES_BATCH);
-        keeps_session && !self.requests.is_full() && !self.keys.is_full()
+        keeps_session && !self.requests.is_full()
     }
 
     #[inline]
@@ -248,6 +250,7 @@ impl<'b> Batch<'_, 'b> {
         let turn = FirstRun { began: self.began, is_in_pipeline };
         let request = Request { command, args, keys, topology: &self.topology, turn };
         match self.engine.admit(session, &request, reply, clock) {
+            Step::Wait(Wait::Transaction) if session.is_queueing => self.send_exec(at, session, reply),
             Step::Wait(wait) if is_in_pipeline => self.wait_in_pipeline(at, request, wait, (session, reply, clock)),
             step => step,
         }

@@ -47,6 +47,8 @@ pub enum Wait {
     Split(Merge),
     /// All nodes: each runs the request on its own keys.
     Everywhere(Merge),
+    /// All nodes and frontends: each runs the request on its own clients.
+    Processes,
     /// The write of its key to the origin, or to the journal if the group is write-behind. The
     /// cache changes after that.
     Origin,
@@ -240,6 +242,11 @@ impl Engine {
             Wait::Everywhere(merge) => {
                 let done = Box::pin(self.everywhere(session, args, reply, merge, patience)).await;
                 self.end(session, command, args, reply, done, &mut clock)
+            }
+            Wait::Processes => {
+                let (done, step) = Box::pin(self.run_in_all_processes(session, args, reply)).await;
+                let _done = self.end(session, command, args, reply, done, &mut clock);
+                step
             }
             Wait::Replicas(goal) => {
                 let held = self.count_replicas(session, args, goal).await;
@@ -442,6 +449,11 @@ impl Engine {
         }
         match next {
             ahead::Next::Run => None,
+            ahead::Next::Queued => Some(Step::Done),
+            ahead::Next::Executed(sent, outcome, by) => match self.conclude_exec(session, sent, (outcome, by), reply) {
+                Some(done) => Some(self.end(session, command, args, reply, done, clock)),
+                None => Some(Step::Wait(Wait::Transaction)),
+            },
             ahead::Next::Wait => Some(Step::Wait(Wait::Ahead)),
             ahead::Next::Replied { by, failed } => {
                 self.replied(session, command, args, by, clock, failed);

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
+use super::processes::PROCESSES;
 use super::replica_host::ReplicationHost;
 use super::{Engine, Step};
 use crate::call::command::Command;
@@ -145,7 +146,7 @@ impl PeerHandler for PeerRequests {
         }
         // Such a frontend may serve a client that the present users refuse. It asks again.
         let has_former_users = || caller.number.is_none() && epoch < self.engine.node().users.changed_at();
-        if matches!(request.first(), Some(&(PUBSUB | INSPECT))) && has_former_users() {
+        if matches!(request.first(), Some(&(PUBSUB | INSPECT | PROCESSES))) && has_former_users() {
             return answer.send(&[]);
         }
         if request.first() == Some(&READS) {
@@ -156,6 +157,11 @@ impl PeerHandler for PeerRequests {
         if request.first() == Some(&PUBSUB) {
             let node = Arc::clone(self.engine.node());
             self.runtime.spawn(async move { pubsub::answer(&node, request, answer).await });
+            return;
+        }
+        if request.first() == Some(&PROCESSES) {
+            let (engine, may_administer) = (Arc::clone(&self.engine), caller.credentials.may_administer());
+            self.runtime.spawn(async move { engine.answer_process(&request, may_administer, answer).await });
             return;
         }
         if request.first() == Some(&LOOK) {

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, ReadOptions};
 
@@ -11,6 +12,7 @@ use super::keys::Keys;
 use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
 use crate::call::spec::{Flags, Load, Run};
 use crate::call::{Call, Flow, KeyedRequest};
+use crate::client::channels::Reach;
 use crate::client::session::{EntryPort, Session};
 use crate::client::tracking::{Tracks, Writing};
 use crate::client::waiting::WaitingRequest;
@@ -54,6 +56,11 @@ impl Engine {
             Run::Keys(_) => self.run_on_keys(session, request, reply, load_results),
             Run::Node(handler) => match command.spec.everywhere.filter(|_| self.has_others(session, request)) {
                 Some(merge) => return Step::Wait(Wait::Everywhere(merge)),
+                None if command.spec.flags.contains(Flags::ALL_PROCESSES)
+                    && self.node.reach_of(session) == Reach::Cluster =>
+                {
+                    return Step::Wait(Wait::Processes);
+                }
                 None => match self.run_on_node(handler, session, request, reply) {
                     // The reply is written, and is sent after the pause.
                     Ok(Flow::Sleep(duration)) => {
@@ -101,7 +108,7 @@ impl Engine {
         load_results: &[LoadResult],
     ) -> Result<Step, CommandError> {
         let step = flow.and_then(|flow| match flow {
-            Flow::Continue | Flow::Sleep(_) => Ok(Step::Done),
+            Flow::Continue | Flow::Sleep(_) | Flow::Transcripts => Ok(Step::Done),
             Flow::Close => Ok(Step::Close),
             Flow::Replicas(goal) => Ok(Step::Wait(Wait::Replicas(goal))),
             Flow::Sync(limit) => Ok(Step::Wait(Wait::Sync(limit))),
@@ -146,6 +153,10 @@ impl Engine {
     ) -> Result<Flow, CommandError> {
         let now = session.now;
         let Request { command, args, .. } = *request;
+        if command.spec.everywhere.is_some() {
+            // A command about all keys can take seconds. The round's changes so far must not wait.
+            inline::end_round();
+        }
         let flow = handler(&mut Call { command, args, keys: &[], session, reply, node: &self.node, now });
         // A read without keys, such as SCAN, may show the change of any key.
         if let Some(member) = self.node.member().filter(|_| command.spec.flags.contains(Flags::READONLY)) {

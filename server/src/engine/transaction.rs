@@ -6,11 +6,13 @@
 //! commands, such as PING, run on this node, and their replies are put in their places.
 //!
 //! Most transactions have only commands on keys. If this node owns the keys, EXEC runs them at once
-//! ([`Engine::exec_here`]), and like any other request it awaits nothing but loads.
+//! ([`Engine::exec_here`]), and like any other request it awaits nothing but loads. Otherwise it
+//! is forwarded with the rest of its pipeline ([`Engine::conclude_exec`]).
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
+use forebay_cluster::state::Incarnation;
 use forebay_cluster::{Topology, slot_of};
 use forebay_resp::{Args, Reply};
 
@@ -20,6 +22,7 @@ use super::merge::{number, take_reply, unexpected_reply};
 use super::{Engine, Request, Step, Wait, gates, route};
 use crate::call::command::Command;
 use crate::call::spec::Flags;
+use crate::client::session::ahead::SentTransaction;
 use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::acl::screen;
@@ -31,6 +34,8 @@ use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, Queu
 use crate::error::CommandError;
 use crate::freshness::fill::LoadResult;
 use crate::system::clock::Instant;
+
+pub(super) const QUEUED: &[u8] = b"+QUEUED\r\n";
 
 /// Checks the client's commands by the present rules of its user.
 type Screening<'s> = &'s (dyn Fn(&Session) -> Result<(), CommandError> + Sync);
@@ -83,7 +88,7 @@ impl Engine {
             self.answer_error(session, &error, reply);
         } else if queue(transaction) {
             session.client.queued.store(session.client.queued.load(Relaxed) + 1, Relaxed);
-            reply.raw(b"+QUEUED\r\n");
+            reply.raw(QUEUED);
         } else {
             self.answer_error(session, &CommandError::text("ERR the transaction is too large"), reply);
         }
@@ -130,19 +135,7 @@ impl Engine {
     ) -> Option<Result<Step, CommandError>> {
         let arguments = transaction.arguments();
         let queued = QueuedCommand::all_in(&arguments);
-        let is_one_request = queued.iter().all(|queued| queued.uses_keys() && !queued.is_about_all_keys())
-            && transaction.watched.iter().all(|key| key.db == own.db);
-        if transaction.is_aborted
-            || transaction.has_refused
-            || queued.is_empty()
-            || !is_one_request
-            || self.is_paused(&queued, own)
-            || self.has_denied(own, transaction, &queued)
-        {
-            return None;
-        }
-        let mut packed = PackedTransaction::new(&queued, &transaction.watched);
-        check_slots(topology, packed.keys()).ok()?;
+        let mut packed = self.pack(own, transaction, &queued, topology)?;
         let keys: Keys<'_> = packed.keys().iter().map(|key| self.key(own.db, key)).collect();
         let args = packed.args();
         let args = Args::from(&args[..]);
@@ -154,6 +147,63 @@ impl Engine {
             reply,
             load_results,
         ))
+    }
+
+    /// The transaction as a single request. `None` if it needs several, must wait, or is refused.
+    #[inline]
+    pub(super) fn pack<'t>(
+        &self,
+        session: &Session,
+        transaction: &'t Transaction,
+        queued: &'t [QueuedCommand<'t>],
+        topology: &Topology,
+    ) -> Option<PackedTransaction<'t>> {
+        let is_one_request = queued.iter().all(|queued| queued.uses_keys() && !queued.is_about_all_keys())
+            && transaction.watched.iter().all(|key| key.db == session.db);
+        if transaction.is_aborted
+            || transaction.has_refused
+            || queued.is_empty()
+            || !is_one_request
+            || self.is_paused(queued, session)
+            || self.has_denied(session, transaction, queued)
+        {
+            return None;
+        }
+        let packed = PackedTransaction::new(queued, &transaction.watched);
+        check_slots(topology, packed.keys()).ok().map(|()| packed)
+    }
+
+    /// Answers the EXEC of a transaction that was sent ahead. `None` if it must be sent again. The
+    /// session then has the transaction.
+    #[inline(never)]
+    pub(super) fn conclude_exec(
+        &self,
+        session: &mut Session,
+        SentTransaction { transaction, only_reads, .. }: SentTransaction,
+        (outcome, by): (ForwardOutcome, Incarnation),
+        reply: &mut Reply,
+    ) -> Option<Result<(), CommandError>> {
+        let content = match outcome {
+            ForwardOutcome::Replied(content) => content,
+            ForwardOutcome::Refused(error) => return Some(Err(error)),
+            ForwardOutcome::Uncertain if !only_reads => return Some(Err(forward::uncertain())),
+            ForwardOutcome::Uncertain | ForwardOutcome::Again { .. } => {
+                (session.transaction, session.is_queueing) = (Some(transaction), true);
+                return None;
+            }
+        };
+        if !only_reads {
+            session.wrote_at(by);
+        }
+        if let Err(error) = forward::error_in(&content) {
+            return Some(Err(of_exec(error)));
+        }
+        let mut rest = content.clone();
+        let _count = number(&mut rest, b'*');
+        let (arguments, replies) = (transaction.arguments(), std::iter::from_fn(|| take_reply(&mut rest)));
+        self.count_together(session, &QueuedCommand::all_in(&arguments), replies, 0);
+        forward::conclude(reply, content);
+        Some(Ok(()))
     }
 
     /// True if the user may no longer call one of the commands.
@@ -261,10 +311,7 @@ impl Engine {
                     reply.null_array();
                     return Ok(());
                 }
-                Err(CommandError::Other(text)) if may_fail && text.starts_with("OOM") => {
-                    return Err(CommandError::discarded(&text));
-                }
-                Err(error) if may_fail => return Err(error),
+                Err(error) if may_fail => return Err(of_exec(error)),
                 Err(error) => {
                     let line = error.line();
                     session.note_error(&line);
@@ -374,7 +421,8 @@ impl Engine {
             Some(count) if count == commands.len() as i64 => {
                 let parts: Option<Vec<Bytes>> = (0..count).map(|_| take_reply(&mut content)).collect();
                 let parts = parts.ok_or_else(unexpected_reply)?;
-                self.count_together(session, commands, &parts, began);
+                let nanos = self.node.clock.nanos_between(began, self.node.clock.instant());
+                self.count_together(session, commands, parts.iter().cloned(), nanos);
                 Ok(Some(parts))
             }
             _ => Ok(None),
@@ -382,12 +430,18 @@ impl Engine {
     }
 
     /// Counts commands that have run as one request. Each gets the same share of its time.
-    fn count_together(&self, session: &Session, commands: &[QueuedCommand<'_>], replies: &[Bytes], began: Instant) {
-        let nanos = self.node.clock.nanos_between(began, self.node.clock.instant());
+    fn count_together(
+        &self,
+        session: &Session,
+        commands: &[QueuedCommand<'_>],
+        replies: impl Iterator<Item = Bytes>,
+        nanos: u64,
+    ) {
         for (queued, reply) in commands.iter().zip(replies).filter(|(queued, _)| !queued.command.is_internal()) {
             let counters = self.node.telemetry.workers.of(session.worker);
             counters.ran(queued.command.id, nanos / commands.len() as u64, reply.starts_with(b"-"));
-            monitor::show(&self.node, session, queued.command, queued.args());
+            let show = if queued.is_script() { monitor::show_script } else { monitor::show };
+            show(&self.node, session, queued.command, queued.args());
         }
     }
 
@@ -487,6 +541,14 @@ fn next_part<'q, 't>(queued: &'q [QueuedCommand<'t>]) -> (&'q [QueuedCommand<'t>
         false => 0,
     };
     (&queued[..len], queued.get(len))
+}
+
+/// The error of EXEC, if the owner has refused the whole transaction.
+fn of_exec(error: CommandError) -> CommandError {
+    match error {
+        CommandError::Other(text) if text.starts_with("OOM") => CommandError::discarded(&text),
+        error => error,
+    }
 }
 
 /// The reply of an internal request.

@@ -1,9 +1,14 @@
 //! The effects of `--preset` that no other setting has.
 
+use forebay_cluster::state::Member;
+use forebay_cluster::{ClusterState, Standing};
 use forebay_store::EvictionPolicy;
 
 use super::Node;
 use super::identity::{OnUnsure, Preset};
+use crate::client::channels::Reach;
+use crate::client::session::{EntryPort, Session};
+use crate::member::Cluster;
 use crate::member::settings::{ON_UNSURE, PRESET};
 
 impl Node {
@@ -24,6 +29,16 @@ impl Node {
         self.topology.load().is_together() || self.cluster.is_none() && self.identity.preset == Preset::SingleServer
     }
 
+    /// The clients that the session's CLIENT LIST and similar commands concern.
+    pub fn reach_of(&self, session: &Session) -> Reach {
+        let has_preset = |cluster: &Cluster| match cluster.member() {
+            Some(_) => self.identity.preset == Preset::SingleServer,
+            None => members_with_preset(&cluster.state().borrow()).next().is_some(),
+        };
+        let is_shared = session.entry_port == EntryPort::Open && self.cluster.as_ref().is_some_and(has_preset);
+        if is_shared { Reach::Cluster } else { Reach::Process }
+    }
+
     /// The end of the error `OOM`. The user of the preset has not chosen its policy by name.
     pub fn memory_hint(&self) -> Option<&'static str> {
         let is_of_preset =
@@ -33,4 +48,13 @@ impl Node {
              add --maxmemory-policy volatile-lrfu",
         )
     }
+}
+
+/// The running members that have announced the preset. A drained one may have exited.
+pub fn members_with_preset(state: &ClusterState) -> impl Iterator<Item = &Member> {
+    let runs = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost | Standing::Drained);
+    state
+        .members()
+        .filter(runs)
+        .filter(|member| state.setting(member.number, PRESET) == Some(Preset::SingleServer.name()))
 }

@@ -23,6 +23,7 @@ use super::error::StartError;
 use super::frontend::{as_frontend, follow_as_frontend};
 use super::join::{JoiningMember, join};
 use crate::client::channels::Channels;
+use crate::client::clients::Clients;
 use crate::client::session::EntryPort;
 use crate::cluster::claims::claim;
 use crate::cluster::survivor::Survivor;
@@ -37,6 +38,7 @@ use crate::groups::{self, warm};
 use crate::member::Cluster;
 use crate::node::Node;
 use crate::node::groups::Agreement;
+use crate::node::identity::Preset;
 use crate::node::identity::{HttpHosts, Identity};
 use crate::node::roles::{Role, Roles};
 use crate::node::settings::Settings;
@@ -166,6 +168,7 @@ impl App {
         let engine = Arc::new(Engine::new(Arc::clone(&node), background.clone()));
         let mut tasks = Tasks::on(background);
         housekeeping::start(&node, &mut tasks)?;
+        crate::engine::processes::start(&engine, &mut tasks);
         let (workers, threads) = resp::Workers::start(node.identity.worker_threads, &engine, tls.as_ref(), background)?;
         let workers = Arc::new(workers);
         if let Some(joining) = joining {
@@ -309,6 +312,9 @@ fn build(
     let path = directory.map(|directory| directory.join(snapshot::FILE));
     let snapshots = Snapshots::new(path, config.save, config.restore_wait, identity.started_at);
     let disables_commands = !config.disabled_commands.is_empty();
+    // A frontend learns of the preset only later.
+    let may_share = cluster.as_ref().is_some_and(|it| it.member().is_none() || identity.preset == Preset::SingleServer);
+    let clients = if may_share { Clients::with_unique_ids() } else { Clients::default() };
     Ok(Node {
         users: Users::new(Arc::clone(&access.password), config.aclfile.clone(), cluster.is_some(), disables_commands),
         channels: Channels::new(Arc::clone(&settings.output_limits), config.notify_keyspace_events),
@@ -335,7 +341,7 @@ fn build(
         changes: watch::Sender::new(0),
         waiting: Default::default(),
         arrivals: Arc::default(),
-        clients: Default::default(),
+        clients,
         census: Default::default(),
         compactions: Default::default(),
         expiry_due: Default::default(),

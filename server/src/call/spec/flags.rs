@@ -84,6 +84,10 @@ bitflags::bitflags! {
         /// No replica answers this read. Its reply must be in the same order as another command's,
         /// or it is meant to count as a use.
         const AT_OWNER = 1 << 43;
+        /// The requests after it are queued.
+        const BEGINS_TRANSACTION = 1 << 44;
+        /// With `--preset single-server`, it also concerns the clients of all other processes.
+        const ALL_PROCESSES = 1 << 45;
         /// Only for developers of the server. `COMMAND DOCS` flags it as `syscmd`.
         const SYSCMD = 1 << 22;
     }

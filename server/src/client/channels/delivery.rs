@@ -90,8 +90,8 @@ impl Channels {
     }
 
     /// Sends an encoded status line to the clients that have called `MONITOR`.
-    pub fn send_to_monitors(&self, line: &Bytes) {
-        self.send(self.monitors.read().iter(), line);
+    pub fn send_to_monitors(&self, reach: Reach, line: &Bytes) {
+        self.send(&self.monitors.clients(reach), line);
     }
 
     /// Puts an encoded message into the clients' mailboxes.

@@ -10,6 +10,8 @@ use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 
+use crate::client::transaction::Transaction;
+
 /// The states of the next requests, in order, and the bundles that were sent for them. A bundle has
 /// the requests that were sent to one owner together.
 #[derive(Default)]
@@ -30,6 +32,21 @@ pub(crate) enum RequestState {
     Cached(Bytes),
     /// A replica of this node has answered the request, with a reply of this length.
     Read(usize),
+    /// The MULTI of a transaction that was sent. The session does not begin to queue.
+    Multi,
+    /// A command of such a transaction.
+    Queued,
+    /// Its EXEC.
+    Exec(SentTransaction),
+}
+
+/// A transaction that was sent as one request.
+pub(crate) struct SentTransaction {
+    pub(crate) bundle: usize,
+    /// True if none of its commands may write.
+    pub(crate) only_reads: bool,
+    /// For the statistics, and for a second attempt.
+    pub(crate) transaction: Box<Transaction>,
 }
 
 pub(crate) struct Bundle {
@@ -63,7 +80,7 @@ impl Ahead {
 
     /// True if the request at this index has run, or was sent.
     pub(crate) fn is_sent(&self, at: usize) -> bool {
-        matches!(self.order.get(at), Some(RequestState::Sent(_) | RequestState::Read(_)))
+        !matches!(self.order.get(at), None | Some(RequestState::Local | RequestState::Cached(_)))
     }
 
     /// Adds the next bundle. `call` is `None` if the bundle could not be sent, because this node

@@ -8,6 +8,8 @@ use crate::client::clients::Client;
 use crate::client::clients::id::ClientId;
 use crate::error::CommandError;
 
+pub(crate) const NO_SUCH_CLIENT: &str = "ERR No such client";
+
 /// Selects the connections that match every filter.
 #[derive(Default)]
 struct Filters {
@@ -34,7 +36,7 @@ pub(super) fn kill(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     match (by_address_alone, selected.len()) {
         (false, killed) => call.reply.integer(killed as i64),
-        (true, 0) => return Err(CommandError::text("ERR No such client")),
+        (true, 0) => return Err(CommandError::text(NO_SUCH_CLIENT)),
         (true, _) => call.reply.ok(),
     }
     // The caller gets its reply before its own connection closes.

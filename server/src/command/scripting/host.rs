@@ -18,6 +18,7 @@ use crate::client::scripting::ScriptKind;
 use crate::client::session::Session;
 use crate::command::acl::screen;
 use crate::command::blocking::{BlockingRequest, Phase};
+use crate::command::server::monitor;
 use crate::command::statistics;
 use crate::command::table::Table;
 use crate::error::CommandError;
@@ -147,6 +148,8 @@ impl<'h, 's> ScriptHost<'h, 's> {
         self.after_reads(command, &keys);
         if self.session.is_counted() {
             statistics::count(self.node, self.session, command, args, &mut clock, result.is_err());
+        } else {
+            monitor::show(self.node, self.session, command, args);
         }
         result
     }

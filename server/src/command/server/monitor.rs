@@ -1,56 +1,74 @@
-//! MONITOR: shows the commands of this process' clients.
+//! MONITOR: shows the commands of clients.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Write};
+use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use forebay_resp::Args;
 
 use crate::call::command::Command;
 use crate::call::spec::{Categories, Flags, Spec};
 use crate::call::{Call, Flow};
+use crate::client::channels::Reach;
 use crate::client::session::Session;
 use crate::error::CommandError;
 use crate::node::Node;
 
-const FLAGS: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
+const FLAGS: Flags =
+    Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE).union(Flags::ALL_PROCESSES);
 
 pub(crate) const TABLE: &[Spec] = &[Spec::new("monitor", 1, FLAGS, Categories::empty())
     .on_node(monitor)
-    .differs("Shows only the clients of the connected node. A command that waits appears when it ends.")
+    .differs("Without the [preset](cluster.md#clients-of-all-processes), shows only the clients of the connected node. A command that waits appears when it ends.")
     .docs("server", "1.0.0", "", "Shows each command that clients send, without passwords.", "")];
 
 fn monitor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.session.is_in_exec || call.session.is_internal {
         return Err(CommandError::text("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    call.node.channels.add_monitor(&call.session.client);
+    call.node.channels.monitors.add(&call.session.client, call.node.reach_of(call.session));
     call.reply.ok();
-    Ok(Flow::Continue)
+    Ok(Flow::Transcripts)
+}
+
+/// Notes the time of the client's requests. Monitors of the whole cluster sort their lines by it,
+/// so that a forwarded script precedes its commands.
+#[inline]
+pub(crate) fn note_arrival(node: &Node, session: &Session) {
+    let micros = if node.channels.monitors.exist() { node.clock.unix().as_micros() as u64 } else { 0 };
+    session.client.arrival_micros.store(micros, Relaxed);
 }
 
 /// Shows a command that has run to all monitors.
 #[inline]
 pub(crate) fn show(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    if node.channels.has_monitors() && !command.spec.flags.intersects(Flags::ADMIN | Flags::SKIP_MONITOR) {
+    if node.channels.monitors.exist() && !command.spec.flags.intersects(Flags::ADMIN | Flags::SKIP_MONITOR) {
         send(node, session, command, args);
     }
 }
 
 /// Shows a request that runs a script. It comes before the script's commands.
 pub(crate) fn show_script(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    if node.channels.has_monitors() {
+    if node.channels.monitors.exist() {
         send(node, session, command, args);
     }
 }
 
 #[cold]
 fn send(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    let (now, secrets) = (node.clock.unix(), BTreeSet::from_iter((command.spec.secrets)(args)));
+    let (now, secrets) = (node.clock.unix().as_micros() as u64, BTreeSet::from_iter((command.spec.secrets)(args)));
     let shown = (0..).zip(args.iter()).map(|(at, arg)| Quoted(if secrets.contains(&at) { b"(redacted)" } else { arg }));
     let shown = shown.map(|arg| arg.to_string()).collect::<Vec<_>>().join(" ");
     let from = if session.is_in_script { "lua".to_owned() } else { session.client.peer.to_string() };
-    let line = format!("+{}.{:06} [{} {from}] {shown}\r\n", now.as_secs(), now.subsec_micros(), session.db);
-    node.channels.send_to_monitors(&line.into());
+    let line = |micros: u64| {
+        Bytes::from(format!("+{}.{:06} [{} {from}] {shown}\r\n", micros / 1_000_000, micros % 1_000_000, session.db))
+    };
+    if session.is_counted() {
+        node.channels.send_to_monitors(Reach::Process, &line(now));
+    }
+    let arrival = session.client.arrival_micros.load(Relaxed);
+    node.channels.monitors.transcribe(|| line(if arrival == 0 { now } else { arrival }));
 }
 
 /// An argument as redis-cli prints it.

@@ -130,7 +130,7 @@ fn cluster_facts() -> String {
          together`](cluster.md#one-redis-server-with-replicas), all keys have the same owner.
 - These commands cover the keys of all nodes at port 6379, and only those of the connected node at port 6380: {}.
 - Commands about a server and its connections, such as `CONFIG`, `INFO` and `CLIENT LIST`, concern only the node that \
-         the client is connected to.
+         the client is connected to. With the preset, some [reach all processes](cluster.md#clients-of-all-processes).
 ",
         names(|spec| spec.split.is_some()),
         names(|spec| spec.split.is_none() && has_several_keys(spec)),

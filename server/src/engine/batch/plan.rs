@@ -11,6 +11,9 @@
 //!    one. That read and the later ones leave the node.
 //! 4. The reads of a slot that leave all go to the same node, because the routes are read once.
 //! 5. Requests for this node's own keys wait for their turn.
+//! 6. A transaction is sent only if no read has left for a replica. Later reads go to the owners.
+
+mod transactions;
 
 use std::sync::Arc;
 
@@ -19,7 +22,7 @@ use forebay_resp::{Protocol, Reply};
 use forebay_store::Key;
 use smallvec::SmallVec;
 
-use super::Batch;
+use super::{Batch, Prepared};
 use crate::call::command::Command;
 use crate::client::session::Session;
 use crate::client::session::ahead::{Ahead, RequestState, Sent};
@@ -48,6 +51,7 @@ struct Plan<'p, 's, 'b> {
     bundles: SmallVec<[(Target<'p>, PackedRequests); 4]>,
     /// `None` if no replica answers the session's reads.
     lanes: Option<Lanes<'p>>,
+    has_transactions: bool,
 }
 
 struct Lanes<'p> {
@@ -95,11 +99,19 @@ impl<'b> Batch<'_, 'b> {
     /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
-        let mut plan = Plan { batch: self, first, protocol, ahead: Box::default(), bundles: SmallVec::new(), lanes };
+        let mut plan = Plan {
+            batch: self,
+            first,
+            protocol,
+            ahead: Box::default(),
+            bundles: SmallVec::new(),
+            lanes,
+            has_transactions: false,
+        };
         plan.ahead.order.reserve(self.requests.len() - first);
         plan.ahead.read.set_protocol(protocol);
-        for at in first..self.requests.len() {
-            let Some(state) = plan.place(at, session) else { break };
+        while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
+            let Some(state) = plan.place(at, session).or_else(|| plan.place_transaction(at, session)) else { break };
             plan.ahead.order.push_back(state);
         }
         let Plan { mut ahead, bundles, .. } = plan;
@@ -108,6 +120,15 @@ impl<'b> Batch<'_, 'b> {
             ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &node.peer_address), sent);
         }
         session.ahead = (!ahead.is_empty()).then_some(ahead);
+    }
+
+    /// True if no rule or gate stops request `at`.
+    #[inline]
+    fn may_run(&self, at: usize, session: &Session) -> bool {
+        let (node, Prepared { command, args, .. }) = (&self.engine.node, self.requests[at]);
+        command.is_some_and(|command| {
+            screen::would_pass(node, session, command, args) && gates::pass(node, session, command) == Ok(true)
+        })
     }
 
     /// The command and keys of request `at`. `None` unless it can be sent ahead.
@@ -121,11 +142,9 @@ impl<'p> Plan<'p, '_, '_> {
     /// Decides where request `at` runs. `None` if it must wait for its turn.
     #[inline]
     fn place(&mut self, at: usize, session: &mut Session) -> Option<RequestState> {
-        let (batch, node) = (self.batch, &self.batch.engine.node);
+        let batch = self.batch;
         let ((command, keys), args) = (batch.keyed(at)?, batch.requests[at].args);
-        let may_run =
-            screen::would_pass(node, session, command, args) && gates::pass(node, session, command) == Ok(true);
-        if !may_run || session.is_relayed && !command.reads_replicas {
+        if !batch.may_run(at, session) || session.is_relayed && !command.reads_replicas {
             return None;
         }
         if keys.iter().all(|key| batch.topology.is_here(key.slot())) {
@@ -141,7 +160,9 @@ impl<'p> Plan<'p, '_, '_> {
             target = self.lanes.as_mut()?.leave(batch, &keys[0], session).unwrap_or(target);
         }
         let found = match batch.engine.find_cached_reply(session, command, args, self.protocol) {
-            Found::Reply(reply) if !self.has_unanswered(at) => return Some(RequestState::Cached(reply)),
+            Found::Reply(reply) if !self.has_transactions && !self.has_unanswered(at) => {
+                return Some(RequestState::Cached(reply));
+            }
             found => found,
         };
         let bundle = self.bundle_to(target, session);

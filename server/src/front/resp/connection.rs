@@ -27,6 +27,7 @@ use super::socket::ClientSocket;
 use crate::client::clients::{Client, Order};
 use crate::client::session::Session;
 use crate::client::session::ahead::Sent;
+use crate::command::server::monitor;
 use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
 use crate::freshness::horizon;
 
@@ -417,6 +418,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         let now = self.engine.node().clock.unix_millis();
         self.session.now = now;
         horizon::check(self.engine.node(), now);
+        monitor::note_arrival(self.engine.node(), &self.session);
         self.session.commits.forget();
         let (bytes, capacity) =
             self.buffers.as_ref().map_or((0, 0), |buffers| (buffers.input.len(), buffers.input.capacity()));
