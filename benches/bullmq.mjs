@@ -1,4 +1,4 @@
-// Prints how many jobs a second BullMQ adds and completes: `node bullmq.mjs HOST PORT JOBS`.
+// Prints how many jobs a second BullMQ adds and completes: `node bullmq.mjs HOST PORT JOBS CONCURRENCY QUEUE`.
 //
 // NODE_CLIENTS is the folder in which `redis-tests/scripts/setup bench` has installed BullMQ.
 
@@ -6,12 +6,12 @@ import { createRequire } from "node:module";
 
 const { Queue, Worker } = createRequire(`${process.env.NODE_CLIENTS}/package.json`)("bullmq");
 
-const CONCURRENCY = 50;
-const [host, port, count] = process.argv.slice(2);
+const [host, port, count, concurrency, name] = process.argv.slice(2);
+const CONCURRENCY = Number(concurrency);
 const connection = { host, port: Number(port) };
 
-const queue = new Queue("bench", { connection });
-const worker = new Worker("bench", async () => {}, { connection, concurrency: CONCURRENCY });
+const queue = new Queue(name, { connection });
+const worker = new Worker(name, async () => {}, { connection, concurrency: CONCURRENCY });
 
 /**
  * Adds jobs from several producers, and waits until all of them are complete.

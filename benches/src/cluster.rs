@@ -8,7 +8,6 @@ mod case;
 mod origin;
 mod report;
 mod route;
-mod twemproxy;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,6 +2,7 @@
 //! explains the results.
 
 mod application;
+mod bullmq;
 mod callgrind;
 mod cluster;
 mod compare;
@@ -30,10 +31,12 @@ mod postgres_wire;
 mod processor;
 mod progress;
 mod replica_lag;
+mod replicated;
 mod simulation;
 mod snapshots;
 mod summary;
 mod train;
+mod twemproxy;
 mod wire;
 
 use std::path::PathBuf;
@@ -59,6 +62,7 @@ enum Measurement {
     Instructions(instructions::Options),
     Contention(contention::Options),
     Cluster(cluster::Options),
+    Replicated(replicated::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
     Guest(guest::Options),
@@ -92,6 +96,7 @@ const ALL: &[(&str, &str)] = &[
     ("Instructions and allocations of a request", "instructions"),
     ("Lock conflicts", "contention"),
     ("Plain clients of a cluster", "cluster"),
+    ("Three nodes and a replicated Valkey", "replicated"),
     ("Scripts, pub/sub and streams", "messaging"),
     ("Misses and writes to the database", "miss"),
     ("Large requests, a full memory, and idle servers", "large"),
@@ -129,6 +134,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
         Measurement::Cluster(options) => cluster::run(options),
+        Measurement::Replicated(options) => replicated::run(options),
         Measurement::Messaging(options) => messaging::run(options),
         Measurement::Guest(options) => guest::run(options),
         Measurement::Miss(options) => miss::run(options),

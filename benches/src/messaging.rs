@@ -3,17 +3,15 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::thread;
 
 use clap::Args;
-use forebay_redis_tests::programs::installed;
 
 use crate::contender::{Contender, Kind};
 use crate::cross_check::redis_benchmark;
 use crate::failure::Failure;
 use crate::option_values::count;
-use crate::{compare, forebay_binary, processor, wire};
+use crate::{bullmq, compare, forebay_binary, processor, wire};
 
 /// Measures the CPU time of PUBLISH, XADD, XREADGROUP and EVALSHA, the memory of a stream's entry,
 /// and BullMQ.
@@ -131,13 +129,7 @@ fn entry_bytes(server: &Contender, requests: u64) -> Result<f64, Failure> {
 }
 
 fn jobs_a_second(server: &Contender, requests: u64) -> Result<f64, Failure> {
-    let (address, jobs) = (server.address(), requests.div_ceil(REQUESTS_PER_JOB));
-    let mut node = Command::new("node");
-    node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/bullmq.mjs")).env("NODE_CLIENTS", installed("applications-node"));
-    node.args([address.ip().to_string(), address.port().to_string(), jobs.to_string()]).stderr(Stdio::inherit());
-    let printed = node.output().map_err(Failure::Client)?.stdout;
-    let failed = |_| Failure::Client(io::Error::other("BullMQ has failed for the reason above"));
-    String::from_utf8_lossy(&printed).trim().parse().map_err(failed)
+    bullmq::run(server.address(), requests.div_ceil(REQUESTS_PER_JOB), 50, "bench")
 }
 
 /// The program runs its jobs twice.

@@ -24,7 +24,7 @@ const FORMED: Duration = Duration::from_secs(60);
 /// The nodes of one cluster.
 pub(crate) struct Nodes {
     pub(crate) members: Vec<Member>,
-    /// The peer port of each member.
+    /// The peer ports of the members.
     peers: Vec<u16>,
 }
 
@@ -32,6 +32,8 @@ pub(crate) struct Nodes {
 pub(crate) struct Member {
     pub(crate) process: ServerProcess,
     pub(crate) open: SocketAddr,
+    /// The cluster port. A frontend does not listen there.
+    direct: SocketAddr,
 }
 
 impl Nodes {
@@ -41,17 +43,32 @@ impl Nodes {
     /// Starts `count` nodes, and waits until each owns about its share of the slots, and all
     /// replicas are complete.
     pub(crate) fn start(program: &Program, count: usize) -> Result<Nodes, Failure> {
-        let peers: Vec<u16> = (0..count).map(|_| free_ports::<1>()[0]).collect();
-        let members = peers.iter().map(|&own| Member::node(program, own, &peers)).collect::<Result<Vec<_>, _>>()?;
-        let nodes = Nodes { members, peers };
+        let nodes = Nodes::launch(program, count)?;
         let least = usize::from(SLOT_COUNT) / count * 4 / 5;
         nodes.await_all(|node| node.is_settled() && node.slots().is_ok_and(|slots| slots.len() > least))?;
         Ok(nodes)
     }
 
+    /// As [`Self::start`], for the placement `together`. The owner is the first member.
+    pub(crate) fn start_together(program: &Program, count: usize) -> Result<Nodes, Failure> {
+        let mut nodes = Nodes::launch(program, count)?;
+        let knows_all = |node: &Member| {
+            wire::text(node.direct, "CLUSTER NODES").is_ok_and(|all| all.trim().lines().count() == count)
+        };
+        nodes.await_all(|node| knows_all(node) && node.is_settled())?;
+        nodes.members.sort_by_cached_key(|node| node.slots().unwrap_or_default().is_empty());
+        Ok(nodes)
+    }
+
+    fn launch(program: &Program, count: usize) -> Result<Nodes, Failure> {
+        let peers: Vec<u16> = (0..count).map(|_| free_ports::<1>()[0]).collect();
+        let members = peers.iter().map(|&own| Member::node(program, own, &peers)).collect::<Result<Vec<_>, _>>()?;
+        Ok(Nodes { members, peers })
+    }
+
     /// Starts a frontend of this cluster. It gets the program's variables, but not its arguments.
     pub(crate) fn start_frontend(&self, program: &Program) -> Result<Member, Failure> {
-        let frontend = Member::start(|_| {
+        let frontend = Member::start(|_, _| {
             let mut command = program.command("frontend");
             join(&mut command, self.peers.iter());
             command
@@ -81,8 +98,8 @@ impl Nodes {
 
 impl Member {
     fn node(program: &Program, peer: u16, peers: &[u16]) -> Result<Member, Failure> {
-        Member::start(|directory| {
-            let [direct, raft] = free_ports();
+        Member::start(|directory, direct| {
+            let [raft] = free_ports();
             let mut command = program.command("node");
             command.args(["--bootstrap-expect", &peers.len().to_string()]).args(&program.arguments);
             command.arg("--data-dir").arg(directory.join("data"));
@@ -95,15 +112,16 @@ impl Member {
     }
 
     /// Starts a command, to which it adds the ports that nodes and frontends have in common.
-    fn start(command: impl Fn(&Path) -> Command) -> Result<Member, Failure> {
+    fn start(command: impl Fn(&Path, u16) -> Command) -> Result<Member, Failure> {
         let command = |directory: &Path| {
-            let [open, http] = free_ports();
-            let mut command = command(directory);
+            let [open, direct, http] = free_ports();
+            let mut command = command(directory, direct);
             command.args(["--port", &open.to_string(), "--http-port", &http.to_string(), "--metrics-port", "off"]);
-            (command, loopback(open))
+            (command, [open, direct].map(loopback))
         };
-        let (process, open) = ServerProcess::start("forebay", command, |&address| wire::answers(address, Wire::Resp))?;
-        Ok(Member { process, open })
+        let (process, [open, direct]) =
+            ServerProcess::start("forebay", command, |&[open, _]| wire::answers(open, Wire::Resp))?;
+        Ok(Member { process, open, direct })
     }
 
     /// A field of INFO.
@@ -123,7 +141,7 @@ impl Member {
 
     /// The slots that the node owns according to its own CLUSTER NODES.
     fn slots(&self) -> Result<Vec<u16>, Failure> {
-        let nodes = wire::text(self.open, "CLUSTER NODES").map_err(Failure::Statistics)?;
+        let nodes = wire::text(self.direct, "CLUSTER NODES").map_err(Failure::Statistics)?;
         let own = nodes.lines().find(|line| line.contains("myself")).unwrap_or_default();
         // The first eight fields describe the node; the others are slot ranges.
         Ok(own.split(' ').skip(8).flat_map(range).collect())

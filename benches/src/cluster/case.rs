@@ -6,7 +6,6 @@ use clap::ValueEnum;
 
 use super::origin::Origin;
 use super::route::{Role, Route};
-use super::twemproxy::Twemproxy;
 use super::{Options, VALUE_BYTES, on_server_cpu};
 use crate::compare::Placement;
 use crate::contender::Kind;
@@ -14,6 +13,7 @@ use crate::failure::Failure;
 use crate::load::tape::Tape;
 use crate::nodes::{Nodes, Program};
 use crate::processor;
+use crate::twemproxy::Twemproxy;
 
 /// The number of requests on a tape. With 10,000 keys, each key occurs about 26 times, so that no
 /// key is much hotter than the others.

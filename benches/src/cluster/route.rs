@@ -5,7 +5,6 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use super::origin::Origin;
-use super::twemproxy::Twemproxy;
 use super::{Point, VALUE_BYTES};
 use crate::failure::Failure;
 use crate::load::driver::Driver;
@@ -13,6 +12,7 @@ use crate::load::replies::Wire;
 use crate::load::tape::Tape;
 use crate::nodes::{Member, Nodes};
 use crate::processor::{CpuTime, ProcessId};
+use crate::twemproxy::Twemproxy;
 
 /// The pipeline of the client that writes or loads the keys before the first round.
 const FILL_PIPELINE: usize = 64;

@@ -262,7 +262,7 @@ impl Connection {
         if batch.is_empty() {
             return Ok(());
         }
-        self.awaited = batch.len() as u64 * feed.tape.replies_each;
+        self.awaited = feed.tape.replies(batch.clone());
         feed.expected_values += feed.tape.values(batch.clone());
         self.unsent = feed.tape.span(batch);
         self.sent_at = now;

@@ -20,14 +20,15 @@ const BYTES_MAX: usize = 128 << 20;
 const REQUESTS_MIN: usize = 64;
 
 /// A sequence of encoded requests.
+#[derive(Default)]
 pub(crate) struct Tape {
     bytes: Vec<u8>,
     /// The end of each request in `bytes`.
     ends: Vec<usize>,
     /// For each request, the number of values in the replies to it and to all earlier requests.
     values: Vec<u64>,
-    /// The number of replies to each request.
-    pub(crate) replies_each: u64,
+    /// The same for the number of replies.
+    replies: Vec<u64>,
 }
 
 impl Tape {
@@ -35,11 +36,11 @@ impl Tape {
     pub(crate) fn record(workload: Workload, wire: Wire, dataset: &Dataset, spread: Spread, requests: usize) -> Tape {
         let writer = Writer::new(wire, dataset.value_bytes);
         let mut draw = Draw::new(spread, dataset.keys, workload as u64);
-        let mut tape = Tape::empty(workload.replies());
+        let mut tape = Tape::default();
         let mut keys = vec![0; workload.keys()];
         while tape.len() < requests && tape.has_room() {
             keys.iter_mut().for_each(|key| *key = draw.next());
-            tape.append(workload.values(), |out| writer.request(workload, &keys, out));
+            tape.append(workload.replies(), workload.values(), |out| writer.request(workload, &keys, out));
         }
         tape
     }
@@ -47,12 +48,12 @@ impl Tape {
     /// Records the requests that create the dataset's keys from `first` on, as many as fit.
     pub(crate) fn creating(dataset: &Dataset, wire: Wire, first: usize) -> Tape {
         let writer = Writer::new(wire, dataset.value_bytes);
-        let mut tape = Tape::empty(1);
+        let mut tape = Tape::default();
         for key in first..dataset.keys {
             if !tape.has_room() {
                 break;
             }
-            tape.append(0, |out| writer.creation(dataset.kind, key, out));
+            tape.append(1, 0, |out| writer.creation(dataset.kind, key, out));
         }
         tape
     }
@@ -105,16 +106,18 @@ impl Tape {
         &self.bytes[span]
     }
 
-    fn empty(replies_each: u64) -> Tape {
-        Tape { bytes: Vec::new(), ends: Vec::new(), values: Vec::new(), replies_each }
+    /// The number of replies to consecutive requests.
+    #[inline]
+    pub(crate) fn replies(&self, requests: Range<usize>) -> u64 {
+        self.replies[requests.end - 1] - requests.start.checked_sub(1).map_or(0, |before| self.replies[before])
     }
 
     /// Records one request for each pair of a workload and a string key.
     fn of_strings(requests: impl Iterator<Item = (Workload, usize)>, value_bytes: usize) -> Tape {
         let writer = Writer::new(Wire::Resp, value_bytes);
-        let mut tape = Tape::empty(1);
+        let mut tape = Tape::default();
         for (workload, key) in requests {
-            tape.append(workload.values(), |out| writer.request(workload, &[key], out));
+            tape.append(1, workload.values(), |out| writer.request(workload, &[key], out));
         }
         tape
     }
@@ -123,8 +126,9 @@ impl Tape {
         self.len() < REQUESTS_MIN || (self.len() < REQUESTS_MAX && self.bytes.len() < BYTES_MAX)
     }
 
-    /// Appends a request whose replies have this number of values.
-    fn append(&mut self, values: u64, write: impl FnOnce(&mut Vec<u8>)) {
+    /// Appends a request with these numbers of replies, and of values in them.
+    pub(crate) fn append(&mut self, replies: u64, values: u64, write: impl FnOnce(&mut Vec<u8>)) {
+        self.replies.push(self.replies.last().unwrap_or(&0) + replies);
         self.values.push(self.values.last().unwrap_or(&0) + values);
         write(&mut self.bytes);
         self.ends.push(self.bytes.len());

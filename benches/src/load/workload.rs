@@ -355,7 +355,8 @@ fn fields() -> [[u8; 6]; FIELDS] {
     })
 }
 
-fn resp(out: &mut Vec<u8>, words: &[&[u8]]) {
+/// Appends a command.
+pub(crate) fn resp(out: &mut Vec<u8>, words: &[&[u8]]) {
     number(out, b'*', words.len());
     words.iter().for_each(|text| word(out, text));
 }

@@ -19,23 +19,28 @@ const DEBIAN_BINARY: &str = "/usr/sbin/nutcracker";
 /// of the buffer to a new one. With the default of 16 KiB, long pipelines take far more CPU time.
 const BUFFER_BYTES: &str = "1024";
 
-pub(super) struct Twemproxy {
-    pub(super) address: SocketAddr,
+pub(crate) struct Twemproxy {
+    pub(crate) address: SocketAddr,
     proxy: ServerProcess,
     servers: Vec<Contender>,
 }
 
 impl Twemproxy {
     /// Starts `count` servers without replicas, and twemproxy before them.
-    pub(super) fn start(name: &'static str, kind: &Kind, count: usize) -> Result<Twemproxy, Failure> {
+    pub(crate) fn start(name: &'static str, kind: &Kind, count: usize) -> Result<Twemproxy, Failure> {
         let servers = (0..count).map(|_| Contender::start(name, kind)).collect::<Result<Vec<_>, _>>()?;
-        // twemproxy does not accept inline commands.
-        let answers = |&address: &SocketAddr| Connection::open(address).is_ok_and(|mut it| it.call(&["PING"]).is_ok());
-        let (proxy, address) = ServerProcess::start("twemproxy", |directory| command(&servers, directory), answers)?;
-        Ok(Twemproxy { address, proxy, servers })
+        Twemproxy::before(&servers).map(|proxy| Twemproxy { servers, ..proxy })
     }
 
-    pub(super) fn processes(&self) -> Vec<ProcessId> {
+    /// Starts twemproxy before servers that it does not own.
+    pub(crate) fn before(servers: &[Contender]) -> Result<Twemproxy, Failure> {
+        // twemproxy does not accept inline commands.
+        let answers = |&address: &SocketAddr| Connection::open(address).is_ok_and(|mut it| it.call(&["PING"]).is_ok());
+        let (proxy, address) = ServerProcess::start("twemproxy", |directory| command(servers, directory), answers)?;
+        Ok(Twemproxy { address, proxy, servers: Vec::new() })
+    }
+
+    pub(crate) fn processes(&self) -> Vec<ProcessId> {
         self.servers.iter().map(Contender::pid).chain([self.proxy.id()]).collect()
     }
 }
