@@ -149,7 +149,7 @@ impl Bytecode {
         }
         // The sandbox replaces or hides these functions, so the compiler must not inline Luau's
         // own.
-        let replaced = ["tostring", "pcall", "xpcall", "getmetatable", "unpack", "math.ldexp"];
+        let replaced = ["tostring", "pcall", "xpcall", "getmetatable", "unpack", "table.unpack", "math.ldexp"];
         let compiler = Compiler::new().set_disabled_builtins(replaced);
         let bytes = compiler.compile(source).map_err(|error| message_of(&error))?;
         let bytes = varargs::compile_with_arg(&compiler, source, &bytes).unwrap_or(bytes);

@@ -34,7 +34,7 @@ enum Kind {
     Results,
 }
 
-static WRAPPED: [Wrapped; 15] = [
+static WRAPPED: [Wrapped; 16] = [
     Wrapped::new("string", c"byte", &[2, 3], Kind::Positions),
     Wrapped::new("string", c"find", &[3], Kind::Positions),
     Wrapped::new("string", c"match", &[3], Kind::Positions),
@@ -45,6 +45,7 @@ static WRAPPED: [Wrapped; 15] = [
     Wrapped::new("table", c"concat", &[3, 4], Kind::Plain),
     Wrapped::new("table", c"insert", &[2], Kind::BeforeValue),
     Wrapped::new("table", c"remove", &[2], Kind::Plain),
+    Wrapped::new("table", c"unpack", &[2, 3], Kind::Results),
     Wrapped::new("math", c"ldexp", &[2], Kind::Plain),
     Wrapped::new("_G", c"error", &[2], Kind::Plain),
     Wrapped::new("_G", c"select", &[1], Kind::Plain),
