@@ -19,6 +19,7 @@ use forebay_resp::{Args, Reply};
 use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
 use super::merge::{number, take_reply, unexpected_reply};
+use super::patience::Patience;
 use super::{Engine, Request, Step, Wait, gates, route};
 use crate::call::command::Command;
 use crate::call::spec::Flags;
@@ -413,6 +414,11 @@ impl Engine {
         let mut packed = PackedTransaction::new(commands, watched.iter().copied());
         if packed.keys().is_empty() && commands.is_empty() {
             return Ok(Some(Vec::new()));
+        }
+        // A process that is starting does not know the placement yet.
+        let mut patience = Patience::new(session.entry_port);
+        while self.node.cluster.is_some() && self.node.topology.load().epoch() == 0 && packed.keys().len() > 1 {
+            self.wait_for_epoch_or_fail(1, &mut patience).await?;
         }
         check_slots(&self.node.topology.load(), packed.keys())?;
         let began = self.node.clock.instant();

@@ -21,7 +21,10 @@ fn nodes_with_the_preset_and_a_frontend_without_it_act_as_one_server() {
             step.items().map(|step| (step[0].words(), step[1].items().map(<[_]>::len))),
             Some(("0".into(), Some(500)))
         );
-        assert!(client.command("EVAL \"return unpack({}, 1, 8000)\" 1 0").words().contains("too many results"));
+        for unpack in ["unpack", "table.unpack"] {
+            let refusal = client.command(&format!("EVAL \"return {unpack}({{}}, 1, 8000)\" 1 0"));
+            assert!(refusal.words().contains("too many results"), "{refusal}");
+        }
         let status = if process.host() == owner.host() { 200 } else { 503 };
         assert_eq!(http::status((process.host(), PORTS.metrics).into(), "/owner"), Some(status));
     }
@@ -40,6 +43,22 @@ fn the_preset_warns_in_a_cluster_that_spreads_its_keys() {
     cluster.nodes[0].add_args(&["--preset", "single-server"]);
     cluster.nodes[0].restart();
     cluster.nodes[0].await_words(&["despite --preset single-server", "forebay cluster placement together"]);
+}
+
+#[test]
+fn a_transaction_waits_until_a_frontend_knows_the_placement() {
+    let mut cluster = start();
+    cluster.frontends[0].kill();
+    cluster.nodes.iter().for_each(NodeProcess::pause);
+    cluster.frontends[0].start();
+    assert!(eventually(TIMEOUT, || cluster.frontends[0].connectable()));
+    let mut client = cluster.frontends[0].connect();
+    for (command, reply) in [("MULTI", "OK"), ("EXISTS a", "QUEUED"), ("EXISTS b", "QUEUED")] {
+        assert_eq!(client.command(command).words(), reply);
+    }
+    client.begin("EXEC");
+    cluster.nodes.iter().for_each(NodeProcess::resume);
+    assert_eq!(next(&mut client).items(), Some(&[Reply::Integer(0), Reply::Integer(0)][..]));
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn send(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
         node.channels.send_to_monitors(Reach::Process, &line(now));
     }
     let arrival = session.client.arrival_micros.load(Relaxed);
-    node.channels.monitors.transcribe(|| line(if arrival == 0 { now } else { arrival }));
+    node.channels.monitors.transcribe(|| line(if arrival == 0 || !session.is_counted() { now } else { arrival }));
 }
 
 /// An argument as redis-cli prints it.
