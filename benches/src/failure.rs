@@ -16,6 +16,8 @@ pub(crate) enum Failure {
     Start(StartError),
     #[error("the nodes did not form a cluster in time: run the measurement again on a machine with less other work")]
     NoCluster,
+    #[error("there is no Valkey to compare with: use `make bench`, or give --valkey")]
+    NoValkey,
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error("a request to set up a server or to read its statistics failed: {0}")]

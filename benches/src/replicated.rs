@@ -48,7 +48,7 @@ pub(crate) struct Options {
     baseline: Vec<Program>,
     /// The valkey-server to compare with, as `make bench` names it.
     #[arg(long, env = "VALKEY_SERVER", value_name = "BINARY")]
-    valkey: PathBuf,
+    valkey: Option<PathBuf>,
 }
 
 /// Measures the selected workloads, and prints the table.
@@ -83,7 +83,8 @@ fn start_routes(options: &Options, acks: u8) -> Result<Vec<Route>, Failure> {
     if let Some(placement) = &placement {
         processor::pin_this_thread(&placement.servers);
     }
-    let (valkey, forebay) = (Kind::valkey(&options.valkey, 1), Program::new(&forebay_binary()?, &[]));
+    let valkey = options.valkey.as_ref().ok_or(Failure::NoValkey)?;
+    let (valkey, forebay) = (Kind::valkey(valkey, 1), Program::new(&forebay_binary()?, &[]));
     let mut routes = vec![Route::to_valkey(&valkey, acks)?];
     if acks == 1 {
         routes.push(Route::to_twemproxy(&valkey)?);
