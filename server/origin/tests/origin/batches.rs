@@ -47,8 +47,9 @@ async fn loads_that_begin_together_share_queries_without_a_window() {
 }
 
 /// Many groups share one connection. No group has to wait while another group is loaded again and
-/// again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// again. The test has one thread, because a client on a preempted second thread would miss its
+/// turns without having asked.
+#[tokio::test]
 async fn groups_that_wait_for_a_connection_take_turns() {
     const GROUPS: usize = 8;
     const LOADS: usize = 60;
