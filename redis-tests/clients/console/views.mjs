@@ -36,6 +36,7 @@ async function overview() {
   await shows(health, "All is well. 3 nodes are up");
   // The reads have cost five loads, and FOREBAY.SYNC has cost one barrier.
   await shows(page.locator(".savings"), "Queries saved14That is 70% of 20 reads");
+  await shows(page.locator(".savings"), "Hits (75% of reads) and shared loads saved 15, and the feed cost 1.");
   for (const title of ["Requests", "Hit ratio", "Queries", "Latency", "Memory"]) {
     await card(title).locator(".line[d^=M]").first().waitFor({ state: "attached" });
   }
@@ -47,6 +48,7 @@ async function groups() {
     Cached: /^5$/,
     Memory: /\d{3} B/,
     Reads: /^20$/,
+    "Queries saved": /^15$/,
     "Hit ratio": "75%",
     "Load time": /\d .?s/,
     Failures: /^0$/,
@@ -57,6 +59,24 @@ async function groups() {
   await shows(card("How product stays fresh"), "A change of public.brands removes the keys product:{id} found through");
   await page.getByRole("link", { name: "users" }).click();
   await shows(card("How users stays fresh"), "A change of users removes the key users:{id}.An entry expires after 1 h");
+}
+
+// The counters are fixed, because the share of hits in a real stampede depends on timing.
+async function viewsAgreeAfterAStampede() {
+  const other = await open(frontend.url);
+  const stampede = { usage: { reads: 100, misses: 100, loads: 1 }, feed_queries: 2 };
+  for (const view of ["overview", "groups"]) {
+    const json = await (await other.request.get(`${frontend.url}api/console/${view}`)).json();
+    if (json.nodes) json.nodes = { 1: { ...Object.values(json.nodes)[0], ...stampede } };
+    else Object.assign(json.groups[0].usage, stampede.usage);
+    await other.route(`**/api/console/${view}*`, (route) => route.fulfill({ json }));
+  }
+  await shows(other.locator(".savings"), /97% of 100 reads.*Hits \(0% of reads\).*saved 99, and the feed cost 2/);
+  await visit(other, "groups");
+  await shows(cell(other, "Queries saved").first(), /^99$/);
+  await shows(cell(other, "Hit ratio").first(), /^0%$/);
+  await other.unrouteAll({ behavior: "wait" });
+  await other.close();
 }
 
 async function key() {
@@ -112,7 +132,7 @@ async function changes() {
   await sql("UPDATE products SET stock = 99 WHERE id IN (1, 2, 777)");
   await sql("TRUNCATE reviews");
   await shows(row("Commits", "public.products"), "product:777");
-  await shows(cell(row("Commits", "public.products"), "Removed"), /^2$/);
+  await shows(cell(row("Commits", "public.products"), "Invalidated"), /^2$/);
   await shows(cell(row("Commits", "public.products"), "Delay"), /\d .?s/);
   await shows(row("Commits", "public.notes"), HTML);
   await shows(row("Commits", "public.reviews"), "all of reviews");
@@ -207,6 +227,7 @@ const STEPS = [
   password,
   overview,
   groups,
+  viewsAgreeAfterAStampede,
   key,
   browsing,
   keysAndValuesStayText,

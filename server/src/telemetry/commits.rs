@@ -14,7 +14,10 @@ use crate::json_text::JsonText;
 pub const KEPT_COMMITS: usize = 100;
 
 /// The keys that are kept of a commit, as examples.
-const NAMED_KEYS: usize = 3;
+const NAMED_KEYS: usize = 12;
+
+/// The examples from one batch of a group's keys, so that the next groups have room for theirs.
+const NAMED_KEYS_OF_BATCH: usize = 3;
 
 /// The tables and the groups that are kept of a commit. A gap can concern thousands.
 const MAX_NAMES: usize = 16;
@@ -33,7 +36,7 @@ pub struct AppliedCommit {
     pub at_ms: UnixMillis,
     pub transaction: Option<u64>,
     pub tables: Vec<String>,
-    /// The first of the changed keys.
+    /// Examples of the changed keys.
     pub keys: Vec<JsonText>,
     pub changed: u64,
     /// The changed keys that had an entry.
@@ -78,8 +81,25 @@ impl CommitLog {
 
 impl AppliedCommit {
     pub fn add_keys(&mut self, keys: &[Bytes], removed: u64) {
-        self.keys.extend(keys.iter().take(NAMED_KEYS - self.keys.len()).map(|key| JsonText::key(key)));
+        let room = NAMED_KEYS_OF_BATCH.min(NAMED_KEYS - self.keys.len());
+        self.keys.extend(keys.iter().take(room).map(|key| JsonText::key(key)));
         self.changed += keys.len() as u64;
         self.removed += removed;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_names_keys_of_each_group_up_to_a_limit() {
+        for (groups, keys_of_group, named) in [(4, 1, 4), (2, 50, 6), (20, 50, 12)] {
+            let (mut commit, keys) = (AppliedCommit::default(), vec![Bytes::from_static(b"key"); keys_of_group]);
+            for _ in 0..groups {
+                commit.add_keys(&keys, 0);
+            }
+            assert_eq!((commit.keys.len(), commit.changed as usize), (named, groups * keys_of_group));
+        }
     }
 }

@@ -69,10 +69,12 @@ impl Stage {
         // The lock keeps the light traffic from invalidating the key a second time.
         let mut application = self.application.lock().await;
         let mut herd = Client::connect(&self.nodes.endpoints(), HERD).await?;
+        let read = ["HGET", COUNTRY, "inhabitants_of_cities"];
+        // The console counts an invalidation only if the key was cached.
+        insist(&mut herd[0], &read).await?;
         application.run_with(BIRTH, RANK).await.map_err(io::Error::other)?;
         sync(&mut herd[0]).await?;
         self.screen.line(&format!("  An UPDATE has invalidated {COUNTRY}, a sum over all cities of China."))?;
-        let read = ["HGET", COUNTRY, "inhabitants_of_cities"];
         let (before, began) = (self.nodes.queries_of("country"), Instant::now());
         let replies = try_join_all(herd.iter_mut().map(|client| insist(client, &read))).await?;
         let (took, queries) = (began.elapsed(), self.nodes.queries_of("country").saturating_sub(before));

@@ -26,12 +26,12 @@ function draw({ feeds, commits, silent }) {
         Time: (commit) => h("time", time(commit.at_ms)),
         Table: (commit) => (commit.gap ? note(sentence(commit.gap)) : commit.tables.join(", ") || NONE),
         "Changed keys": keys,
-        "#Removed": (commit) => (commit.whole_groups.length ? "all" : count(commit.removed)),
+        "#Invalidated": (commit) => (commit.whole_groups.length ? "all" : count(commit.removed)),
         "#Delay": (commit) => (commit.gap ? NONE : duration(commit.delay_us)),
         "#Transaction": (commit) => String(commit.transaction ?? NONE),
       }),
       commits.length > 0 &&
-        note("A changed key is removed if it was cached. The delay ends when no node serves the old value."),
+        note("A changed key is invalidated if it was cached. The delay ends when no node serves the old value."),
     ),
     incomplete(silent),
   ];

@@ -33,6 +33,7 @@ function draw({ groups, coverage, silent }, parameters) {
         "#Cached": (group) => about + count(group.cached.keys),
         "#Memory": (group) => about + size(group.cached.bytes),
         "#Reads": (group) => count(group.usage.reads),
+        "#Queries saved": ({ usage }) => count(usage.reads - usage.loads),
         "#Hit ratio": ({ usage }) =>
           bar(hitRatio(usage.reads, usage.misses), percent(hitRatio(usage.reads, usage.misses))),
         "#Load time": ({ usage }) => duration(usage.query_us / usage.queries),
@@ -40,6 +41,7 @@ function draw({ groups, coverage, silent }, parameters) {
         "#Emptied": (group) => count(group.usage.invalidated_whole),
         "#Failures": (group) => count(group.failures),
       }),
+      listed.length > 0 && note("A hit saves a query, and so does a miss that shares another read's load."),
       isCut &&
         note("These groups have the most reads. ", link(addressWith({ all: "1" }), `Show all ${matching.length}`)),
       about && note(`Keys and memory are estimated from ${percent(coverage)} of the entries.`),
@@ -96,7 +98,7 @@ function invalidation({ name, rules, feed, ttl_ms, warnings, usage }) {
       facts({
         Feed: feed,
         "Keys invalidated": count(usage.invalidated_keys),
-        "Whole group invalidated": plural(usage.invalidated_whole, "time"),
+        Emptied: plural(usage.invalidated_whole, "time"),
       }),
   );
 }

@@ -30,9 +30,16 @@ function draw({ points, nodes, silent }) {
 /** @param {NodeState[]} nodes @param {Point} [latest] */
 function savings(nodes, latest) {
   const reads = sum(nodes, (node) => node.usage.reads);
-  const saved = reads && reads - sum(nodes, (node) => node.usage.loads + node.feed_queries);
+  const misses = sum(nodes, (node) => node.usage.misses);
+  const savedByGroups = reads - sum(nodes, (node) => node.usage.loads);
+  const feedQueries = sum(nodes, (node) => node.feed_queries);
+  const saved = reads && savedByGroups - feedQueries;
   const summary = reads
-    ? `That is ${percent(saved / reads)} of ${plural(reads, "read")} since the nodes started.`
+    ? [
+        `That is ${percent(saved / reads)} of ${plural(reads, "read")} since the nodes started. `,
+        `Hits (${percent(hitRatio(reads, misses))} of reads) and shared loads saved ${count(savedByGroups)}`,
+        feedQueries > 0 ? `, and the feed cost ${count(feedQueries)}.` : ".",
+      ]
     : ["No client has read a row yet. ", link("#key", "Try a key"), "."];
   /** @param {string} name @param {string} detail */
   const stage = (name, detail) => h("div.stage", h("b", name), detail);
