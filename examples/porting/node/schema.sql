@@ -4,7 +4,9 @@ CREATE TABLE products (
     brand_id int NOT NULL REFERENCES brands,
     name     text NOT NULL,
     price    numeric(20, 2) NOT NULL,
-    stock    int NOT NULL
+    stock    int NOT NULL,
+    tags     text[],
+    created  timestamptz NOT NULL DEFAULT now()
 );
 CREATE INDEX ON products (brand_id);
 

@@ -1,11 +1,16 @@
 // The same tests run before and after the port. SHOP_CACHE is redis, forebay, off or down.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { after, beforeEach, test } from "node:test";
+import { readFileSync } from "node:fs";
+import { after, beforeEach, mock, test } from "node:test";
+import { cached } from "./after/cached.mjs";
 import { cache, db } from "./connections.mjs";
+import { AFFORDABLE, CART, PRODUCT } from "./queries.mjs";
 import { server } from "./server.mjs";
 
 const CACHE = process.env.SHOP_CACHE;
+const { affordable, cart, getProduct } = await import(`./${process.env.SHOP_VERSION}/products.mjs`);
+const warnings = mock.method(console, "warn", () => {}).mock;
 
 await once(server.listen(0, "127.0.0.1"), "listening");
 if (CACHE !== "down" && cache.status !== "ready") await once(cache, "ready");
@@ -32,6 +37,28 @@ test("a read queries Postgres only without a cache", async (context) => {
   const query = context.mock.method(db, "query");
   assert.deepEqual(await page(), { name: "Kettle", price: "24.90", stock: 1, brand: "Acme" });
   assert.equal(query.mock.callCount(), ["redis", "forebay"].includes(CACHE) ? 0 : 1);
+});
+
+test("arrays and NULL give the rows of Postgres, from the cache if there is one", async (context) => {
+  const queries = context.mock.method(db, "query").mock;
+  const reads = [
+    [async ([id]) => [await getProduct(id)], PRODUCT, [kettle.id]],
+    [cart, CART, [[kettle.id, kettle.id - 1, 0]]],
+    [cart, CART, [[]]],
+    [affordable, AFFORDABLE, [kettle.brand_id, null]],
+    [affordable, AFFORDABLE, [kettle.brand_id, "20.00"]],
+  ];
+  await db.query("UPDATE products SET tags = $2 WHERE id = $1", [kettle.id, ['ä, "b"', "", null]]);
+  for (const price of ["19.90", "20.01"]) {
+    await send("PUT", `/products/${kettle.id}/price`, price);
+    for (const [read, sql, values] of reads) {
+      const { rows } = await db.query(sql, values);
+      assert.deepEqual(await read(values), rows);
+      queries.resetCalls();
+      assert.deepEqual(await read(values), rows);
+      assert.equal(queries.callCount(), ["redis", "forebay"].includes(CACHE) ? 0 : 1);
+    }
+  }
 });
 
 test("a cached price keeps every digit", async () => {
@@ -66,4 +93,33 @@ test("an unknown product is not found", async () => {
 test("only cache-aside misses plain SQL", async () => {
   await db.query("UPDATE products SET name = 'Teapot' WHERE id = $1", [kettle.id]);
   assert.equal((await page()).name, CACHE === "redis" ? "Kettle" : "Teapot");
+});
+
+test("only errors of the cache are logged", async () => {
+  warnings.resetCalls();
+  await page();
+  assert.equal(warnings.callCount() > 0, CACHE === "down");
+});
+
+test("changed SQL does not read the old group", async () => {
+  const read = cached("product", "SELECT brand, price, stock, name FROM product_pages WHERE id = $1");
+  assert.deepEqual(await read([kettle.id]), await read([kettle.id]));
+});
+
+test("the key has the parameters and then the constants", async (context) => {
+  const get = context.mock.method(cache, "get").mock;
+  const read = cached("limited", AFFORDABLE, 10);
+  await read([1, null]);
+  await read([1, null]);
+  assert.match(get.calls[0].arguments[0], /:\[1,null,10\]$/);
+});
+
+test("the groups have the application's SQL", () => {
+  const groups = readFileSync("after/forebay.toml", "utf8");
+  const loads = [...groups.matchAll(/^load *= ('{3}|"{3}|'|")(.*?)\1$/gms)].map((match) => match[2].trim());
+  assert.deepEqual(loads, [PRODUCT, CART, AFFORDABLE]);
+});
+
+test("the helper has at most 30 lines", () => {
+  assert.ok(readFileSync("after/cached.mjs", "utf8").trimEnd().split("\n").length <= 30);
 });

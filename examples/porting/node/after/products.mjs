@@ -1,13 +1,14 @@
-import { cache, db, inTransaction } from "../connections.mjs";
+import { db, inTransaction } from "../connections.mjs";
+import { AFFORDABLE, CART, PRODUCT } from "../queries.mjs";
+import { cached } from "./cached.mjs";
 
-const PRODUCT = "SELECT name, price, stock, brand FROM product_pages WHERE id = $1";
+const productRows = cached("product", PRODUCT);
+export const cart = cached("cart", CART);
+export const affordable = cached("affordable", AFFORDABLE);
 
 /** @param {number} id @param {import("pg").PoolClient} [transaction] */
 export async function getProduct(id, transaction) {
-  const cached = transaction ? null : await cache.get(`product:${id}`).catch(() => null);
-  if (cached) return JSON.parse(cached);
-  const { rows } = await (transaction ?? db).query(PRODUCT, [id]);
-  return rows[0];
+  return (await productRows([id], transaction))[0];
 }
 
 /** @param {number} id @param {string} price */

@@ -1,14 +1,14 @@
+import { deserialize, serialize } from "node:v8";
 import { cache, db, inTransaction } from "../connections.mjs";
+import { AFFORDABLE, CART, PRODUCT } from "../queries.mjs";
 
-const PRODUCT = "SELECT name, price, stock, brand FROM product_pages WHERE id = $1";
+const productRows = cached("product", PRODUCT);
+export const cart = cached("cart", CART);
+export const affordable = cached("affordable", AFFORDABLE);
 
 /** @param {number} id @param {import("pg").PoolClient} [transaction] */
 export async function getProduct(id, transaction) {
-  const cached = transaction ? null : await cache.get(`product:${id}`).catch(() => null);
-  if (cached) return JSON.parse(cached);
-  const { rows } = await (transaction ?? db).query(PRODUCT, [id]);
-  if (rows[0] && !transaction) await cache.set(`product:${id}`, JSON.stringify(rows[0]), "EX", 300).catch(() => null);
-  return rows[0];
+  return (await productRows([id], transaction))[0];
 }
 
 /** @param {number} id @param {string} price */
@@ -36,5 +36,23 @@ export async function renameBrand(id, name) {
 
 /** @param {number[]} ids */
 async function forget(ids) {
-  if (ids.length > 0) await cache.del(ids.map((id) => `product:${id}`)).catch(() => null);
+  await cache.del("cart", "affordable", ...ids.map((id) => `product:${id}`)).catch(warn);
+}
+
+/** @param {string} name @param {string} sql */
+function cached(name, sql) {
+  return async (/** @type {unknown[]} */ values, /** @type {import("pg").PoolClient | null} */ transaction = null) => {
+    // A write cannot name the lists that it affects, so the lists of a query share one hash.
+    const [key, field] = [name === "product" ? `product:${values[0]}` : name, JSON.stringify(values)];
+    const reply = !transaction && (await cache.hgetBuffer(key, field).catch(warn));
+    if (reply) return deserialize(reply);
+    const { rows } = await (transaction ?? db).query(sql, values);
+    if (!transaction) await cache.multi().hset(key, field, serialize(rows)).expire(key, 300).exec().catch(warn);
+    return rows;
+  };
+}
+
+/** @param {Error} error */
+function warn(error) {
+  console.warn(`cache: ${error}`);
 }
