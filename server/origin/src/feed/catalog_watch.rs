@@ -84,6 +84,9 @@ pub(super) struct CatalogWatch {
     checked: Option<Checked>,
     /// As they were before the last query of [`VERSIONS`].
     parents: Option<Parents>,
+    /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can be gone
+    /// before that check's survey, and this result then returns.
+    former_versions: String,
     /// True until the next survey if a partition may have come and gone.
     doubts_partitions: bool,
     /// The start of the survey that is under way.
@@ -129,6 +132,7 @@ impl CatalogWatch {
             others_query: None,
             checked: None,
             parents: None,
+            former_versions: String::new(),
             doubts_partitions: false,
             began: None,
             next: Instant::now(),
@@ -256,7 +260,12 @@ impl CatalogWatch {
         let versions = self.ask(control, VERSIONS).await?;
         let is_touched =
             parents.as_ref().zip(self.parents.as_ref()).is_some_and(|(new, old)| new.are_touched_since(old));
-        self.doubts_partitions |= is_touched && before.is_some_and(|before| before.versions == versions);
+        if let Some(before) = before {
+            self.doubts_partitions |= is_touched && [&before.versions, &self.former_versions].contains(&&versions);
+            if before.versions != versions {
+                self.former_versions.clone_from(&before.versions);
+            }
+        }
         self.parents = parents;
         Ok(versions)
     }
