@@ -31,6 +31,7 @@ pub struct Group {
     pub name: String,
     pub load: String,
     captures: Captures,
+    has_array: bool,
 }
 
 impl World {
@@ -48,9 +49,17 @@ impl World {
             ];
             let captures = *kinds.choose(&mut world.random).expect("a kind");
             let load = world.writer(VIEWS, captures).load();
-            world.groups.push(Group { name: format!("w{number}g{place}"), load, captures });
+            world.groups.push(Group { name: format!("w{number}g{place}"), load, captures, has_array: false });
         }
         world
+    }
+
+    /// Gives every third group keys with an array, whose parameters can also be NULL.
+    pub fn with_arrays(mut self) -> World {
+        for group in self.groups.iter_mut().step_by(3) {
+            group.has_array = true;
+        }
+        self
     }
 
     /// The SQL that creates and fills the tables. A superuser runs it.
@@ -109,8 +118,9 @@ impl World {
 
     /// The groups as a file.
     pub fn toml(&self, feed: &str) -> String {
-        let table = |Group { name, load, captures }: &Group| {
-            let key = if *captures == Captures::TwoIntegers { "{x}:{y}" } else { "{x}" };
+        let table = |Group { name, load, captures, has_array }: &Group| {
+            let keys = if *has_array { ["{[x]}", "{[x, y]}"] } else { ["{x}", "{x}:{y}"] };
+            let key = keys[usize::from(*captures == Captures::TwoIntegers)];
             format!(
                 "[[group]]\nname = '{name}'\nkey = '{name}:{key}'\nload = '''{load} '''\nas = 'string'\nabsent_ttl = '1h'\n\
                  invalidated_by = 'auto'\nfeed = '{feed}'\n"
@@ -215,15 +225,25 @@ impl World {
 impl Group {
     /// The keys to compare, including other spellings.
     pub fn keys(&self) -> Vec<String> {
-        self.captures.values().iter().map(|captures| format!("{}:{captures}", self.name)).collect()
+        let array = |captures: &str| format!("[\"{}\"]", captures.replace(':', "\", \"")).replace("\"null\"", "null");
+        let key =
+            |captures| format!("{}:{}", self.name, if self.has_array { array(captures) } else { captures.to_owned() });
+        self.values().into_iter().map(key).collect()
+    }
+
+    fn values(&self) -> Vec<&'static str> {
+        let nulls: &[&str] = if self.captures == Captures::TwoIntegers { &["null:1", "1:null"] } else { &["null"] };
+        [self.captures.values(), if self.has_array { nulls } else { &[] }].concat()
     }
 
     /// The query for the values of [`Self::keys`], one row for each. An absent key is `nil`.
     pub fn truth(&self) -> String {
         let of = if matches!(self.captures, Captures::Text | Captures::List) { "text" } else { "int" };
-        let load =
-            self.load.replace("$1", &format!("split_part(k, ':', 1)::{of}")).replace("$2", "split_part(k, ':', 2)");
-        let keys = format!("\"{}\"", self.captures.values().join("\",\""));
+        let load = self
+            .load
+            .replace("$1", &format!("nullif(split_part(k, ':', 1), 'null')::{of}"))
+            .replace("$2", "nullif(split_part(k, ':', 2), 'null')");
+        let keys = format!("\"{}\"", self.values().join("\",\""));
         format!(
             "SELECT coalesce(({load}), 'nil') FROM unnest('{{{keys}}}'::text[]) WITH ORDINALITY keys(k, place) ORDER BY place"
         )

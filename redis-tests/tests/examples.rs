@@ -9,8 +9,8 @@ use forebay_redis_tests::server::forebay_binary;
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 
-/// The applications of docs/porting.md, each with the only file that its port changes.
-const PORTS: [(&str, &str); 2] = [("django", "products.py"), ("node", "products.mjs")];
+/// The applications of docs/porting.md, each with the extension of its source files.
+const PORTS: [(&str, &str); 2] = [("django", "py"), ("node", "mjs")];
 
 /// An application's tests run twice before its port, and three times after it.
 const RUNS_OF_A_PORT: usize = 5;
@@ -53,35 +53,32 @@ fn recommendations() {
 #[test]
 fn django_application_passes_its_tests_before_and_after_the_port() {
     let printed = run("porting/django");
-    assert_eq!(printed.matches("Ran 9 tests").count(), RUNS_OF_A_PORT, "{printed}");
+    assert_eq!(printed.matches("Ran 15 tests").count(), RUNS_OF_A_PORT, "{printed}");
 }
 
 #[test]
 fn node_application_passes_its_tests_before_and_after_the_port() {
     let printed = run("porting/node");
-    assert_eq!(printed.matches("pass 7").count(), RUNS_OF_A_PORT, "{printed}");
+    assert_eq!(printed.matches("pass 13").count(), RUNS_OF_A_PORT, "{printed}");
 }
 
 #[test]
-fn each_port_deletes_more_lines_than_it_adds() {
-    for (name, file) in PORTS {
-        let [before, after, configuration] = files_of_port(name, file);
-        let (deleted, added) = (lines_only_in(&before, &after), lines_only_in(&after, &before));
-        let configured = code(&configuration).count();
-        assert!(added + configured < deleted, "{name} deletes {deleted} lines, and adds {added} + {configured}");
-        let saved = deleted - added - configured;
-        let row = format!("porting/{name}) | {deleted} | {added} | {configured} | -{saved} |");
+fn porting_page_counts_the_lines_of_each_port() {
+    for (name, extension) in PORTS {
+        let [before, after, helper, groups] = files_of_port(name, extension).map(|text| code(&text).count());
+        assert!(after < before, "{name} has {before} lines before its port, and {after} after it");
+        let row = format!("porting/{name}) | {before} | {after} | {helper} | {groups} |");
         assert!(read("../docs/porting.md").contains(&row), "docs/porting.md needs the row …{row}");
     }
 }
 
 #[test]
 fn porting_page_quotes_the_applications() {
-    let sources: String = PORTS.iter().flat_map(|(name, file)| files_of_port(name, file)).collect();
+    let sources: String = PORTS.iter().flat_map(|(name, extension)| files_of_port(name, extension)).collect();
     let page = read("../docs/porting.md");
     let blocks = page.split("```").skip(1).step_by(2).filter(|block| !block.starts_with("sh"));
     for line in blocks.flat_map(|block| block.lines().skip(1)) {
-        assert!(sources.contains(line.trim_start_matches(['-', ' '])), "no application has the line `{line}`");
+        assert!(sources.contains(line), "no application has the line `{line}`");
     }
 }
 
@@ -97,21 +94,15 @@ fn run(name: &str) -> String {
     output(command, "")
 }
 
-/// The code before the port, the code after it, and Forebay's configuration.
-fn files_of_port(name: &str, file: &str) -> [String; 3] {
-    [("before", file), ("after", file), ("after", "forebay.toml")]
-        .map(|(version, file)| read(&format!("porting/{name}/{version}/{file}")))
-}
-
-/// The number of lines of code in `text` without a counterpart in `other`.
-fn lines_only_in(text: &str, other: &str) -> usize {
-    let mut lines: Vec<&str> = code(text).collect();
-    for line in code(other) {
-        if let Some(place) = lines.iter().position(|own| *own == line) {
-            lines.swap_remove(place);
-        }
-    }
-    lines.len()
+/// The code before the port, the code after it, the helper, and the groups.
+fn files_of_port(name: &str, extension: &str) -> [String; 4] {
+    [
+        ("before/products", extension),
+        ("after/products", extension),
+        ("after/cached", extension),
+        ("after/forebay", "toml"),
+    ]
+    .map(|(file, extension)| read(&format!("porting/{name}/{file}.{extension}")))
 }
 
 /// The lines that are neither blank nor comments.

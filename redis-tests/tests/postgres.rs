@@ -8,6 +8,7 @@ mod hosted;
 pub(crate) mod loads;
 mod own_keys;
 pub(crate) mod panics;
+mod queries;
 mod tables;
 mod tables_follow;
 mod writes;

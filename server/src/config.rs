@@ -52,7 +52,7 @@ pub use command_line::command;
 pub use environment::unknown_variables;
 pub use migration::{ExportOptions, ImportOptions, Migration, ServerOptions};
 pub use secret_arguments::mask_secrets;
-pub use task::{ClusterAction, DemoOptions, FeedAction, GroupsAction, Task};
+pub use task::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
 
 /// The default of `--peer-port`.
 const PEER_PORT: u16 = 8001;

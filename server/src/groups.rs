@@ -48,16 +48,21 @@
 //! [`sweep`]: crate::freshness::sweep
 //! [`invalidated`]: crate::node::groups::invalidated
 
+mod apply;
 pub mod derived;
 mod follow;
 pub mod held;
+pub mod history;
 pub mod key_types;
+mod level;
 mod service;
+pub mod sets;
 pub mod tables;
 pub mod warm;
 
+pub use apply::differences;
 pub use follow::{Follower, invalidate_alone};
-pub use service::{GroupsService, differences};
+pub use service::GroupsService;
 
 /// The most bytes of the agreed groups as text. The text is limited, because it is in the Raft log
 /// and in every cluster state.

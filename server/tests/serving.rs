@@ -190,7 +190,7 @@ async fn a_node_that_shows_a_version_of_the_groups_serves_no_older_definition() 
     for version in 1..=VERSIONS {
         let load = format!("SELECT '{version:02}' FROM rows WHERE id = $1");
         let text = format!("[[group]]\nname = 'thing'\nkey = 'thing:{{id}}'\nload = \"{load}\"\nas = 'string'");
-        let groups = ApplyGroups { text, file: "groups.toml".to_owned(), unchecked: true, may_be_empty: false };
+        let groups = ApplyGroups { text, file: "groups.toml".to_owned(), unchecked: true, ..ApplyGroups::default() };
         let service = Arc::clone(&service);
         let applied = tokio::spawn(async move { service.apply(groups).await });
         // This thread is not one of the runtime's, so it can read while the groups are replaced.

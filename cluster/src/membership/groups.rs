@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const HELD_TABLE: &str = "held table/";
 
 /// Groups to be applied to the cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ApplyGroups {
     /// The text of a groups file.
     pub text: String,
@@ -23,6 +24,12 @@ pub struct ApplyGroups {
     pub unchecked: bool,
     /// Allows a file without any group, which removes all groups.
     pub may_be_empty: bool,
+    /// Replaces only the groups of this set. Send this field and the following ones only to a node that
+    /// [knows them](ListedGroups::knows_sets), because another one would replace all groups.
+    pub set: Option<String>,
+    pub is_dry_run: bool,
+    /// Takes the groups of this former version instead of `text`.
+    pub restores: Option<u64>,
 }
 
 /// The result of a successful change: the new version of the groups, and the names of the groups
@@ -58,6 +65,9 @@ pub struct ListedGroups {
     pub groups: Vec<ListedGroup>,
     /// Why the node cannot use the agreed version.
     pub faults: Vec<String>,
+    /// False for a node before version 0.13.
+    #[serde(default)]
+    pub knows_sets: bool,
 }
 
 /// A group, as a node lists it.
@@ -75,6 +85,9 @@ pub struct ListedGroup {
     /// True if `--tables` has made it.
     #[serde(default)]
     pub is_of_table: bool,
+    /// The named sets that have it.
+    #[serde(default)]
+    pub sets: Vec<String>,
 }
 
 /// A question about loading a group's keys in advance.

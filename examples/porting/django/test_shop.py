@@ -75,7 +75,7 @@ class Committed(TransactionTestCase):
         with products.cached("details", 21), mock.patch.object(redis, "get", wraps=redis.get) as get:
             for _ in range(2):
                 Product.objects.get(details={}, price=Decimal("24.90"))
-        self.assertEqual(get.call_args.args[0].partition(":")[2], '[{}, "24.90", 21]')
+        self.assertEqual(get.call_args.args[0].partition(":")[2], '["{}", "24.90", 21]')
 
     def test_only_errors_of_the_cache_are_logged(self):
         with (self.assertLogs if CACHE == "down" else self.assertNoLogs)("cached", "WARNING"):

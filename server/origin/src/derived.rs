@@ -39,6 +39,7 @@ mod walk;
 pub use keying::{Derived, DerivedGroups, Keying, is_plain_part, is_wide_part, roster, roster_of};
 pub use kinds::RuleKind;
 
+pub(crate) use analyst::Analyst;
 pub(crate) use deriver::{Deriver, is_blind_spot, is_passing};
 pub(crate) use filter::{Accepted, Filter};
 pub(crate) use fold::Fold;

@@ -78,7 +78,7 @@ pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_object
 pub(crate) use examine::examine;
 pub(crate) use footprint::{remove_all, remove_unwanted};
 pub(crate) use outlet::GroupsWatch;
-pub(crate) use spelling::Spelling;
+pub(crate) use spelling::{Spelling, unhex};
 
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;

@@ -43,6 +43,8 @@ pub enum Shape {
     Json,
     /// A JSON array with an element for each row, as for `Json`. It is `[]` if there is no row.
     JsonArray,
+    /// A JSON array of rows. Each row is an array of its columns' texts, as a driver receives them.
+    Rows,
     /// A hash whose fields are the row's columns. Columns that are NULL are left out.
     Hash,
     /// A list of the only column of each row, in the order of the rows.
@@ -60,6 +62,7 @@ impl Shape {
             Shape::String => "string",
             Shape::Json => "json",
             Shape::JsonArray => "json_array",
+            Shape::Rows => "rows",
             Shape::Hash => "hash",
             Shape::List => "list",
             Shape::Set => "set",
@@ -69,20 +72,33 @@ impl Shape {
 
     /// The shape with this name in a groups file.
     pub(crate) fn of(name: &str) -> Option<Shape> {
-        let all =
-            [Shape::String, Shape::Json, Shape::JsonArray, Shape::Hash, Shape::List, Shape::Set, Shape::SortedSet];
+        let all = [
+            Shape::String,
+            Shape::Json,
+            Shape::JsonArray,
+            Shape::Rows,
+            Shape::Hash,
+            Shape::List,
+            Shape::Set,
+            Shape::SortedSet,
+        ];
         all.into_iter().find(|shape| shape.as_str() == name)
     }
 
     /// True if each row of the key becomes an element of its value. The values of the other shapes
     /// have one row.
     pub fn has_many_rows(self) -> bool {
-        matches!(self, Shape::JsonArray | Shape::List | Shape::Set | Shape::SortedSet)
+        self.is_array() || matches!(self, Shape::List | Shape::Set | Shape::SortedSet)
+    }
+
+    /// True if the value is a JSON array, which also exists without rows.
+    pub(crate) fn is_array(self) -> bool {
+        matches!(self, Shape::JsonArray | Shape::Rows)
     }
 
     /// True if the value is a JSON document.
     pub fn is_json(self) -> bool {
-        matches!(self, Shape::Json | Shape::JsonArray)
+        self == Shape::Json || self.is_array()
     }
 
     /// The number of columns that a row must have. `None` for any number.
@@ -90,7 +106,7 @@ impl Shape {
         match self {
             Shape::String | Shape::List | Shape::Set => Some(1),
             Shape::SortedSet => Some(2),
-            Shape::Json | Shape::JsonArray | Shape::Hash => None,
+            Shape::Json | Shape::JsonArray | Shape::Rows | Shape::Hash => None,
         }
     }
 }

@@ -15,6 +15,7 @@
 //! | `feed` | changes of rows in the database |
 //! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
 //! | `tables` | groups for the tables of a database, without a groups file |
+//! | `workload` | groups for the queries of an application |
 //! | `check` | checking a configuration with the databases |
 //! | `targets` | the databases, their health, their connections |
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
@@ -42,6 +43,7 @@ mod sqlite;
 mod status;
 mod tables;
 mod targets;
+mod workload;
 mod write;
 
 pub use check::feed_origin::identify;
@@ -67,7 +69,7 @@ pub use group::invalidation::{Invalidation, InvalidationError, Open, TableName};
 pub use group::key_types::{KeyKind, KeyTypes};
 pub use group::near_miss::NearMiss;
 pub use group::pattern::{Captures, KeyPattern, MAX_CAPTURES, Misfit, PatternError};
-pub use group::served::{Groups, Rules};
+pub use group::served::{Groups, Rules, Unfollowed};
 pub use group::text::{length, to_toml};
 pub use group::usage::{GroupUsage, UsageCounts};
 pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
@@ -84,4 +86,5 @@ pub use tables::{
     Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
 };
 pub use targets::breaker::{BreakerConfig, BreakerState};
+pub use workload::{Queries, SuggestedGroups, suggest_groups};
 pub use write::{NewValue, Obstacle, Write, WriteChange, WriteError, Written};

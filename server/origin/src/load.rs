@@ -102,6 +102,15 @@ impl Value {
         })
     }
 
+    /// One row of the shape `rows`, as a list with one document.
+    pub(crate) fn of_texts(cells: &[Option<impl AsRef<[u8]>>]) -> Result<Option<Value>, KeyProblem> {
+        let texts = cells.iter().map(|cell| cell.as_ref().map(|text| str::from_utf8(text.as_ref())).transpose());
+        let json = texts.collect::<Result<Vec<_>, _>>().ok().and_then(|texts| serde_json::to_vec(&texts).ok());
+        let json =
+            json.ok_or_else(|| KeyProblem::Shape("a column is not UTF-8, which JSON cannot represent".into()))?;
+        Ok(Some(Value::List(vec![json.into()])))
+    }
+
     /// The JSON array of a key's rows, which were read as a list of documents.
     pub(crate) fn json_array(rows: Option<Value>) -> Value {
         let rows = if let Some(Value::List(rows)) = rows { rows } else { Vec::new() };

@@ -12,7 +12,9 @@
 //! | `session`, `exchange` | a connection, and the messages of one transaction |
 //! | `prepared` | the statements that a session keeps |
 //! | `describe` | the types of a statement's parameters, and its columns |
-//! | `parameter`, `argument` | the texts that are valid for a type, and their encoding |
+//! | `typing` | the casts that a query of an application lacks |
+//! | `parameter`, `spellings` | the texts that are valid for a type |
+//! | `captures`, `argument` | the values of a key's parameters, and their encoding |
 //! | `plan`, `many` | the statements that wrap `load` and `load_many` |
 //! | `planning`, `columns` | making these statements, and checking them |
 //! | `estimate` | their costs, as the planner sees them |
@@ -21,6 +23,7 @@
 //! | `catalog` | a connection of sqlx, for other modules' questions about the catalog |
 
 mod argument;
+mod captures;
 mod catalog;
 mod columns;
 mod describe;
@@ -34,6 +37,8 @@ mod planning;
 mod prepared;
 mod rows;
 mod session;
+mod spellings;
+mod typing;
 mod write_errors;
 mod write_statements;
 mod writes;
@@ -44,4 +49,6 @@ pub(crate) use estimate::LargeScan;
 pub(crate) use parameter::{is_printed_integer, is_printed_uuid, printed_uuid};
 pub(crate) use plan::PostgresPlan;
 pub(crate) use session::{PostgresConnector, PostgresSession};
+pub(crate) use spellings::{canonical, may_be_value};
+pub(crate) use typing::TypedQuery;
 pub(crate) use writes::PostgresWrites;

@@ -7,7 +7,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::connect::{Database, Purpose};
 use crate::group::Shape;
-use crate::group::pattern::Captures;
+use crate::group::pattern::{Captures, KeyPattern};
 use crate::load::results::{Oversize, Results};
 use crate::postgres::{LargeScan, PostgresConnector, PostgresPlan, PostgresSession};
 use crate::sql::placeholder::Query;
@@ -43,6 +43,7 @@ pub(crate) struct LoadQuery {
     pub(crate) query: Query,
     pub(crate) many: Option<ManyQuery>,
     pub(crate) shape: Shape,
+    pub(crate) key: KeyPattern,
 }
 
 /// A query for many keys. Its parameters are arrays of captures. Its rows have a column for each
@@ -103,6 +104,20 @@ pub(crate) enum SessionError {
     /// The query cannot be used: its parameters or its columns do not fit.
     #[error("{problem}")]
     Unfit { problem: String, hint: String },
+}
+
+/// Refuses columns with equal names, unless the shape needs no names.
+pub(crate) fn refuse_equal_names(shape: Shape, names: &[&str]) -> Result<(), SessionError> {
+    let is_second = |(at, name): &(usize, &&str)| names[..*at].iter().filter(|other| other == name).count() == 1;
+    let repeated: Vec<String> =
+        names.iter().enumerate().filter(is_second).map(|(_, name)| format!("\"{name}\"")).collect();
+    if repeated.is_empty() || shape == Shape::Rows {
+        return Ok(());
+    }
+    Err(SessionError::unfit(
+        format!("several columns are called {}", repeated.join(", ")),
+        "write as = \"rows\", which needs no names, or rename the columns with AS",
+    ))
 }
 
 /// Refuses a query whose rows have another number of columns than the shape.
@@ -373,6 +388,14 @@ impl Plan {
         match self {
             Plan::Postgres(plan) => plan.accepts(matched),
             Plan::Sqlite(plan) => plan.accepts(matched),
+        }
+    }
+
+    /// The error for a key that the plan does not accept. `None` if the key is just absent.
+    pub(crate) fn refusal(&self, matched: &MatchedKey) -> Option<String> {
+        match self {
+            Plan::Postgres(plan) => plan.refusal(matched),
+            Plan::Sqlite(_) => None,
         }
     }
 

@@ -31,7 +31,7 @@ use sqlx::{
 use crate::group::Shape;
 use crate::load::Value;
 use crate::load::results::{KeyProblem, Results, add_row};
-use crate::session::{LoadQuery, LoadedColumn, MatchedKey, SessionError, refuse_other_count};
+use crate::session::{LoadQuery, LoadedColumn, MatchedKey, SessionError, refuse_equal_names, refuse_other_count};
 use file::OpenFile;
 
 /// The number of instructions that SQLite's virtual machine runs between two checks of the
@@ -239,6 +239,10 @@ impl SqlitePlan {
                 Some(Value::String(element)) => element,
                 _ => "null".into(),
             }]))),
+            Shape::Rows => {
+                let cells = (0..row.len()).map(|column| Ok(Cell::of(row, column)?.into_bytes()));
+                Value::of_texts(&cells.collect::<Result<Vec<_>, KeyProblem>>()?)
+            }
             Shape::Hash => hash(row),
             Shape::List | Shape::Set | Shape::SortedSet => {
                 let score = if row.len() > 1 { Cell::of(row, 1)?.into_bytes() } else { None };
@@ -348,13 +352,7 @@ fn refuse_unfit_columns<'c>(shape: Shape, names: impl Iterator<Item = &'c str>) 
         return Err(SessionError::unfit("the statement returns no columns", "write a query that selects the value"));
     }
     refuse_other_count(shape, names.len())?;
-    match names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
-        Some((_, name)) => Err(SessionError::unfit(
-            format!("two columns are called \"{name}\""),
-            format!("rename one of them: … AS other_{name}"),
-        )),
-        None => Ok(()),
-    }
+    refuse_equal_names(shape, &names)
 }
 
 /// SQLite's primary codes for a database that another connection has locked, and for an interrupted

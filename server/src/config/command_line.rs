@@ -10,7 +10,9 @@ use forebay_cluster::state::Placement;
 
 use super::setting::{Audience, Setting};
 use super::table::{CONFIG_FILE, settings};
-use super::{ClusterAction, DemoOptions, FeedAction, GroupsAction, Migration, Task, help, migration};
+use super::{
+    ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Migration, Suggestion, Task, help, migration,
+};
 
 /// The argument of `forebay cluster` that names a node.
 const NODE: &str = "member";
@@ -27,6 +29,11 @@ const UNCHECKED: &str = "unchecked";
 const ALLOW_EMPTY: &str = "allow-empty";
 const DRY_RUN: &str = "dry-run";
 const GROUP: &str = "group";
+const SET: &str = "set";
+const VERSION: &str = "groups-version";
+const WORKLOAD: &str = "workload";
+const TOP: &str = "top";
+const SQL: &str = "sql";
 
 /// The arguments of `forebay completions` and `forebay manual`.
 const SHELL: &str = "shell";
@@ -111,18 +118,25 @@ fn cluster_task(action: &str, matches: &ArgMatches) -> Task {
 
 fn groups_task(action: &str, matches: &ArgMatches) -> Task {
     let named = |name| matches.try_get_one::<String>(name).ok().flatten().cloned().unwrap_or_default();
+    let options = || ChangeOptions {
+        set: matches.get_one(SET).cloned(),
+        unchecked: matches.get_flag(UNCHECKED),
+        allow_empty: matches.get_flag(ALLOW_EMPTY),
+        dry_run: matches.get_flag(DRY_RUN),
+    };
     Task::Groups(match action {
-        "apply" => GroupsAction::Apply {
-            file: named(FILE),
-            unchecked: matches.get_flag(UNCHECKED),
-            allow_empty: matches.get_flag(ALLOW_EMPTY),
-            dry_run: matches.get_flag(DRY_RUN),
-        },
+        "apply" => GroupsAction::Apply { file: named(FILE), options: options() },
+        "rollback" => GroupsAction::Rollback { version: matches.get_one(VERSION).copied(), options: options() },
+        "history" => GroupsAction::History,
         "release" => GroupsAction::Release { name: named(GROUP) },
         "verify" => GroupsAction::Verify { name: matches.get_one(GROUP).cloned() },
         "warm" => GroupsAction::Warm { name: named(GROUP) },
         "show" => GroupsAction::Show { name: named(GROUP) },
-        "suggest" => GroupsAction::Suggest,
+        "suggest" => GroupsAction::Suggest(match (matches.get_one::<String>(SQL), matches.get_one(TOP)) {
+            (Some(file), _) => Suggestion::Sql { file: file.clone() },
+            (_, Some(top)) if matches.get_flag(WORKLOAD) => Suggestion::Workload { top: *top },
+            _ => Suggestion::Tables,
+        }),
         _ => GroupsAction::List,
     })
 }
@@ -230,20 +244,37 @@ fn groups() -> Command {
     let file = Arg::new(FILE).value_name("FILE").required(true).help("A groups file: TOML with [[group]] tables");
     let switch =
         |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
-    let apply = action("apply", "Check the groups of a file, and make them the groups of the whole cluster")
-        .arg(file)
-        .arg(switch(UNCHECKED, "Do not prepare the groups' SQL at the node's origin first"))
-        .arg(switch(ALLOW_EMPTY, "Accept a file without groups, which removes all groups"))
-        .arg(switch(DRY_RUN, "Show which groups would be added, changed and removed, and change nothing"));
+    let set = Arg::new(SET).long(SET).value_name("NAME").value_parser(set_name);
+    let options = [
+        set.help("Replace only the groups of this set, such as those of one service [default: all groups]"),
+        switch(UNCHECKED, "Do not prepare the groups' SQL at the node's origin first"),
+        switch(ALLOW_EMPTY, "Accept a file or a version without groups, which removes all groups, or the set"),
+        switch(DRY_RUN, "Check the groups, show which would be added, changed and removed, and change nothing"),
+    ];
+    let apply =
+        action("apply", "Check the groups of a file, and make the whole cluster use them").arg(file).args(&options);
+    let version = Arg::new(VERSION).value_name("VERSION").value_parser(clap::value_parser!(u64));
+    let rollback = action("rollback", "Apply a former version of the groups again")
+        .arg(version.help("A version of `forebay groups history` [default: the one before the last change]"))
+        .args(options);
     let group = Arg::new(GROUP).value_name("NAME").required(true).help("The group's name");
+    let top = Arg::new(TOP).long(TOP).value_name("N").value_parser(clap::value_parser!(u16).range(1..=1000));
+    let sql = Arg::new(SQL).long(SQL).value_name("FILE").conflicts_with_all([WORKLOAD, "tables"]);
     let suggest = Command::new("suggest")
-        .about("Print a groups file for the tables of a database, as a draft for your own; needs no running node")
+        .about("Print a groups file for the tables of a database, or for its queries; needs no running node")
+        .arg(
+            switch(WORKLOAD, "Take the reads that cost the most time from pg_stat_statements").conflicts_with("tables"),
+        )
+        .arg(top.default_value("50").requires(WORKLOAD).help("The most groups for --workload"))
+        .arg(sql.help("Take the queries of a file, with `;` between them, and $1, ?, %s or :name for parameters"))
         .args(suggest_arguments());
     Command::new("groups")
         .about("Show and replace the groups of a running cluster, or suggest groups for a database")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(apply)
+        .subcommand(action("history", "Show the last versions of the groups, and what each has changed"))
+        .subcommand(rollback)
         .subcommand(action("list", "Show the groups and their version"))
         .subcommand(action("show", "Print one group as TOML, with its derived rules").arg(group.clone()))
         .subcommand(
@@ -256,6 +287,12 @@ fn groups() -> Command {
         )
         .subcommand(action("warm", "Load the keys that a group's `preload` names").arg(group))
         .subcommand(suggest)
+}
+
+fn set_name(name: &str) -> Result<String, &'static str> {
+    let is_plain =
+        (1..=64).contains(&name.len()) && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+    is_plain.then(|| name.to_owned()).ok_or("write 1 to 64 letters, digits and -_., such as shop-v2")
 }
 
 fn feed() -> Command {
@@ -283,7 +320,7 @@ fn arguments() -> Vec<Arg> {
 }
 
 fn suggest_arguments() -> Vec<Arg> {
-    let task = Task::Groups(GroupsAction::Suggest);
+    let task = Task::Groups(GroupsAction::Suggest(Suggestion::Tables));
     let settings = settings().filter(|setting| task.has(setting));
     let own = |setting: &'static Setting| match setting.name {
         "tables" => argument(setting).help("`all`, or names such as users,shop.orders [default: all]"),

@@ -90,7 +90,7 @@ pub(super) fn read_groups(
 
 /// The tables that are served. `forebay groups suggest` uses all tables unless some are named.
 pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> Option<TableSelection> {
-    let is_suggestion = reader.command_line.task == Task::Groups(GroupsAction::Suggest);
+    let is_suggestion = matches!(reader.command_line.task, Task::Groups(GroupsAction::Suggest(_)));
     // Joined again, because the environment's value was split at blanks, and a quoted name can
     // contain blanks.
     let names = reader.all("tables", parse::text);

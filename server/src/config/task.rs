@@ -72,10 +72,14 @@ pub enum ClusterAction {
 pub enum GroupsAction {
     Apply {
         file: String,
-        unchecked: bool,
-        allow_empty: bool,
-        dry_run: bool,
+        options: ChangeOptions,
     },
+    /// Applies a former version again. Without one, it undoes the last change.
+    Rollback {
+        version: Option<u64>,
+        options: ChangeOptions,
+    },
+    History,
     /// Serves a table whose group was held back.
     Release {
         name: String,
@@ -92,8 +96,25 @@ pub enum GroupsAction {
     Show {
         name: String,
     },
-    /// Prints groups for the tables of a database. The other actions concern a running cluster.
-    Suggest,
+    /// Prints groups for a database. The other actions concern a running cluster.
+    Suggest(Suggestion),
+}
+
+/// The flags of `forebay groups apply` and `forebay groups rollback`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangeOptions {
+    pub set: Option<String>,
+    pub unchecked: bool,
+    pub allow_empty: bool,
+    pub dry_run: bool,
+}
+
+/// The source of the groups that `forebay groups suggest` prints.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Suggestion {
+    Tables,
+    Workload { top: u16 },
+    Sql { file: String },
 }
 
 /// The flags that only `forebay demo` has.
@@ -123,7 +144,7 @@ impl Task {
     /// in the file, because these can be shared with a node.
     pub(super) fn has(&self, setting: &Setting) -> bool {
         match self {
-            Task::Groups(GroupsAction::Suggest) => {
+            Task::Groups(GroupsAction::Suggest(_)) => {
                 matches!(setting.name, "tables" | "feed" | "feed-replica-identity")
                     || SETTINGS_OF_DATABASE.contains(&setting.name)
             }

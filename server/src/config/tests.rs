@@ -328,7 +328,7 @@ fn groups_are_suggested_for_all_tables_unless_some_are_named() {
     let environment =
         [("FOREBAY_ORIGIN", "postgres://localhost/shop"), ("FOREBAY_BIND", "0.0.0.0"), ("FOREBAY_GROUPS", "/nowhere")];
     let invocation = read(&["groups", "suggest"], &environment).expect("a valid configuration");
-    assert_eq!(invocation.task, Task::Groups(GroupsAction::Suggest));
+    assert_eq!(invocation.task, Task::Groups(GroupsAction::Suggest(Suggestion::Tables)));
     assert_eq!(invocation.config.tables, Some(TableSelection::all()));
     assert!(invocation.config.origin.is_some() && invocation.config.groups.is_empty());
     let named = config(&["groups", "suggest", "--tables", "users"], &environment).tables;

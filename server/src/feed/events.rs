@@ -15,7 +15,7 @@ use bytes::Bytes;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, StateChange as Agreed};
 use forebay_origin::{
-    Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility, Xid,
+    Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Unfollowed, Visibility, Xid,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -79,7 +79,7 @@ struct ToInvalidate {
     groups: BTreeSet<String>,
     memories: Vec<(Feed, FeedMemory)>,
     /// The new set of groups whose changes no feed reports.
-    unfollowed: Option<BTreeSet<String>>,
+    unfollowed: Option<Unfollowed>,
     /// New rules of feeds.
     derived: Vec<(Feed, Arc<DerivedGroups>)>,
     /// Shared with the callers that have added to this batch.
@@ -224,7 +224,7 @@ impl EventHandler {
     }
 
     /// Announces the groups whose changes no feed reports, and invalidates the groups `newly`.
-    pub(super) async fn announce_unfollowed(&self, unfollowed: BTreeSet<String>, newly: Vec<String>) {
+    pub(super) async fn announce_unfollowed(&self, unfollowed: Unfollowed, newly: Vec<String>) {
         self.apply_with(&|batch| {
             batch.groups.extend(newly.iter().cloned());
             batch.unfollowed = Some(unfollowed.clone());
@@ -301,7 +301,7 @@ impl EventHandler {
         let memories = batch.memories.iter().map(|(feed, memory)| (feed.as_str().to_owned(), memory.to_text()));
         let rules = batch.derived.iter().map(|(feed, groups)| derived::checkpoint(*feed, groups));
         let memories: Vec<_> =
-            memories.chain(batch.unfollowed.as_ref().map(unfollowed::checkpoint)).chain(rules).collect();
+            memories.chain(batch.unfollowed.iter().flat_map(unfollowed::checkpoints)).chain(rules).collect();
         let concerns_entries = !groups.is_empty();
         let epoch = until_done(|| async {
             let memories = memories.iter().cloned().chain(self.room_for(membership, &groups)).collect();
@@ -329,7 +329,7 @@ impl EventHandler {
     }
 
     /// A former feed leader may have died before all members had applied its last invalidation.
-    async fn await_present_epoch(&self) {
+    pub(super) async fn await_present_epoch(&self) {
         if let Some(member) = self.engine.node().member() {
             let epoch = member.membership.state().borrow().epoch();
             self.await_members(epoch).await;

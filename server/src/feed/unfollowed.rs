@@ -7,16 +7,20 @@
 //! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
 //! and the entries are needed most. A feed that panics or [lapses](crate::freshness::horizon) makes its groups
 //! unfollowed at once.
+//!
+//! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is *suspended*
+//! until it is followed again. It caches nothing, so that SYNC holds for all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, Origin};
+use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, Origin, Unfollowed};
 use tracing::{error, info};
 
 use super::events::EventHandler;
+use crate::freshness::sync::suspendable;
 use crate::node::Node;
 use crate::node::groups::one_line;
 use crate::node::groups::unfollowed::{agreed, notice};
@@ -51,7 +55,8 @@ struct Observed {
 pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
     let node = handler.engine.node();
     let Some(origin) = &node.origin else { return std::future::pending().await };
-    let mut announced: BTreeSet<String> = origin.groups().unfollowed().map(str::to_owned).collect();
+    let mut announced = Unfollowed::default();
+    announced.groups.extend(origin.groups().unfollowed().map(str::to_owned));
     let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
     let mut next_error = Instant::now();
     loop {
@@ -62,6 +67,8 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             announced = agreed(&member.membership.state().borrow());
         }
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
+        let wanted = &std::mem::take(&mut node.groups.suspensions.lock().wanted) | &announced.suspended;
+        let mut suspended = BTreeSet::new();
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
             let names: Vec<&String> = names.collect();
@@ -79,23 +86,35 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             observed.note(&status);
             let is_down = has_panicked
                 || node.freshness.horizons.has_lapsed(feed)
-                || names.iter().any(|name| !announced.contains(*name)) && observed.is_down(origin).await;
-            let stays = |name: &String| observed.failing_since.is_some() && announced.contains(name);
+                || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
+            let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);
             let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
+            suspended.extend(suspendable(node, feed).into_iter().filter(|name| wanted.contains(name)));
             unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
         }
+        let unfollowed = Unfollowed { suspended: &suspended & &unfollowed, groups: unfollowed };
         if unfollowed != announced {
-            let newly: Vec<String> = unfollowed.difference(&announced).cloned().collect();
-            if newly.is_empty() {
-                info!(groups = ?announced.difference(&unfollowed).collect::<Vec<_>>(), "entries have their usual lifetime again");
-            } else {
-                let may_pass =
-                    groups.iter().filter(|it| unfollowed.contains(&it.name)).all(|it| is_excluded_table(node, it));
+            let (newly, again) = (&unfollowed.groups - &announced.groups, &announced.groups - &unfollowed.groups);
+            if !again.is_empty() {
+                info!(groups = ?Vec::from_iter(again), "entries have their usual lifetime again");
+            }
+            if !newly.is_empty() || !unfollowed.suspended.is_subset(&announced.suspended) {
+                let may_pass = groups
+                    .iter()
+                    .filter(|it| unfollowed.groups.contains(&it.name))
+                    .all(|it| is_excluded_table(node, it));
                 next_error = Instant::now() + if may_pass { MIGRATION_GRACE } else { Duration::ZERO };
             }
-            handler.announce_unfollowed(unfollowed.clone(), newly).await;
+            // The end of a suspension voids the loads that have begun during it.
+            let invalidated = &newly | &(&unfollowed.suspended ^ &announced.suspended);
+            node.groups.suspensions.lock().agreed.retain(|name| unfollowed.suspended.contains(name));
+            handler.announce_unfollowed(unfollowed.clone(), Vec::from_iter(invalidated)).await;
             announced = unfollowed;
         }
+        if !announced.suspended.is_subset(&node.groups.suspensions.lock().agreed) {
+            handler.await_present_epoch().await;
+        }
+        node.groups.suspensions.lock().agreed.clone_from(&announced.suspended);
         if let Some(notice) = notice(origin).filter(|_| Instant::now() >= next_error) {
             error!("{notice}; {}", panicked.unwrap_or_else(|| causes(node)));
             next_error = Instant::now() + REMINDER;

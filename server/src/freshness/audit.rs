@@ -101,7 +101,7 @@ impl<'n> Audit<'n> {
     /// difference.
     async fn without_idle_limit<'q>(&mut self, key: &Bytes, query: &'q str) -> &'q str {
         match difference::split_limit(query) {
-            Some((rest, rows)) if self.look.exceeds(self.origin, key, rest, rows).await == Ok(false) => rest,
+            Some((rest, rows)) if self.look.exceeds(self.origin, key, rest, &rows).await == Ok(false) => rest,
             _ => query,
         }
     }

@@ -47,6 +47,8 @@ pub enum LoadOutcome {
         voided: Option<u32>,
         /// True if the store has accepted the value.
         is_stored: bool,
+        /// True for a key such as `visits:today`. Reads find a row, but a write makes it the client's own key.
+        is_own: bool,
     },
     /// A read replica answered, but may lack a change, and the primary did not answer. The group
     /// has `stale_if_error`, so reads use the value once. Writes get the error.
@@ -171,7 +173,12 @@ pub(crate) fn use_once<'k>(
     for landed in load_results {
         for key in keys.named(&landed.key) {
             match &landed.outcome {
-                LoadOutcome::Loaded { loaded, group, fill, voided, is_stored }
+                LoadOutcome::Loaded { fill, is_own: true, .. }
+                    if !reads && keyspace.presence(key) == Presence::Missing =>
+                {
+                    used_once.put(keyspace, key, &Loaded::absent_without_query(), *fill);
+                }
+                LoadOutcome::Loaded { loaded, group, fill, voided, is_stored, .. }
                     if keyspace.presence(key) == Presence::Missing
                         && is_served(key, *group)
                         && (reads || voided.is_none() && !is_stored && is_latest(key, loaded)) =>
@@ -221,7 +228,7 @@ pub(crate) fn unsettled(load_results: &[LoadResult]) -> CommandError {
     if load_results.iter().any(is_other_spelling) {
         CommandError::text(
             "ERR this spelling of the key is not cached, so it can only be read: spell the key as its row does, or \
-             mark a script as read-only",
+             mark a script as read-only. A suspended group caches no spelling: see the log",
         )
     } else {
         CommandError::Unsettled

@@ -11,6 +11,8 @@
 //! 3. A former feed leader may have died before all members had applied its last invalidation of a
 //!    group. So a barrier also waits until all members have reached the cluster's present epoch.
 //! 4. If reverse queries have run meanwhile, further barriers follow ([`leader`]).
+//! 5. A group that the feed excludes must have been suspended on all members before the barrier was
+//!    requested. Then no member has or stores a loaded entry of it.
 //!
 //! A feed leader that was replaced meanwhile is no danger. It passes a barrier only after it has
 //! read and applied the changes itself.
@@ -28,6 +30,7 @@ use crate::node::Node;
 use leader::wait_as_leader;
 
 pub use error::SyncError;
+pub(crate) use leader::suspendable;
 
 /// The first release with barriers.
 pub const SYNC_SINCE: Release = Release::new(0, 5);

@@ -10,7 +10,7 @@ use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::{derived, held, tables};
+use super::{derived, differences, held, tables};
 use crate::freshness::sweep::revalidate_all;
 use crate::freshness::sync::SYNC_SINCE;
 use crate::member::level::HORIZONS;
@@ -94,7 +94,8 @@ impl Follower {
         origin.set_older_cluster(state.formed_by().is_none());
         origin.set_upgraded(state.level() >= HORIZONS);
         // These come first, so that each entry of a new generation is stored by the new rules.
-        let unfollowed = &unfollowed::agreed(state) | &self.node.groups.lacked_by_leader.lock();
+        let mut unfollowed = unfollowed::agreed(state);
+        unfollowed.groups.extend(self.node.groups.lacked_by_leader.lock().iter().cloned());
         origin.set_unfollowed(unfollowed).await;
         for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
             let (used, agreed) = (&mut self.derived[feed as usize], derived::agreed(state, feed));
@@ -143,8 +144,14 @@ impl Follower {
         let mut sources = self.node.groups.sources.lock().await;
         let changed = Sources { own: groups.clone(), version: agreed.version, ..sources.clone() };
         replace(&self.node, origin, &changed).await?;
-        if sources.version == 0 && !sources.own.is_empty() {
-            info!("the groups of this node's configuration are not used any more: the cluster has agreed on groups");
+        let differing = differences(&groups, &self.node.groups.file.groups);
+        let differing = [differing.added, differing.changed].concat();
+        if !differing.is_empty() {
+            warn!(
+                groups = ?differing,
+                "the groups of this node's configuration are not used any more, and these differ from the applied ones: \
+                 run `forebay groups apply` with the file, or remove it from the configuration"
+            );
         }
         *sources = changed;
         info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");

@@ -168,7 +168,7 @@ fn sample_read(group: &Group) -> Option<String> {
     let key = String::from_utf8(group.key.key(&vec![&b"1"[..]; group.key.names().len()])?).ok()?;
     let is_plain = key.chars().all(|letter| letter.is_alphanumeric() || ":._-/".contains(letter));
     is_plain.then(|| match group.as_ {
-        Shape::String | Shape::Json | Shape::JsonArray => format!("GET {key}"),
+        Shape::String | Shape::Json | Shape::JsonArray | Shape::Rows => format!("GET {key}"),
         Shape::Hash => format!("HGETALL {key}"),
         Shape::List => format!("LRANGE {key} 0 9"),
         Shape::Set => format!("SMEMBERS {key}"),

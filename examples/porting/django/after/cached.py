@@ -14,9 +14,9 @@ column_types: dict[str, list[int]] = {}  # Learned from the first run of each qu
 def cached(name: str, *constants: object) -> Any:
     def read(execute: Any, sql: str, params: Any, many: bool, context: Any) -> None:
         cursor, group = context["cursor"], f"{name}_{crc32(sql.encode()):08x}"  # Changed SQL matches no old group.
-        array = json.dumps([*params, *constants], default=lambda value: getattr(value, "obj", str(value)))  # Jsonb.obj
+        key = json.dumps([*params, *constants], default=lambda v: json.dumps(v.obj) if hasattr(v, "dumps") else str(v))
         try:
-            if sql in column_types and not connection.in_atomic_block and (reply := redis.get(f"{group}:{array}")):
+            if sql in column_types and not connection.in_atomic_block and (reply := redis.get(f"{group}:{key}")):
                 decoder = adapt.Transformer(cursor.cursor)
                 decoder.set_loader_types(column_types[sql], pq.Format.TEXT)
                 rows = (decoder.load_sequence([t if t is None else t.encode() for t in r]) for r in json.loads(reply))

@@ -119,7 +119,10 @@ impl Bench {
             });
             self.admin.run(sql);
             // The feed may still wait to try again, after the last world has lost its tables.
-            let is_synced = eventually(TIMEOUT, || self.clients[last].command(SYNC) == Reply::ok());
+            let client = &mut self.clients[last];
+            let is_synced = eventually(TIMEOUT, || {
+                client.command(SYNC) == Reply::ok() && client.figure("forebay", "suspended_groups") == 0
+            });
             is_done.store(true, Relaxed);
             is_synced
         });
@@ -167,7 +170,7 @@ fn every_key_of_random_queries_equals_its_result_in_psql() {
     let (mut bench, seed, queries) = (Bench::start(3, true), sizes::seed(), sizes::queries());
     let (per_world, mut number) = ((queries / 4).min(50), 0);
     while bench.queries < queries {
-        let outcome = bench.run(World::new(seed, number, per_world), ["wal", "notify"][number % 2]);
+        let outcome = bench.run(World::new(seed, number, per_world).with_arrays(), ["wal", "notify"][number % 2]);
         outcome.unwrap_or_else(|difference| panic!("{difference}"));
         number += 1;
     }

@@ -60,6 +60,29 @@ fn a_changed_group_serves_no_value_of_its_old_definition() {
 }
 
 #[test]
+fn sync_holds_on_all_nodes_beside_a_group_that_cannot_be_followed() {
+    let database = database();
+    let mut cluster = start(&database);
+    database.sql("ALTER TABLE things ADD gone int");
+    apply(&mut cluster, 0, &groups("row", "invalidated_by = ['things(id; gone)']")).expect("the groups are right");
+    await_version(&cluster, 1);
+    cluster.await_feed("wal");
+    database.sql("ALTER TABLE things DROP gone");
+    let mut clients = Vec::from_iter(cluster.nodes.iter().map(NodeProcess::connect));
+    for n in 1..=12 {
+        let get = format!("GET thing:{n}");
+        for client in &mut clients {
+            assert_eq!(client.run_all(vec![get.clone(); 20]), vec![Reply::bulk(&format!("row {n}")); 20]);
+        }
+        database.sql(&format!("DELETE FROM things WHERE id = {n}"));
+        assert_eq!(clients[n % 3].command("FOREBAY.SYNC 60000"), Reply::ok());
+        for client in &mut clients {
+            assert_eq!(client.command(&get), Reply::NilBulk);
+        }
+    }
+}
+
+#[test]
 fn compress_and_read_only_apply_on_all_nodes() {
     let database = database();
     let mut cluster = start(&database);
@@ -171,7 +194,8 @@ fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
         assert_eq!(node.connect().command("GET thing:7"), Reply::bulk("agreed 7"), "at {node}");
         assert_eq!(node.connect().command("GET own:7"), Reply::NilBulk, "{node} uses the groups of its own file");
     }
-    assert!(cluster.nodes[1].output().contains("are not used any more"), "{}", cluster.nodes[1].output());
+    let log = cluster.nodes[1].output();
+    assert!(log.lines().any(|line| line.contains("WARN") && line.contains("differ from the applied ones")), "{log}");
     let shown = cluster.forebay(joined, &["groups", "show", "thing"]).expect("the group exists");
     assert!(shown.starts_with("[[group]]\nname = \"thing\"\nkey = \"thing:{id}\"\n"), "{shown}");
 }

@@ -17,52 +17,52 @@ use crate::postgres::check::check;
 use crate::postgres::feeds::sync::SYNC;
 
 /// A node whose feed runs, with its database.
-pub(super) struct Store {
-    pub(super) server: Forebay,
-    pub(super) client: Connection,
-    pub(super) database: Database,
+pub(crate) struct Store {
+    pub(crate) server: Forebay,
+    pub(crate) client: Connection,
+    pub(crate) database: Database,
 }
 
 impl Store {
-    pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+    pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-    pub(super) fn start(groups: &str) -> Store {
+    pub(crate) fn start(groups: &str) -> Store {
         Store::on(FILMS, groups, &[])
     }
 
-    pub(super) fn on(schema: &str, groups: &str, args: &[&str]) -> Store {
+    pub(crate) fn on(schema: &str, groups: &str, args: &[&str]) -> Store {
         // A gap is reported twice if autovacuum has a transaction open, which would change the counts.
         let database = Database::start_with(schema, &[("autovacuum", "off")]);
         let url = database.url();
         Store::at(database, &url, groups, args)
     }
 
-    pub(super) fn at(database: Database, url: &str, groups: &str, args: &[&str]) -> Store {
+    pub(crate) fn at(database: Database, url: &str, groups: &str, args: &[&str]) -> Store {
         let mut options = ForebayOptions::in_front_of(url, groups);
         options.args.extend(["--origin-load-timeout", "30s"].iter().chain(args).map(ToString::to_string));
         // On a slow machine, a large commit would otherwise empty the groups.
         options.env.push(("FOREBAY_FEED_DOWN_TTL".to_owned(), "10m".to_owned()));
         let server = Forebay::start(options).expect("the node starts");
         let mut client = server.connect();
-        assert_eq!(client.command(SYNC), Reply::ok());
+        assert_followed(&mut client);
         Store { server, client, database }
     }
 
-    pub(super) fn commit(&mut self, sql: &str) {
+    pub(crate) fn commit(&mut self, sql: &str) {
         self.database.sql(sql);
-        assert_eq!(self.client.command(SYNC), Reply::ok());
+        assert_followed(&mut self.client);
     }
 
-    pub(super) fn get(&mut self, key: &str) -> Reply {
+    pub(crate) fn get(&mut self, key: &str) -> Reply {
         self.client.command(&format!("GET {key}"))
     }
 
-    pub(super) fn figure(&mut self, name: &str) -> u64 {
+    pub(crate) fn figure(&mut self, name: &str) -> u64 {
         self.client.figure("forebay", name)
     }
 
     /// The data of the console's overview, once it has these words.
-    pub(super) fn await_overview(&self, words: &str) -> String {
+    pub(crate) fn await_overview(&self, words: &str) -> String {
         let (address, mut overview) = (loopback(self.server.ports().http), String::new());
         let has_words = || {
             overview = http::request(address, "GET", "/api/console/overview", "").expect("the node answers").body;
@@ -73,7 +73,7 @@ impl Store {
     }
 
     /// The number of values that `sql` changes, and the number of keys that are loaded again.
-    pub(super) fn effect(&mut self, keys: &[String], sql: &str) -> (usize, u64) {
+    pub(crate) fn effect(&mut self, keys: &[String], sql: &str) -> (usize, u64) {
         let reads: Vec<Vec<String>> = keys.iter().map(|key| vec!["GET".to_owned(), key.clone()]).collect();
         let before = self.client.pipeline(&reads).expect("the node replies");
         self.commit(sql);
@@ -81,6 +81,11 @@ impl Store {
         let after = self.client.pipeline(&reads).expect("the node replies");
         (before.iter().zip(&after).filter(|(old, new)| old != new).count(), self.figure("loads") - loads)
     }
+}
+
+/// Waits for the commits so far. A suspended group would have right values even with wrong rules.
+fn assert_followed(client: &mut Connection) {
+    assert_eq!((client.command(SYNC), client.figure("forebay", "suspended_groups")), (Reply::ok(), 0));
 }
 
 #[test]

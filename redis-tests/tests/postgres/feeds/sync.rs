@@ -155,6 +155,9 @@ fn sync_says_why_it_cannot_wait() {
     assert_eq!(shop.client.command("DISCARD"), Reply::ok());
 
     shop.commit("ALTER TABLE others DROP CONSTRAINT others_pkey");
+    // A group that keeps written values cannot be suspended.
+    shop.server
+        .apply_groups(&format!("{followed}\nwrite = 'through'\nsave = 'UPDATE others SET name = $2 WHERE id = $1'"));
     assert_fails(&mut shop, SYNC, "ORIGINERR", "group \"other\": `public.others` has no key");
     assert_eq!(shop.client.command("GET other:1"), Reply::bulk("first"));
     shop.commit("UPDATE others SET name = 'second'");

@@ -13,6 +13,8 @@ pub(crate) struct Reported {
     pub(crate) code: String,
     pub(crate) message: String,
     pub(crate) hint: String,
+    /// The number of the character in the statement that the error is about, if there is one.
+    pub(crate) position: String,
     /// The source file and the function of Postgres that have raised the error.
     pub(crate) file: String,
     pub(crate) routine: String,
@@ -26,6 +28,7 @@ impl Reported {
                 b'C' => &mut reported.code,
                 b'M' => &mut reported.message,
                 b'H' => &mut reported.hint,
+                b'P' => &mut reported.position,
                 b'F' => &mut reported.file,
                 b'R' => &mut reported.routine,
                 _ => continue,

@@ -4,9 +4,12 @@
 //! transaction that is rolled back. The query is not run, and no plan is made. Each message leaves
 //! the session as it was, because a pooler may share it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use serde::Deserialize;
+
+use super::rules::Analysis;
 use super::schema::{COLLATIONS, Schema};
 use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
 use crate::feed::Spelling;
@@ -22,21 +25,28 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
 
 /// A session at the primary, with the role and the search path of the loads.
-pub(super) struct Analyst {
+pub(crate) struct Analyst {
     session: Catalog,
     schema: Schema,
 }
 
-/// The type of a parameter: its name in SQL, its name in `pg_type`, and true for an enum or
-/// a domain over one.
-type ParameterType = (String, String, bool);
+/// The type of a parameter. For an array, `name` and `is_enum` describe its elements.
+#[derive(Deserialize)]
+struct ParameterType {
+    sql: String,
+    /// The name in `pg_type`.
+    name: String,
+    /// Also true for a domain over an enum.
+    is_enum: bool,
+    is_list: bool,
+}
 
 impl Analyst {
-    pub(super) async fn connect(url: &str) -> Result<Analyst, SessionError> {
+    pub(crate) async fn connect(url: &str) -> Result<Analyst, SessionError> {
         Ok(Analyst { session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS), schema: Schema::default() })
     }
 
-    pub(super) async fn close(self) {
+    pub(crate) async fn close(self) {
         self.session.close().await;
     }
 
@@ -47,12 +57,18 @@ impl Analyst {
         tokio::time::timeout(TIME_LIMIT, self.ask_and_walk(group)).await.map_err(late)?
     }
 
+    /// The rules of a query, and the parts that make its result depend on the role or the session.
+    pub(crate) async fn assess(&mut self, group: &GroupConfig) -> Result<(Analysis, BTreeSet<String>), SessionError> {
+        let walked = self.walk(group).await?;
+        Ok((Analysis::of(group, &walked), walked.of_session))
+    }
+
     async fn ask_and_walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
         let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
         let types = self.parameter_types(&query).await?;
         let captures = || (1..=group.key.names().len()).map(|number| (number, types.get(&number)));
         let nulls =
-            captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.0)));
+            captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.sql)));
         let sql = format!(
             "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
              SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
@@ -64,8 +80,10 @@ impl Analyst {
         self.schema.complete(&mut self.session, &tree).await?;
         self.schema.collations = collations;
         let captures = captures().map(|(_, of)| CaptureType {
-            spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.1, of.2)),
-            is_enum: of.is_some_and(|of| of.2),
+            spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.name, of.is_enum)),
+            is_enum: of.is_some_and(|of| of.is_enum),
+            is_list: of.is_some_and(|of| of.is_list),
+            is_in_array: group.key.is_array(),
         });
         let parsed = Parsed { tree, captures: captures.collect(), role };
         // Such a group works with a function as a blind spot, so the function must not stop its feed.
@@ -85,8 +103,10 @@ impl Analyst {
         let name = format!("forebay_{:016x}", rand::random::<u64>());
         let sql = format!(
             "PREPARE {name} AS {numbered}\n; \
-             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), t.typname, t.typcategory = 'E') \
-             FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid ORDER BY n)) \
+             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), e.typname, e.typcategory = 'E', e.oid <> t.oid) \
+             FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid \
+             JOIN pg_catalog.pg_type e ON e.oid = CASE WHEN t.typcategory = 'A' AND t.typelem <> 0 THEN t.typelem ELSE t.oid END \
+             ORDER BY n)) \
              FROM pg_catalog.pg_prepared_statements WHERE name = '{name}'; DEALLOCATE {name}"
         );
         Ok(used.iter().copied().zip(self.session.json::<Vec<ParameterType>>(&sql).await?).collect())

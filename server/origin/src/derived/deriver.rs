@@ -63,7 +63,9 @@ impl Deriver {
     pub(crate) fn derived<'f>(&self, group: &GroupConfig, remarks: impl Iterator<Item = &'f Fault>) -> Derived {
         let mut keying = Keying::default();
         for rule in &group.invalidated_by {
-            if !rule.refinement.folds.is_empty() {
+            if group.key.is_array() && !rule.is_of_whole_group() {
+                keying.of_arrays.insert((rule.open, rule.refinement.folds.clone()));
+            } else if !rule.refinement.folds.is_empty() {
                 keying.folded.insert((rule.open, rule.refinement.folds.clone()));
             } else if !rule.open.is_empty() {
                 keying.parts.insert(rule.open);

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::group::pattern::Argument;
 use crate::postgres::printed_uuid;
 
 /// A way to compare a capture. The cluster stores it as JSON, so the names must stay.
@@ -12,6 +13,8 @@ use crate::postgres::printed_uuid;
 pub(crate) enum Fold {
     /// As `citext`.
     Case,
+    /// By `lower()` or `upper()`. Only for keys with an array, because nodes before version 0.13 lack it.
+    AnyCase,
     /// As `char(n)`, which ignores spaces at the end.
     Spaces,
     /// By ICU's root collation, without regard to case or accents.
@@ -30,6 +33,9 @@ pub(crate) enum Element {
     Uuid,
 }
 
+/// The separator in the fold of a parameter whose type is an array. No text has this byte.
+pub(super) const ARRAY: u8 = 0;
+
 /// The most parts of one kind for a key, because each takes memory in the index.
 pub(super) const MAX_PARTS_OF_KEY: usize = 100;
 
@@ -45,7 +51,19 @@ impl Fold {
                 let number: i64 = str::from_utf8(capture).ok()?.parse().ok()?;
                 Some(Vec::from_iter((number <= limit).then(|| limit.to_string().into_bytes())))
             }
-            Fold::Case | Fold::Spaces | Fold::Collation => Some(vec![self.of_value(capture)?]),
+            Fold::Case | Fold::AnyCase | Fold::Spaces | Fold::Collation => Some(vec![self.of_value(capture)?]),
+        }
+    }
+
+    /// As [`Self::of_capture`], for an element of a key's array. NULL matches no value.
+    pub(super) fn of_argument(self, argument: Argument<'_>) -> Option<Vec<Vec<u8>>> {
+        match self {
+            _ if argument.is_null() => Some(Vec::new()),
+            Fold::List(ARRAY, element) => {
+                let elements = argument.elements()?.into_iter().filter(|it| !it.is_null());
+                elements.take(MAX_PARTS_OF_KEY + 1).map(|it| element.printed(it.text()?.as_bytes())).collect()
+            }
+            _ => self.of_capture(argument.text()?.as_bytes()),
         }
     }
 
@@ -53,6 +71,11 @@ impl Fold {
     pub(super) fn of_value(self, value: &[u8]) -> Option<Vec<u8>> {
         match self {
             Fold::Case => Some(caseless(&String::from_utf8_lossy(value)).into_bytes()),
+            // Greek and Armenian have capitals that depend on the locale.
+            Fold::AnyCase => {
+                let is_irregular = |sign| matches!(sign, '\u{370}'..='\u{3ff}' | '\u{530}'..='\u{58f}');
+                Some(caseless(&String::from_utf8_lossy(value)).replace(is_irregular, "").into_bytes())
+            }
             Fold::Spaces => Some(value.trim_ascii_end().to_vec()),
             // ICU ignores control characters, and equates many other characters with ASCII letters.
             Fold::Collation => value.iter().all(|byte| matches!(byte, b' '..=b'~')).then(|| value.to_ascii_lowercase()),
@@ -63,7 +86,7 @@ impl Fold {
     /// The captures that match `value`, in words.
     pub(super) fn words(self, value: &str) -> String {
         match self {
-            Fold::Case | Fold::Spaces | Fold::Collation => format!("{{{value} in any spelling}}"),
+            Fold::Case | Fold::AnyCase | Fold::Spaces | Fold::Collation => format!("{{{value} in any spelling}}"),
             Fold::List(..) => format!("{{a list with {value}}}"),
             Fold::AtMost(_) => format!("{{at most {value}}}"),
         }

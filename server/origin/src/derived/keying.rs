@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::fold::{Fold, MAX_PARTS_OF_KEY};
 use crate::group::GroupConfig;
 use crate::group::invalidation::Open;
-use crate::postgres::{is_printed_integer, is_printed_uuid};
+use crate::group::pattern::{Argument, NULL};
+use crate::postgres::{canonical, is_printed_integer, is_printed_uuid};
 
 /// The first bytes of the names of parts. Nodes before version 0.10 index only plain ones.
 const PLAIN: u8 = 0;
@@ -52,6 +53,9 @@ pub struct Keying {
     /// The kinds of parts in which some captures are folded, by their indexes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) folded: BTreeSet<(Open, BTreeMap<usize, Fold>)>,
+    /// All kinds of parts, if the key has an array. Nodes before version 0.13 ignore this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) of_arrays: BTreeSet<(Open, BTreeMap<usize, Fold>)>,
     /// True if nodes keep the group's [`roster`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_roster: bool,
@@ -71,7 +75,7 @@ pub(crate) enum Form {
 
 impl Keying {
     pub fn has_parts(&self) -> bool {
-        !self.parts.is_empty() || !self.folded.is_empty() || self.has_roster
+        !self.parts.is_empty() || !self.folded.is_empty() || !self.of_arrays.is_empty() || self.has_roster
     }
 
     /// True if changes name each key of the group by its whole name.
@@ -88,19 +92,30 @@ impl Keying {
         let folded = self.folded.iter().flat_map(move |(open, folds)| {
             folded_parts(group, key, *open, folds).unwrap_or_else(|| vec![uncertain_part(&group.name)])
         });
-        plain.chain(folded).chain(self.has_roster.then(|| roster(&group.name)))
+        let arguments = group.key.is_array().then(|| group.key.arguments(key).ok()).flatten();
+        let of_array = self.of_arrays.iter().flat_map(move |(open, folds)| {
+            let parts = arguments.as_ref().and_then(|arguments| array_parts(&group.name, arguments, *open, folds));
+            parts.unwrap_or_else(|| vec![uncertain_part(&group.name)])
+        });
+        plain.chain(folded).chain(of_array).chain(self.has_roster.then(|| roster(&group.name)))
     }
 
     /// Fewer parts that can stand for those of a key with a list, because each change of an element
     /// names one of them, too. `None` for other keys.
     pub fn coarser(&self, group: &GroupConfig, parts: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
         let others = || parts.iter().filter(|part| part.first() != Some(&FOLDED));
-        let has_list = parts.len() - others().count() > self.folded.len();
+        let has_list = parts.len() - others().count() > self.folded.len() + self.of_arrays.len();
         has_list.then(|| others().cloned().chain([uncertain_part(&group.name)]).collect())
     }
 
     /// True if a change would name this key in another spelling, so that it must not be cached.
     pub fn is_other_spelling(&self, group: &GroupConfig, key: &[u8]) -> bool {
+        if group.key.is_array() && !self.forms.is_empty() {
+            let arguments = group.key.arguments(key).unwrap_or_default();
+            let fits =
+                |it: &Argument<'_>, form: Form| it.is_null() || it.text().is_some_and(|it| form.fits(it.as_bytes()));
+            return !self.forms.iter().all(|(index, form)| arguments.get(*index).is_some_and(|it| fits(it, *form)));
+        }
         let capture = |index| group.key.matches(key)?.of(key).nth(index);
         self.forms.iter().any(|(index, form)| !capture(*index).is_some_and(|capture| form.fits(capture)))
     }
@@ -149,16 +164,47 @@ pub fn is_plain_part(part: &[u8]) -> bool {
 
 /// `None` if the key belongs to the [`uncertain_part`].
 fn folded_parts(group: &GroupConfig, key: &[u8], open: Open, folds: &BTreeMap<usize, Fold>) -> Option<Vec<Vec<u8>>> {
+    let captures = group.key.matches(key)?.of(key).enumerate().filter(|(index, _)| !open.has(*index));
+    let values = captures.map(|(index, capture)| {
+        folds.get(&index).map_or_else(|| Some(vec![capture.to_vec()]), |fold| fold.of_capture(capture))
+    });
+    Some(combinations(values)?.iter().map(|values| folded_part(&group.name, open, values)).collect())
+}
+
+/// As [`folded_parts`], for the arguments in a key's array.
+fn array_parts(
+    group: &str,
+    arguments: &[Argument<'_>],
+    open: Open,
+    folds: &BTreeMap<usize, Fold>,
+) -> Option<Vec<Vec<u8>>> {
+    let given = arguments.iter().enumerate().filter(|(index, _)| !open.has(*index));
+    let values = given.map(|(index, argument)| match folds.get(&index) {
+        Some(fold) => fold.of_argument(*argument),
+        None if argument.is_null() => Some(vec![NULL.into()]),
+        None => Some(vec![argument.text()?.as_bytes().to_vec()]),
+    });
+    Some(combinations(values)?.iter().map(|values| array_part(group, open, !folds.is_empty(), values)).collect())
+}
+
+/// The name of a part of a group whose key has an array.
+pub(super) fn array_part(group: &str, open: Open, is_folded: bool, values: &[Vec<u8>]) -> Vec<u8> {
+    let values = Vec::from_iter(values.iter().map(|value| canonical(value)));
+    if is_folded { folded_part(group, open, &values) } else { part(group, open, values.iter().map(Vec::as_slice)) }
+}
+
+/// Each way to take one value of each capture. `None` if there are too many, or some are unknown.
+fn combinations(captures: impl Iterator<Item = Option<Vec<Vec<u8>>>>) -> Option<Vec<Vec<Vec<u8>>>> {
     let mut parts: Vec<Vec<Vec<u8>>> = vec![Vec::new()];
-    for (index, capture) in group.key.matches(key)?.of(key).enumerate().filter(|(index, _)| !open.has(*index)) {
-        let values = folds.get(&index).map_or_else(|| Some(vec![capture.to_vec()]), |fold| fold.of_capture(capture))?;
+    for values in captures {
+        let values = values?;
         if parts.len() * values.len() > MAX_PARTS_OF_KEY {
             return None;
         }
         let longer = parts.iter().flat_map(|part| values.chunks(1).map(move |value| [part, value].concat()));
         parts = longer.collect();
     }
-    Some(parts.iter().map(|values| folded_part(&group.name, open, values)).collect())
+    Some(parts)
 }
 
 impl Form {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::filter::Filter;
 use super::fold::Fold;
-use super::keying::{folded_part, part, uncertain_part};
+use super::keying::{array_part, folded_part, part, uncertain_part};
 use crate::group::GroupConfig;
 use crate::group::invalidation::{Invalidation, Open};
 use crate::group::pattern::KeyPattern;
@@ -37,7 +37,7 @@ impl Naming {
 
     /// True if the names are those of parts.
     pub(crate) fn is_of_parts(&self) -> bool {
-        !self.open.is_empty() || !self.folds.is_empty()
+        !self.open.is_empty() || !self.folds.is_empty() || self.pattern.is_array()
     }
 
     /// `values` are the captures that are neither open nor fixed. `None` if any key may be affected.
@@ -49,7 +49,7 @@ impl Naming {
         if !self.is_of_parts() {
             return Some(Vec::from_iter(self.pattern.key(&captures)));
         }
-        if self.folds.is_empty() {
+        if self.folds.is_empty() && !self.pattern.is_array() {
             return Some(vec![part(&self.group, self.open, captures)]);
         }
         let folded = indexes().zip(captures).map(|(index, value)| match self.folds.get(&index) {
@@ -57,6 +57,11 @@ impl Naming {
             None => Some(value.to_vec()),
         });
         let folded: Vec<Vec<u8>> = folded.collect::<Option<_>>()?;
+        if self.pattern.is_array() {
+            let is_folded = !self.folds.is_empty();
+            let own = array_part(&self.group, self.open, is_folded, &folded);
+            return Some([own].into_iter().chain(is_folded.then(|| uncertain_part(&self.group))).collect());
+        }
         Some(vec![folded_part(&self.group, self.open, &folded), uncertain_part(&self.group)])
     }
 }

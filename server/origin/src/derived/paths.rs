@@ -64,12 +64,12 @@ impl<'w> Combination<'w> {
         let mut open: Vec<Path> =
             reached.iter().enumerate().map(|(usage, edges)| Path::direct(usage, edges, &self.facts)).collect();
         let mut done = Vec::with_capacity(open.len());
-        while let Some(best) = (0..open.len()).min_by_key(|place| open[*place].rank()) {
+        while let Some(best) = (0..open.len()).min_by_key(|place| open[*place].rank(walked)) {
             let best = Rc::new(open.remove(best));
             // A reverse query would not see the rows that row-level security hides.
             if !walked.uses[best.usage].is_secured && best.joins() < MAX_JOINS {
                 for path in &mut open {
-                    path.try_join(&best, &reached[path.usage]);
+                    path.try_join(&best, &reached[path.usage], walked);
                 }
             }
             done.push(best);
@@ -126,7 +126,7 @@ impl Path {
     }
 
     /// Continues with `other` if that gives a better path.
-    fn try_join(&mut self, other: &Rc<Path>, edges: &[Edge]) {
+    fn try_join(&mut self, other: &Rc<Path>, edges: &[Edge], walked: &Walked) {
         let pair = |edge: &Edge| match &edge.to {
             Term::Column(to) if to.usage == other.usage => Some((edge.from.column.clone(), to.column.clone())),
             _ => None,
@@ -136,14 +136,21 @@ impl Path {
             return;
         }
         let joined = Path { join: Some(Join { on, to: Rc::clone(other) }), ..self.clone() };
-        if joined.rank() < self.rank() {
+        if joined.rank(walked) < self.rank(walked) {
             *self = joined;
         }
     }
 
     /// Lower is better.
-    fn rank(&self) -> (Reverse<[usize; 2]>, usize) {
-        (Reverse([self.captures().len(), self.pins().len()]), self.joins())
+    fn rank(&self, walked: &Walked) -> (Reverse<[usize; 3]>, usize) {
+        (Reverse([self.keys(walked), self.captures().len(), self.pins().len()]), self.joins())
+    }
+
+    /// The number of captures that unique or foreign keys give. These name fewer cached keys than a column
+    /// such as `status`.
+    pub(super) fn keys(&self, walked: &Walked) -> usize {
+        let is_key = |value: &Value| walked.uses[value.usage].table().column(&value.column).is_some_and(|it| it.is_key);
+        self.captures().values().filter(|(_, (value, _))| is_key(value)).count()
     }
 
     /// The path itself, and its rest after each join.

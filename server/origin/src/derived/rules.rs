@@ -15,6 +15,7 @@ use crate::config::fault::Fault;
 use crate::feed::{Lookup, Spelling};
 use crate::group::GroupConfig;
 use crate::group::invalidation::{Invalidation, TableName};
+use crate::group::pattern::NULL;
 use crate::sql::quoting::{Name, quoted_name};
 
 /// A database in SQL_ASCII has any bytes, and keys have the same.
@@ -32,6 +33,8 @@ pub(crate) struct Analysis {
     pub(crate) blind_spots: BTreeSet<String>,
     /// The tables of which row-level security hides every row.
     pub(crate) hidden: BTreeSet<String>,
+    /// True if a rule names keys only by columns that many rows may share.
+    pub(crate) is_coarse: bool,
     /// The tables and columns by which reverse queries search.
     pub(crate) searched: BTreeSet<(TableName, Vec<String>)>,
 }
@@ -42,6 +45,7 @@ impl Analysis {
             Analysis { blind_spots: walked.blind_spots.clone(), hidden: walked.hidden.clone(), ..Analysis::default() };
         for path in combinations(walked).iter().flat_map(|edges| edges.paths(walked)) {
             analysis.add(group, &path, &walked.uses);
+            analysis.is_coarse |= path.keys(walked) == 0 && !path.captures().is_empty();
         }
         let names: Vec<&str> = group.key.names().collect();
         let forms = analysis.forms.iter();
@@ -57,7 +61,8 @@ impl Analysis {
     fn add(&mut self, group: &GroupConfig, path: &Path, uses: &[Use]) {
         let (usage, captures, pins) = (&uses[path.usage], path.captures(), path.pins());
         let given = captures.values().map(|(_, (_, capture))| capture).chain(pins.values().map(|(_, capture)| capture));
-        let given: Vec<&Capture> = given.collect();
+        let given: Vec<Capture> =
+            given.map(|it| if group.key.is_array() { it.in_any_case() } else { it.clone() }).collect();
         let is_open = |index: &usize| !given.is_empty() && given.iter().all(|capture| capture.index != *index);
         let columns = captures.values().map(|(_, (value, _))| value.column.clone()).collect();
         let mut rule = Invalidation {
@@ -92,7 +97,7 @@ impl Analysis {
     }
 }
 
-fn refinement(path: &Path, usage: &Use, given: &[&Capture]) -> Refinement {
+fn refinement(path: &Path, usage: &Use, given: &[Capture]) -> Refinement {
     let is_required = |name| usage.table().column(name).is_some_and(|column| column.is_required);
     let filters = path.filters.iter().filter(|it| it.accepted != Accepted::NOT_NULL || !is_required(&it.column));
     let mut refinement = Refinement {
@@ -191,6 +196,7 @@ fn capture_in_words(Refinement { fixed, folds, .. }: &Refinement, path: &Path, i
     let column = column.map(|sql| sql.replace("pg_catalog.", ""));
     match (column.as_ref().or(fixed.get(&index)), folds.get(&index)) {
         (None, _) => "*".to_owned(),
+        (Some(value), _) if value == NULL => "null".to_owned(),
         (Some(value), Some(fold)) => fold.words(value),
         (Some(value), None) if column.is_some() => format!("{{{value}}}"),
         (Some(value), None) => value.clone(),

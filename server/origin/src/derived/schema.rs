@@ -43,6 +43,10 @@ const BLIND: [&str; 7] = [
     "_description",
 ];
 
+/// The beginnings of the names for [`Function::depends_on_session`].
+const OF_SESSION: [&str; 10] =
+    ["current_", "session_", "system_", "getpg", "has_", "pg_has_", "pg_backend", "pg_my_", "inet_", "row_security"];
+
 /// The relations whose oids are in `$1`. A policy lists the roles that it applies to.
 const RELATIONS: &str = "
     SELECT coalesce(json_object_agg(c.oid, json_build_object(
@@ -66,6 +70,8 @@ const RELATIONS: &str = "
         'columns', ARRAY(SELECT json_build_object('number', a.attnum, 'name', a.attname, 'type_oid', t.oid::int8, 'type_name', t.typname,
                 'is_enum', t.typtype = 'e', 'is_exact', l.collisdeterministic IS NOT FALSE,
                 'collation', a.attcollation::int8, 'is_required', a.attnotnull,
+                'is_key', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisunique AND a.attnum = ANY (indkey))
+                    OR EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'f' AND a.attnum = ANY (conkey)),
                 'labels', (SELECT coalesce(json_object_agg(oid, enumlabel), '{}') FROM pg_catalog.pg_enum WHERE enumtypid = t.oid),
                 'cast', concat(t.typnamespace::regnamespace, '.', quote_ident(t.typname), CASE WHEN l.collname <> 'default'
                     THEN concat(' COLLATE ', l.collnamespace::regnamespace, '.', quote_ident(l.collname)) END))
@@ -180,6 +186,8 @@ pub(super) struct Column {
     pub(super) collation: u32,
     /// True with NOT NULL.
     pub(super) is_required: bool,
+    /// True if it is a part of a unique or a foreign key.
+    pub(super) is_key: bool,
     /// The labels of an enum, by their oids.
     labels: HashMap<u32, String>,
     /// The type and its collation, in SQL.
@@ -342,6 +350,11 @@ impl Function {
     /// True if a query can compute its result from one column's value.
     pub(super) fn is_computable(&self) -> bool {
         self.volatility == 'i' && self.is_strict && self.arguments == 1
+    }
+
+    /// True if its result depends on the role, the connection or a setting that it names.
+    pub(super) fn depends_on_session(&self) -> bool {
+        self.volatility == 's' && self.builtin().is_some_and(|name| OF_SESSION.iter().any(|it| name.starts_with(it)))
     }
 
     /// True if its result can change although no row changes that the query itself reads.

@@ -196,6 +196,15 @@ impl Term {
 }
 
 impl Capture {
+    /// The same capture with a fold in the place of a form for its case, so that all cases are cached.
+    pub(super) fn in_any_case(&self) -> Capture {
+        let forms = &self.forms - &BTreeSet::from([Form::LowerCase, Form::UpperCase]);
+        if self.fold.is_some() || forms == self.forms {
+            return self.clone();
+        }
+        Capture { forms, fold: Some(Fold::AnyCase), ..*self }
+    }
+
     fn with(mut self, form: Form, spelling: Spelling) -> Term {
         match (&mut self.fold, form) {
             (None, _) => drop(self.forms.insert(form)),

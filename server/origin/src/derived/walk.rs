@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use super::constant;
 use super::facts::{Edge, Facts};
+use super::fold::{ARRAY, Element, Fold};
 use super::schema::{DEFAULT_COLLATION, FUNCTION_FIELDS, Relation, Schema, element_spelling};
 use super::term::{Capture, Term, Value};
 use super::tree::Tree;
@@ -58,6 +59,8 @@ pub(super) struct Walked {
     pub(super) blind_spots: BTreeSet<String>,
     /// The tables of which row-level security hides every row.
     pub(super) hidden: BTreeSet<String>,
+    /// The parts of the query whose results can differ between roles or sessions.
+    pub(super) of_session: BTreeSet<String>,
     /// The reason why the findings are incomplete.
     failure: Option<&'static str>,
 }
@@ -93,6 +96,10 @@ pub(super) struct Parsed {
 pub(super) struct CaptureType {
     pub(super) spelling: Spelling,
     pub(super) is_enum: bool,
+    /// True if the other fields describe the elements of an array.
+    pub(super) is_list: bool,
+    /// True for an element of a key's array, which can be NULL.
+    pub(super) is_in_array: bool,
 }
 
 struct Walk<'t> {
@@ -309,6 +316,9 @@ impl<'t> Walk<'t> {
         self.steps += 1;
         let (read, is_in_function) = (Some(BTreeSet::new()), !self.calls.is_empty());
         self.found.uses.push(Use { tables, read, is_secured, is_in_function, ..Use::default() });
+        if !relation.secured_for.is_empty() {
+            self.found.of_session.insert(format!("the row-level security of {}", relation.full_name()));
+        }
         if is_secured {
             self.policies(relation, usage);
         }
@@ -402,11 +412,16 @@ impl<'t> Walk<'t> {
     fn note_functions(&mut self, node: &Tree) {
         if node.kind() == "SQLVALUEFUNCTION" && node.number("op") < Some(FIRST_VALUE_WITHOUT_TIME) {
             self.found.blind_spots.insert("the current time".to_owned());
+        } else if node.kind() == "SQLVALUEFUNCTION" {
+            self.found.of_session.insert("the current role or schema".to_owned());
         }
         for oid in FUNCTION_FIELDS.iter().filter_map(|field| node.number(field)).filter(|oid| *oid != 0) {
             match self.schema.functions.get(&oid) {
                 Some(function) if function.is_blind_spot() => {
                     self.found.blind_spots.insert(format!("the function {}()", function.name));
+                }
+                Some(function) if function.depends_on_session() => {
+                    self.found.of_session.insert(format!("the function {}()", function.name));
                 }
                 Some(_) => {}
                 None => self.fail("one of its functions was dropped"),
@@ -425,8 +440,10 @@ impl<'t> Walk<'t> {
         let term = match scope.sources.iter().find(|(known, _)| *known == number) {
             Some((_, Source::Use(usage))) => self.found.uses[*usage].read(*usage, column, self.schema),
             Some((_, Source::Captures)) => place.and_then(|index| {
-                let spelling = self.captures.get(index)?.spelling;
-                Some(Term::Capture(Capture { index, spelling, forms: BTreeSet::new(), fold: None }))
+                let CaptureType { spelling, is_list, .. } = *self.captures.get(index)?;
+                let fold = is_list.then_some(Fold::List(ARRAY, Element::Text));
+                let capture = Capture { index, spelling, forms: BTreeSet::new(), fold };
+                Some(if is_list { Term::List(capture) } else { Term::Capture(capture) })
             }),
             Some((_, Source::Columns(columns))) => place.and_then(|place| columns.get(place)).cloned(),
             // A column of a join or of GROUP BY stands for an expression.

@@ -324,9 +324,11 @@ impl Outlet {
     /// Shows in the feed's status which of its groups it does not cover.
     pub(super) fn note_coverage(&self, groups: &[GroupConfig], feed: Feed, survey: &Survey) {
         let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
-        let excluded = own.filter(|group| !survey.covered.contains_key(&group.name)).map(|group| group.name.clone());
-        let excluded = excluded.collect();
-        self.health.update(|status| status.excluded = excluded);
+        let excluded = own.filter(|group| !survey.covered.contains_key(&group.name));
+        let broken = excluded.clone().filter(|group| survey.faults.iter().any(|fault| group.has_fault(fault)));
+        let name = |group: &GroupConfig| group.name.clone();
+        let names = (excluded.map(name).collect(), broken.map(name).collect());
+        self.health.update(|status| (status.excluded, status.broken) = names);
     }
 
     /// Reports a problem that an administrator has to solve.

@@ -46,6 +46,8 @@ pub struct FeedStatus {
     pub is_catching_up: bool,
     /// The groups whose changes the feed cannot report. `faults` has the reasons.
     pub excluded: Vec<String>,
+    /// Those of them whose own query, rules or tables are the reason.
+    pub broken: Vec<String>,
     /// The error of the current interruption. Empty while the feed reports changes.
     pub last_error: String,
     /// The latest error and its time. It stays after the feed has recovered.

@@ -13,6 +13,7 @@ pub(crate) fn faults_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fa
     for group in groups {
         fault_statements(group, &mut faults);
         fault_load_many(group, &mut faults);
+        fault_array_key(group, &mut faults);
         faults.extend(fault_of_arrays(config, group));
         fault_invalidations(group, &mut faults);
         faults.extend(fault_reads(group));
@@ -25,11 +26,31 @@ pub(crate) fn faults_of(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fa
 /// `load_many` gets arrays, which SQLite does not have.
 fn fault_of_arrays(config: &OriginConfig, group: &GroupConfig) -> Option<Fault> {
     let is_sqlite = config.url.starts_with("sqlite:");
+    if is_sqlite && group.key.is_array() {
+        return Some(group.fault("key", "a key with an array needs Postgres", "write a {…} for each parameter"));
+    }
     (is_sqlite && group.load_many.is_some()).then(|| {
         let problem = "its parameters would be arrays, which SQLite does not have";
         let hint = "leave it out; SQLite runs in this process, so a query for each key costs no round trip";
         group.fault("load_many", problem, hint)
     })
+}
+
+/// Refuses the settings that rely on one spelling of each key, if the key has an array.
+pub(crate) fn fault_array_key(group: &GroupConfig, faults: &mut Vec<Fault>) {
+    let settings = [
+        ("write", group.write != WriteStrategy::None),
+        ("preload", group.preload.is_some()),
+        ("load_many", group.load_many.is_some()),
+    ];
+    for (setting, _) in settings.into_iter().filter(|(_, is_set)| *is_set && group.key.is_array()) {
+        let problem = "it does not work with a key that has an array";
+        faults.push(group.fault(setting, problem, "leave it out, or write a {…} for each parameter"));
+    }
+    if group.key.is_array() && group.invalidated_by.iter().any(|table| !table.columns.is_empty()) {
+        let problem = "columns cannot name a key with an array, because a parameter may be NULL or a list";
+        faults.push(group.fault("invalidated_by", problem, "write \"auto\", or name the tables without columns"));
+    }
 }
 
 /// Finds conflicts between groups.
@@ -183,15 +204,15 @@ pub(crate) fn fault_switches(group: &GroupConfig, faults: &mut Vec<Fault>) {
     }
     if group.compresses && group.as_ != Shape::String && !group.as_.is_json() {
         let problem = format!("a {} cannot be compressed", group.as_.as_str());
-        faults.push(group.fault("compress", problem, "leave it out, or use the type string, json or json_array"));
+        faults.push(group.fault("compress", problem, "leave it out, or use the type string, json, json_array or rows"));
     }
 }
 
 /// Checks a group's `write`, `save` and `remove` without the database.
 pub(crate) fn fault_writes(group: &GroupConfig, faults: &mut Vec<Fault>) {
-    if group.write != WriteStrategy::None && group.as_ == Shape::JsonArray {
+    if group.write != WriteStrategy::None && group.as_.is_array() {
         let hint = "write the rows by a group with as = \"json\", whose key names one row";
-        return faults.push(group.fault("write", "a `json_array` cannot be written", hint));
+        return faults.push(group.fault("write", format!("as = \"{}\" cannot be written", group.as_.as_str()), hint));
     }
     if group.write == WriteStrategy::None {
         return;

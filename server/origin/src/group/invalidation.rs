@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::derived::{Accepted, Refinement};
 use crate::feed::Lookup;
-use crate::group::pattern::MAX_CAPTURES;
+use crate::group::pattern::{MAX_CAPTURES, MAX_PARAMETERS};
 use crate::sql::quoting::Name;
 
 /// A table whose changes invalidate keys of a group.
@@ -45,7 +45,7 @@ pub struct Invalidation {
 
 /// A set of captures, by their indexes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Open(u8);
+pub struct Open(u128);
 
 impl Invalidation {
     /// The rule by which these columns spell the key.
@@ -92,16 +92,17 @@ impl Open {
     }
 
     pub(crate) fn has(self, index: usize) -> bool {
-        index < MAX_CAPTURES && self.0 >> index & 1 == 1
+        index < MAX_PARAMETERS && self.0 >> index & 1 == 1
     }
 
+    /// A byte for the names of parts. Equal bytes of two sets only cost loads.
     pub(crate) fn bits(self) -> u8 {
-        self.0
+        self.0.to_le_bytes().into_iter().fold(0, u8::wrapping_add)
     }
 }
 
 impl FromIterator<usize> for Open {
-    /// The indexes must be below [`MAX_CAPTURES`].
+    /// The indexes must be below 128.
     fn from_iter<I: IntoIterator<Item = usize>>(indexes: I) -> Open {
         Open(indexes.into_iter().fold(0, |bits, index| bits | 1 << index))
     }
@@ -292,7 +293,7 @@ impl fmt::Display for Invalidation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.table.fmt(out)?;
         let mut captures: Vec<String> = self.columns.iter().map(|column| Name(column).to_string()).collect();
-        for index in (0..MAX_CAPTURES).filter(|index| self.open.has(*index)) {
+        for index in (0..MAX_PARAMETERS).filter(|index| self.open.has(*index)) {
             captures.insert(index.min(captures.len()), "*".to_owned());
         }
         match (captures.is_empty(), self.relevant.is_empty()) {

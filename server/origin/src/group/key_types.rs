@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::pattern::Captures;
-use crate::postgres::printed_uuid;
+use crate::postgres::{may_be_value, printed_uuid};
 
 /// The types of a pattern's captures. Captures beyond the list can be any text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +47,13 @@ impl KeyTypes {
         self
     }
 
-    /// False if a capture cannot be a value of its type, in any spelling.
+    /// False if Postgres refuses a capture. It reads some words, such as `today`, that [`Self::admit`]
+    /// leaves to the application.
+    pub(crate) fn may_find_row(&self, key: &[u8], captures: &Captures) -> bool {
+        self.0.iter().zip(captures.of(key)).all(|(kind, text)| kind.admits(text) || may_be_value(kind.widest(), text))
+    }
+
+    /// False if a capture is no value of its type in a usual spelling.
     pub fn admit(&self, key: &[u8], captures: &Captures) -> bool {
         self.0.iter().zip(captures.of(key)).all(|(kind, text)| kind.admits(text))
     }
@@ -62,6 +68,17 @@ impl CaptureType {
             "bool" => CaptureType::Bool,
             "date" | "timestamp" | "timestamptz" => CaptureType::Time,
             _ => CaptureType::Text,
+        }
+    }
+
+    fn widest(self) -> &'static str {
+        match self {
+            CaptureType::Integer => "int8",
+            CaptureType::Number => "numeric",
+            CaptureType::Uuid => "uuid",
+            CaptureType::Bool => "bool",
+            CaptureType::Time => "timestamptz",
+            CaptureType::Text => "text",
         }
     }
 

@@ -8,15 +8,18 @@
 //!   `product:{id}:reviews` have no key in common.
 //! - `page:{path*}`: a capture with `*` is the rest of the key, one or more bytes of any kind. It
 //!   must be the last part of the pattern.
+//! - `search:{[text, page]}`: the rest of the key is a JSON array with these parameters.
 //! - `{{` and `}}` are the braces themselves, for hash tags: `{{{user}}}:cart` matches
 //!   `{ann}:cart`.
 //!
 //! There is no backtracking, so matching looks at each byte of a key a bounded number of times. For
 //! example, `a{x}bb` does not match `acbbb`: `x` ends at the first `bb`, and a `b` remains.
 
+mod array;
 mod misfit;
 mod parse;
 
+pub(crate) use array::{Argument, NULL};
 pub use misfit::Misfit;
 pub use parse::PatternError;
 
@@ -25,6 +28,9 @@ use std::ops::Range;
 
 /// The most captures of a pattern, so that a match needs no allocation.
 pub const MAX_CAPTURES: usize = 8;
+
+/// The most parameters in the array of a key. A rule has one bit for each.
+pub(crate) const MAX_PARAMETERS: usize = 128;
 
 /// The byte that separates the parts of a key by convention. Only a `{rest*}` capture can contain
 /// it.
@@ -36,7 +42,9 @@ pub struct KeyPattern {
     text: String,
     /// The literal before the first capture.
     prefix: Box<[u8]>,
+    /// With an array, these are its parameters, and a match has no ranges.
     captures: Vec<Capture>,
+    is_array: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -53,6 +61,11 @@ impl KeyPattern {
         &self.prefix
     }
 
+    /// True if a JSON array follows the prefix.
+    pub fn is_array(&self) -> bool {
+        self.is_array
+    }
+
     /// The names of the captures, in order.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.captures.iter().map(|capture| capture.name.as_str())
@@ -66,6 +79,10 @@ impl KeyPattern {
         }
         let mut found = Captures::default();
         let mut at = self.prefix.len();
+        if self.is_array {
+            // Only a load reads the array, so that an invalid one gets an error.
+            return (key.get(at) == Some(&b'[')).then_some(found);
+        }
         for capture in &self.captures {
             let length = capture.length_in(&key[at..])?;
             found.push(at, at + length);
@@ -77,7 +94,7 @@ impl KeyPattern {
     /// The key with the captures `parts`. `None` if there is no such key, for example because a
     /// part is empty or contains the literal after it.
     pub fn key(&self, parts: &[&[u8]]) -> Option<Vec<u8>> {
-        if parts.len() != self.captures.len() {
+        if parts.len() != self.captures.len() || self.is_array {
             return None;
         }
         let mut key = self.prefix.to_vec();
@@ -91,6 +108,10 @@ impl KeyPattern {
 
     /// A key in words: `capture` gives the text for the capture with an index.
     pub(crate) fn describe(&self, capture: impl Fn(usize) -> String) -> String {
+        if self.is_array {
+            let parameters = Vec::from_iter((0..self.captures.len()).map(capture));
+            return format!("{}[{}]", String::from_utf8_lossy(&self.prefix), parameters.join(", "));
+        }
         let rest =
             self.captures.iter().enumerate().map(|(index, it)| capture(index) + &String::from_utf8_lossy(&it.until));
         String::from_utf8_lossy(&self.prefix).into_owned() + &rest.collect::<String>()
@@ -117,6 +138,10 @@ impl KeyPattern {
     /// byte of `filler`.
     fn sample(&self, filler: &[u8]) -> Vec<u8> {
         let mut key = self.prefix.to_vec();
+        if self.is_array {
+            // A pattern with a plain capture would take most of these keys, so the sample has no colon.
+            return [&key[..], b"[\x01]"].concat();
+        }
         for capture in &self.captures {
             key.extend_from_slice(if capture.takes_rest { filler } else { &filler[..1] });
             key.extend_from_slice(&capture.until);

@@ -9,6 +9,7 @@
 //! 3. So a caller that keeps the id during a load can ask [`crate::Origin::rules`] if the loaded
 //!    value still belongs to the key's group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,8 +48,18 @@ pub struct Rules {
     pub definition: u16,
     /// The longest lifetime of new entries, while no feed reports the group's changes.
     pub unfollowed_ttl: Option<Duration>,
+    /// True if the group is unfollowed, and caches nothing, so that `FOREBAY.SYNC` holds for it.
+    pub is_suspended: bool,
     /// The rules of `invalidated_by` that the cluster has agreed on, if the group needs any.
     pub derived: Option<Arc<Derived>>,
+}
+
+/// The groups whose changes no feed reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Unfollowed {
+    pub groups: BTreeSet<String>,
+    /// See [`Rules::is_suspended`].
+    pub suspended: BTreeSet<String>,
 }
 
 /// One group with its loads, its writes and its queues.
@@ -98,7 +109,7 @@ impl Rules {
     /// all older entries are outdated.
     pub(crate) fn of(group: GroupConfig, generation: u16) -> Self {
         let definition = group.fingerprint().wrapping_add(generation);
-        Rules { definition, group: Arc::new(group), unfollowed_ttl: None, derived: None }
+        Rules { definition, group: Arc::new(group), unfollowed_ttl: None, is_suspended: false, derived: None }
     }
 
     /// `None` if changes name each key of the group by its whole name.
@@ -194,6 +205,13 @@ impl Groups {
             Some(_) => KeyKind::Own,
         };
         Some((&served.rules, kind))
+    }
+
+    /// True if the key is [its application's own](KeyKind::Own), and no load can find a row for it.
+    pub fn has_no_row(&self, key: &[u8]) -> bool {
+        let may_find =
+            |found: GroupMatch<'_>| Some(self.served(found.group)?.key_types()?.may_find_row(key, &found.captures));
+        self.matches(key).and_then(may_find) == Some(false)
     }
 
     /// All groups in their order, each with the types of its rows' keys, if they are known.

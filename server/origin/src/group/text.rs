@@ -77,6 +77,12 @@ pub fn to_toml<'g>(groups: impl IntoIterator<Item = &'g GroupConfig>) -> String 
     groups.into_iter().map(GroupConfig::to_toml).collect::<Vec<_>>().join("\n")
 }
 
+/// Any text as comment lines.
+pub(crate) fn comment(text: &str) -> String {
+    let line = |line: &str| format!("# {}", line.replace(char::is_control, "")).trim_end().to_owned() + "\n";
+    text.split(['\n', '\r']).map(line).collect()
+}
+
 /// A length of time, in the largest unit that gives a whole number.
 pub fn length(time: Duration) -> String {
     const UNITS: [(u128, &str); 5] =

@@ -63,6 +63,8 @@ pub(crate) struct Found {
     pub(crate) value: Option<Value>,
     /// The snapshot of the statement. `None` from SQLite.
     pub(crate) snapshot: Option<Arc<Snapshot>>,
+    /// True if the database has found that a capture is no value of its type.
+    pub(crate) is_unfit: bool,
 }
 
 /// Adds a row to the result for its key, whose value consists of many rows.

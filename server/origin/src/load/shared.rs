@@ -9,9 +9,9 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use crate::group::GroupConfig;
 use crate::group::key_types::KeyTypes;
 use crate::group::usage::GroupUsage;
-use crate::group::{GroupConfig, Shape};
 use crate::load::errors::GroupErrors;
 use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
@@ -158,8 +158,8 @@ impl GroupLoad {
     }
 
     /// The value of a key, when all its rows are read.
-    pub(crate) fn finish(&self, value: Option<Value>) -> Option<Value> {
-        if self.load.shape == Shape::JsonArray { Some(Value::json_array(value)) } else { value }
+    pub(crate) fn finish(&self, value: Option<Value>, is_unfit: bool) -> Option<Value> {
+        if self.load.shape.is_array() && !is_unfit { Some(Value::json_array(value)) } else { value }
     }
 
     /// False if each key needs a query of its own. `None` before the first plan.
@@ -246,7 +246,7 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         Some(many) => Some(ManyQuery { query: Query::parse(many)?, captures: captures() }),
         None => None,
     };
-    Ok(LoadQuery { query: Query::parse(&group.load)?, many, shape: group.as_ })
+    Ok(LoadQuery { query: Query::parse(&group.load)?, many, shape: group.as_, key: group.key.clone() })
 }
 
 /// One group's counters since the start.

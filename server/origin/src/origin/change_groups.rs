@@ -1,6 +1,6 @@
 //! Replaces and invalidates the served groups.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
@@ -16,7 +16,7 @@ use crate::config::OriginConfig;
 use crate::config::fault::Fault;
 use crate::derived::{DerivedGroups, Keying};
 use crate::group::faults::faults_of;
-use crate::group::served::{Groups, Queue, Rules, Served};
+use crate::group::served::{Groups, Queue, Rules, Served, Unfollowed};
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::load::shared::GroupLoad;
@@ -31,8 +31,7 @@ pub(super) struct Batchers {
     next_id: u32,
     /// How many times each group was invalidated, by the group's name.
     generations: HashMap<String, u16>,
-    /// The groups whose changes no feed reports.
-    unfollowed: BTreeSet<String>,
+    unfollowed: Unfollowed,
     /// For each feed, the agreed rules of its groups.
     derived: [DerivedGroups; 3],
     pub(super) is_closed: bool,
@@ -117,11 +116,12 @@ impl Origin {
     }
 
     fn rules_of(&self, batchers: &Batchers, group: GroupConfig) -> Rules {
-        let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.contains(&group.name);
+        let is_unfollowed = group.change_feed().is_some() && batchers.unfollowed.groups.contains(&group.name);
         let generation = batchers.generation(&group.name);
         let derived = group.change_feed().and_then(|feed| batchers.derived[feed as usize].get(&group.name)).cloned();
         Rules {
             unfollowed_ttl: is_unfollowed.then_some(self.config.feed_down_ttl),
+            is_suspended: is_unfollowed && batchers.unfollowed.suspended.contains(&group.name),
             derived,
             ..Rules::of(group, generation)
         }
@@ -129,7 +129,7 @@ impl Origin {
 
     /// Sets the groups whose changes no feed reports. Their new entries get a short lifetime
     /// ([`Rules::unfollowed_ttl`]).
-    pub async fn set_unfollowed(&self, unfollowed: BTreeSet<String>) {
+    pub async fn set_unfollowed(&self, unfollowed: Unfollowed) {
         let mut batchers = self.batchers.lock().await;
         if batchers.unfollowed == unfollowed {
             return;

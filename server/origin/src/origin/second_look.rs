@@ -34,10 +34,9 @@ impl SecondLook {
     ///
     /// # Errors
     /// The reason why the primary has not counted them.
-    pub async fn exceeds(&mut self, origin: &Origin, key: &Bytes, query: &str, rows: u32) -> Result<bool, String> {
+    pub async fn exceeds(&mut self, origin: &Origin, key: &Bytes, query: &str, rows: &str) -> Result<bool, String> {
         let query = Query::parse(&format!("SELECT 'more' AS more FROM ({query}\n) q LIMIT 1 OFFSET {rows}"));
-        let query = LoadQuery { query: query.map_err(|error| error.to_string())?, many: None, shape: Shape::String };
-        Ok(self.run(origin, key, Some(&query)).await?.is_some())
+        Ok(self.run(origin, key, Some(&query.map_err(|error| error.to_string())?)).await?.is_some())
     }
 
     pub async fn close(&mut self) {
@@ -47,7 +46,7 @@ impl SecondLook {
     }
 
     /// Runs the `other` query, or that of the key's group.
-    async fn run(&mut self, origin: &Origin, key: &Bytes, other: Option<&LoadQuery>) -> Result<Option<Value>, String> {
+    async fn run(&mut self, origin: &Origin, key: &Bytes, other: Option<&Query>) -> Result<Option<Value>, String> {
         let (groups, began) = (origin.groups(), Instant::now());
         let found = groups.matches(key).and_then(|found| groups.served(found.group));
         let served = found.ok_or("the key's group was removed")?;
@@ -62,7 +61,7 @@ impl SecondLook {
         origin: &Origin,
         served: &Served,
         key: &Bytes,
-        other: Option<&LoadQuery>,
+        other: Option<&Query>,
     ) -> Result<Option<Value>, SessionError> {
         let Some(captures) = served.rules.group.key.matches(key) else { return Ok(None) };
         let mut session = match self.session.take() {
@@ -71,7 +70,11 @@ impl SecondLook {
         };
         let (key, load) = (MatchedKey { key: key.clone(), captures }, &served.load);
         let plan = match other {
-            Some(query) => Arc::new(session.plan(query).await.map_err(|(_, error)| error)?),
+            Some(query) => {
+                let key = served.rules.group.key.clone();
+                let query = LoadQuery { query: query.clone(), many: None, shape: Shape::String, key };
+                Arc::new(session.plan(&query).await.map_err(|(_, error)| error)?)
+            }
             None => load.plan_for(&mut session, &[&key]).await?,
         };
         let mut results = Results::new(1, load.limits(origin.load_timeout()));
@@ -81,7 +84,7 @@ impl SecondLook {
         self.session = Some(session);
         match results.keys.remove(0) {
             Ok(found) if other.is_some() => Ok(found.value),
-            Ok(found) => Ok(load.finish(found.value).filter(|_| plan.accepts(&key))),
+            Ok(found) => Ok(load.finish(found.value, found.is_unfit || !plan.accepts(&key))),
             Err(problem) => Err(SessionError::unfit(load.key_error(problem).reason(), "")),
         }
     }

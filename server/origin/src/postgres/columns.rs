@@ -1,9 +1,7 @@
 //! The columns of a group's query, and whether they fit the group's shape.
 
-use std::collections::HashSet;
-
 use crate::group::Shape;
-use crate::session::{LoadedColumn, SessionError, refuse_other_count};
+use crate::session::{LoadedColumn, SessionError, refuse_equal_names, refuse_other_count};
 
 /// The types that a score may have.
 const NUMBERS: [&str; 6] = ["int2", "int4", "int8", "float4", "float8", "numeric"];
@@ -58,12 +56,5 @@ pub(super) fn refuse_unfit_columns(shape: Shape, columns: &[Column]) -> Result<(
             "select the member first, and then a number",
         ));
     }
-    let mut seen = HashSet::new();
-    if let Some(Column { name, .. }) = columns.iter().find(|column| !seen.insert(&column.name)) {
-        return Err(SessionError::unfit(
-            format!("two columns are called \"{name}\""),
-            format!("rename one of them: … AS other_{name}"),
-        ));
-    }
-    Ok(())
+    refuse_equal_names(shape, &Vec::from_iter(columns.iter().map(|column| &*column.name)))
 }

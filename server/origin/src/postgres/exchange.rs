@@ -13,9 +13,10 @@ use postgres_protocol::message::frontend;
 use smallvec::SmallVec;
 use tokio::io::AsyncWriteExt;
 
-use super::prepared::{BINARY, Statement};
+use super::prepared::{BINARY, Statement, TEXT};
 use super::session::{PostgresSession, milliseconds};
 use crate::connect::{Reported, texts};
+use crate::group::pattern::NULL;
 use crate::session::SessionError;
 
 /// The first capacity of an exchange's buffer. A lone load on a direct connection fits.
@@ -33,6 +34,7 @@ pub(super) enum Step<'s> {
     /// Lets Postgres analyse SQL without running it. Its tables stay locked against changes of the
     /// schema until the exchange ends.
     Describe(&'s str),
+    /// An argument in the text format can be [`NULL`].
     Run(&'s Statement, &'s [Bytes]),
     /// As [`Step::Run`], for SQL that does not stay prepared.
     RunOnce(&'s str, &'s [Bytes]),
@@ -191,11 +193,14 @@ impl PostgresSession {
                 ("", &**formats, arguments)
             }
         };
-        let copy = |argument: &Bytes, messages: &mut BytesMut| {
+        let copy = |(place, argument): (usize, &Bytes), messages: &mut BytesMut| {
+            if formats.get(place) == Some(&TEXT) && argument == NULL {
+                return Ok(IsNull::Yes);
+            }
             messages.extend_from_slice(argument);
             Ok(IsNull::No)
         };
-        frontend::bind("", name, formats.iter().copied(), arguments, copy, [], messages)
+        frontend::bind("", name, formats.iter().copied(), arguments.iter().enumerate(), copy, [], messages)
             .map_err(|_| io::Error::other("the parameters are too large for Postgres"))?;
         frontend::execute("", 0, messages)
     }

@@ -19,11 +19,14 @@ use std::time::Instant;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::argument::SentAs;
+use super::captures::Values;
 use super::exchange::{ExchangeError, Reply, Step};
 use super::plan::{Parameter, PostgresPlan, Wrapped};
 use super::prepared::Statement;
 use super::rows::{PLACE_BYTES, RowReader, place_of};
 use super::session::{PostgresSession, milliseconds};
+use crate::group::pattern::NULL;
 use crate::load::results::{Found, KeyProblem, Results};
 use crate::session::{MatchedKey, SessionError};
 
@@ -55,8 +58,15 @@ impl PostgresSession {
         keys: &[&MatchedKey],
         results: &mut Results<'_>,
     ) -> Result<(), SessionError> {
-        let mut asked: SmallVec<[Asked<'_>; 1]> = keys.iter().copied().enumerate().collect();
-        if let Some(many) = plan.many.as_ref().filter(|_| keys.len() > 1) {
+        let mut asked: SmallVec<[Asked<'_>; 1]> = SmallVec::with_capacity(keys.len());
+        for (index, key) in keys.iter().enumerate() {
+            if plan.is_doubtful(key) && !Box::pin(self.reads(plan, key)).await? {
+                results.keys[index] = Ok(Found { is_unfit: true, ..Found::default() });
+            } else {
+                asked.push((index, key));
+            }
+        }
+        if let Some(many) = plan.many.as_ref().filter(|_| asked.len() > 1) {
             self.query(plan, many, &asked, results).await?;
             // A row of `load_many` belongs to the key that equals its column. But `load` may find
             // the row for other spellings of a text too, for example with citext or `lower()`.
@@ -120,6 +130,8 @@ impl PostgresSession {
             let is_named = self.prepared.as_ref().is_some_and(|prepared| prepared.has_room());
             let sql = if is_named { 0 } else { plan.single.statement.sql.len() + REST_OF_TIME.sql.len() };
             let longest = asked.iter().map(|(_, key)| key.key.len()).max().unwrap_or_default();
+            // An element of a key's array gets quotes, or a length and a format.
+            let longest = if plan.load.key.is_array() { 4 * longest } else { longest };
             let (some, rest) = asked.split_at((PIPELINE_BYTES / (MESSAGE_BYTES + sql + longest)).clamp(1, asked.len()));
             if self.pipeline(plan, some, deadline, results).await? {
                 asked = rest;
@@ -210,18 +222,16 @@ impl PostgresSession {
     }
 }
 
-pub(super) fn arguments(
-    plan: &PostgresPlan,
-    wrapped: &Wrapped,
-    asked: &[Asked<'_>],
-) -> Result<SmallVec<[Bytes; 2]>, SessionError> {
-    plan.load.parameters.iter().map(|parameter| argument(parameter, wrapped, asked)).collect()
-}
-
-/// The capture of one key, or those of all keys.
-fn argument(parameter: &Parameter, wrapped: &Wrapped, asked: &[Asked<'_>]) -> Result<Bytes, SessionError> {
-    match asked {
-        [(_, key)] if !wrapped.of_arrays => Ok(key.key.slice_ref(key.parameter(parameter.number))),
-        _ => parameter.kind.sent_as().array(asked.iter().map(|(_, key)| Some(key.parameter(parameter.number)))),
+/// The values of one key, or arrays with those of all keys.
+pub(super) fn arguments(plan: &PostgresPlan, wrapped: &Wrapped, asked: &[Asked<'_>]) -> Result<Values, SessionError> {
+    if let ([(_, key)], false) = (asked, wrapped.of_arrays) {
+        return plan.values(key);
     }
+    let keys: Vec<Values> = asked.iter().map(|(_, key)| plan.values(key)).collect::<Result<_, _>>()?;
+    let array = |(place, parameter): (usize, &Parameter)| {
+        let sent_as = parameter.kind.sent_as();
+        let is_value = |value: &&[u8]| sent_as == SentAs::Bytea || *value != NULL.as_bytes();
+        sent_as.array(keys.iter().map(|values| Some(&*values[place]).filter(is_value)))
+    };
+    plan.load.parameters.iter().enumerate().map(array).collect()
 }

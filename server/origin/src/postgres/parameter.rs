@@ -4,12 +4,11 @@
 //! keys at once. One invalid text would fail the whole batch. So a text is sent only if its cast is
 //! sure to succeed. A key with any other text is absent, and needs no query.
 //!
-//! Integers and UUIDs have *other spellings* than the one that Postgres prints, such as `007`. Loads
-//! accept them, but their values are not cached, because a change of row 7 invalidates only
-//! `product:7`. Writes refuse them.
+//! Writes accept only these texts. Loads also accept [other spellings](super::spellings).
 
 use super::argument::SentAs;
 use super::describe::Type;
+use crate::group::pattern::NULL;
 
 /// The longest text that is accepted for a `numeric` or a float. A column's declared precision is
 /// at most 1,000 digits.
@@ -55,6 +54,8 @@ pub(super) enum ParameterType {
     Enum(String),
     /// The type of the extension citext, by its SQL name.
     Citext(String),
+    /// Any type by its SQL name, for a key with an array. Postgres alone checks its texts.
+    Other(String),
 }
 
 impl ParameterType {
@@ -63,7 +64,12 @@ impl ParameterType {
         if of.is_enum {
             return Some(ParameterType::Enum(of.name.clone()));
         }
-        Some(match of.name.as_str() {
+        Self::named(&of.name)
+    }
+
+    /// The type with this [`Type::name`], unless it is an enum.
+    pub(super) fn named(name: &str) -> Option<Self> {
+        Some(match name {
             "int2" => ParameterType::Int2,
             "int4" => ParameterType::Int4,
             "int8" => ParameterType::Int8,
@@ -80,7 +86,7 @@ impl ParameterType {
             "date" => ParameterType::Date,
             "timestamp" => ParameterType::Timestamp,
             "timestamptz" => ParameterType::Timestamptz,
-            name if name.rsplit('.').next() == Some("citext") => ParameterType::Citext(of.name.clone()),
+            name if name.rsplit('.').next() == Some("citext") => ParameterType::Citext(name.to_owned()),
             _ => return None,
         })
     }
@@ -105,7 +111,9 @@ impl ParameterType {
     pub(super) fn array(&self, number: usize) -> String {
         match self {
             ParameterType::Bytea => format!("${number}::bytea[]"),
-            // A text that is no label of the enum becomes NULL, and NULL equals no row. Every query
+            // Postgres has no arrays of arrays, so the query casts each text.
+            ParameterType::Other(_) => format!("${number}::text[]"),
+            // A text that is no label of the enum becomes NULL, and its key gets no row. Every query
             // reads the labels from the catalogue, so that a new label works at once.
             ParameterType::Enum(_) => format!(
                 "ARRAY(SELECT {} FROM unnest(${number}::text[]) WITH ORDINALITY AS __forebay_t(label, n) ORDER BY n)",
@@ -129,6 +137,7 @@ impl ParameterType {
             ParameterType::Bool => "true",
             ParameterType::Uuid => "12345678-1234-1234-1234-123456789012",
             ParameterType::Date | ParameterType::Timestamp | ParameterType::Timestamptz => "today",
+            ParameterType::Other(_) => NULL,
             _ => "123",
         }
     }
@@ -168,18 +177,6 @@ impl ParameterType {
         }
     }
 
-    /// True if `text` is another spelling of a value that [`Self::accepts`].
-    pub(super) fn is_other_spelling(&self, text: &[u8]) -> bool {
-        let printed = |text: &str| match self {
-            ParameterType::Int2 | ParameterType::Int4 | ParameterType::Int8 if !is_plain_integer(text) => {
-                Some(text.trim_matches(' ').parse::<i64>().ok()?.to_string())
-            }
-            ParameterType::Uuid if !is_printed_uuid(text) => printed_uuid(text),
-            _ => None,
-        };
-        std::str::from_utf8(text).ok().and_then(printed).is_some_and(|printed| self.accepts(printed.as_bytes()))
-    }
-
     /// The name of the type in SQL.
     pub(super) fn sql(&self) -> &str {
         match self {
@@ -199,7 +196,7 @@ impl ParameterType {
             ParameterType::Date => "date",
             ParameterType::Timestamp => "timestamp",
             ParameterType::Timestamptz => "timestamptz",
-            ParameterType::Enum(name) | ParameterType::Citext(name) => name,
+            ParameterType::Enum(name) | ParameterType::Citext(name) | ParameterType::Other(name) => name,
         }
     }
 
@@ -214,8 +211,8 @@ impl ParameterType {
 }
 
 /// The hint for a parameter for which [`ParameterType::of`] returns `None`.
-pub(super) const ACCEPTED: &str = "use an integer, numeric, float, text, uuid, bool, date, timestamp, bytea or enum, or cast the parameter in the \
-     query, as in $1::text::inet";
+pub(super) const ACCEPTED: &str =
+    "cast the parameter in the query, as in $1::text::inet, or give the key an array, as in \"name:{[a, b]}\"";
 
 fn is_text(text: &str) -> bool {
     !text.contains('\0')
@@ -426,20 +423,6 @@ mod tests {
             &["123E4567-e89b-12d3-a456-426614174000", "123e4567e89b12d3a456426614174000", "x"],
         );
         check(ParameterType::Bool, &["true", "false"], &["t", "1", "TRUE", ""]);
-    }
-
-    #[test]
-    fn other_spellings_are_those_that_postgres_reads() {
-        let others =
-            |of: ParameterType, texts: &[&str]| texts.iter().filter(|it| of.is_other_spelling(it.as_bytes())).count();
-        assert_eq!(others(ParameterType::Int2, &["007", "+7", "-0", " 7", "7 "]), 5);
-        assert_eq!(others(ParameterType::Int2, &["7", "-12", "040000", "7.0", "+", ""]), 0);
-        let uuid = "123e4567-e89b-12d3-a456-426614174abc";
-        assert_eq!(
-            others(ParameterType::Uuid, &[&uuid.to_uppercase(), &uuid.replace('-', ""), &format!("{{{uuid}}}")]),
-            3
-        );
-        assert_eq!(others(ParameterType::Uuid, &[uuid, &format!("{{{uuid}"), &"é".repeat(16)]), 0);
     }
 
     #[test]

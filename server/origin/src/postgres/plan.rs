@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 1 | NULL | the number of the key within the batch, from 1 |
 //! | 2 | the snapshot | NULL |
-//! | 3 | true on a standby | NULL |
+//! | 3 | true on a standby | NULL, unless the row only says that an enum lacks the key's label |
 //! | 4 | the time at which Postgres has analysed the statement | NULL |
 //! | the rest | NULL | the query's columns, or the row as a JSON object |
 
@@ -16,14 +16,19 @@ use tokio::sync::OnceCell;
 
 use super::argument::SentAs;
 use super::columns::{Column, is_document};
-use super::describe::{Signature, place_among};
+use super::describe::{Signature, Type, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::{BINARY, Statement, TEXT};
 use crate::group::Shape;
 use crate::group::key_types::KeyTypes;
-use crate::session::{MatchedKey, SessionError};
+use crate::group::pattern::KeyPattern;
+use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::quoted_name;
+
+/// The types that read words such as `today`.
+const TIME_TYPES: [&str; 8] =
+    ["date", "time", "timetz", "timestamp", "timestamptz", "daterange", "tsrange", "tstzrange"];
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
@@ -46,6 +51,9 @@ pub(crate) struct PostgresPlan {
 #[derive(Debug)]
 pub(super) struct Load {
     pub(super) shape: Shape,
+    pub(super) key: KeyPattern,
+    /// True if the query has a cast that could read a text parameter as a time.
+    pub(super) casts_to_time: bool,
     pub(super) signature: Signature,
     pub(super) parameters: Vec<Parameter>,
     pub(super) columns: Vec<Column>,
@@ -73,25 +81,16 @@ pub(super) struct Parameter {
     /// True if the first use of the capture makes it a smaller integer than a later use needs, as in
     /// `$1 = 0 OR id = $1` for a `bigint`.
     pub(super) is_too_narrow: bool,
+    /// True if the query only selects it, or compares it by `=`. Elsewhere, a text that has the digits of a
+    /// number can give another result than the number, as in `ORDER BY` or `document -> $1`.
+    pub(super) is_plain: bool,
 }
 
 impl PostgresPlan {
-    pub(crate) fn accepts(&self, matched: &MatchedKey) -> bool {
-        self.captures(matched).all(|(parameter, text)| parameter.accepts(text))
-    }
-
     pub(crate) fn key_types(&self) -> KeyTypes {
         let parameter = |number| self.load.parameters.iter().find(|parameter| parameter.number == number);
         let highest = self.load.parameters.iter().map(|parameter| parameter.number).max().unwrap_or_default();
         KeyTypes::of((1..=highest).map(|number| parameter(number).map_or("", |parameter| parameter.kind.sql())))
-    }
-
-    pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {
-        self.captures(matched).any(|(parameter, text)| parameter.kind.is_other_spelling(text))
-    }
-
-    fn captures<'p>(&'p self, matched: &'p MatchedKey) -> impl Iterator<Item = (&'p Parameter, &'p [u8])> {
-        self.load.parameters.iter().map(|parameter| (parameter, matched.parameter(parameter.number)))
     }
 
     pub(crate) fn is_batched(&self) -> bool {
@@ -116,13 +115,14 @@ impl PostgresPlan {
 impl Load {
     /// True if Postgres turns each row into one JSON object.
     pub(super) fn is_object(&self) -> bool {
-        self.shape.is_json() && !is_document(&self.columns)
+        matches!(self.shape, Shape::Json | Shape::JsonArray) && !is_document(&self.columns)
     }
 
     /// The statement that loads one key. It costs less time than a batch of one key.
     pub(super) fn single(&self, query: &Query) -> Result<Wrapped, SessionError> {
         let inner = for_one_key(query, &self.parameters);
-        let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}", self.with_head_row("1::int8", "__forebay_q"));
+        let labels = self.check_labels("1", "(SELECT) __forebay_k", |place, kind| kind.scalar(place));
+        let sql = format!("WITH __forebay_q AS (\n{inner}\n) {}{labels}", self.with_head_row("1::int8", "__forebay_q"));
         let mut single = Wrapped::new(sql, false, vec![self.signature.clone()], trial(&inner, "(SELECT NULL::text)")?);
         let format = |parameter: &Parameter| if parameter.kind.sent_as() == SentAs::Bytea { BINARY } else { TEXT };
         single.statement.formats = self.parameters.iter().map(format).collect();
@@ -133,7 +133,13 @@ impl Load {
     /// query runs for each of them, with the columns of that row in place of the placeholders.
     pub(super) fn batched(&self, query: &Query, single: &Wrapped) -> Wrapped {
         let used = query.used();
-        let inner = query.replace(|number| format!("__forebay_k.c{}", place_among(&used, number)));
+        let inner = query.replace(|number| {
+            let place = place_among(&used, number);
+            match &self.parameters[place - 1].kind {
+                ParameterType::Other(name) => format!("(__forebay_k.c{place}::{name})"),
+                _ => format!("__forebay_k.c{place}"),
+            }
+        });
         let sql = self.for_keys(&format!("CROSS JOIN LATERAL (\n{inner}\n) AS __forebay_q"));
         Wrapped::new(sql, true, single.signatures.clone(), single.trial.clone())
     }
@@ -146,8 +152,28 @@ impl Load {
         let array = |(parameter, place): (&Parameter, usize)| format!("(SELECT {})", parameter.kind.array(place));
         let arrays: Vec<String> = self.parameters.iter().zip(1..).map(array).collect();
         let names: String = (1..=arrays.len()).map(|place| format!("c{place}, ")).collect();
-        let from = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n) {joins}", arrays.join(", "));
-        self.with_head_row("__forebay_k.__forebay_n", &from)
+        let keys = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n)", arrays.join(", "));
+        let labels = self.check_labels("__forebay_n", &keys, |place, _| format!("__forebay_k.c{place}"));
+        self.with_head_row("__forebay_k.__forebay_n", &format!("{keys} {joins}")) + &labels
+    }
+
+    /// The end of a statement with enums. An unknown label is NULL in the query, where it could switch a
+    /// filter off. So its key gets a marked row instead of the query's.
+    fn check_labels(&self, place: &str, keys: &str, value: impl Fn(usize, &ParameterType) -> String) -> String {
+        let enums = self.parameters.iter().zip(1..).filter(|(it, _)| matches!(it.kind, ParameterType::Enum(_)));
+        let known = Vec::from_iter(enums.map(|(it, at)| format!("{} IS NOT NULL", value(at, &it.kind)))).join(" AND ");
+        if known.is_empty() {
+            return known;
+        }
+        format!(
+            " WHERE {known} UNION ALL SELECT {place}, NULL, true, NULL{} FROM {keys} WHERE NOT ({known})",
+            self.nulls()
+        )
+    }
+
+    /// A NULL for each column of the value.
+    fn nulls(&self) -> String {
+        ", NULL".repeat(if self.is_object() { 1 } else { self.columns.len() })
     }
 
     /// The row as a JSON object. JSON has no binary strings, so they are in base64, without the line
@@ -173,24 +199,17 @@ impl Load {
     fn with_head_row(&self, place: &str, from: &str) -> String {
         let values: Vec<String> = if self.is_object() {
             vec![self.object()]
+        } else if self.shape == Shape::Rows {
+            vec!["__forebay_q.*".to_owned()]
         } else {
             self.columns.iter().map(|column| format!("__forebay_q.{}", quoted_name(&column.name))).collect()
         };
         format!(
             "SELECT NULL::int8, pg_catalog.pg_current_snapshot(), pg_catalog.pg_is_in_recovery(), 'now'::timestamptz{} \
              UNION ALL SELECT {place}, NULL, NULL, NULL, {} FROM {from}",
-            ", NULL".repeat(values.len()),
+            self.nulls(),
             values.join(", ")
         )
-    }
-}
-
-impl Parameter {
-    /// A row can have a number that is too large for a narrow parameter. Such a key is not absent,
-    /// so it gets Postgres' error.
-    fn accepts(&self, text: &[u8]) -> bool {
-        let kind = if self.is_too_narrow { &ParameterType::Int8 } else { &self.kind };
-        kind.accepts(text) || kind.is_other_spelling(text)
     }
 }
 
@@ -202,15 +221,38 @@ impl Wrapped {
 }
 
 /// The captures that `query` uses.
-pub(super) fn parameters(query: &Query, signature: &Signature) -> Result<Vec<Parameter>, SessionError> {
-    let parameters = query.used().into_iter().zip(&signature.types).map(|(number, of)| match ParameterType::of(of) {
-        Some(kind) => Ok(Parameter { number, kind, is_too_narrow: false }),
+pub(super) fn parameters(query: &Query, key: &KeyPattern, types: &[Type]) -> Result<Vec<Parameter>, SessionError> {
+    let kind = |of: &Type| match ParameterType::of(of) {
+        None | Some(ParameterType::Enum(_) | ParameterType::Bytea) if key.is_array() => {
+            Some(ParameterType::Other(of.declared.clone()))
+        }
+        kind => kind,
+    };
+    let parameters = query.used().into_iter().zip(types).map(|(number, of)| match kind(of) {
+        Some(kind) => Ok(Parameter { number, kind, is_too_narrow: false, is_plain: is_plain(query, number) }),
         None => Err(SessionError::unfit(
             format!("${number} is of the type {}, which a capture cannot have", of.name),
             ACCEPTED,
         )),
     });
     parameters.collect()
+}
+
+/// See [`Parameter::is_plain`].
+fn is_plain(query: &Query, number: usize) -> bool {
+    let (tokens, placeholder) = (query.tokens(), format!("${number}"));
+    (0..tokens.len()).filter(|at| tokens[*at] == placeholder).all(|at| match (&tokens[..at], &tokens[at + 1..]) {
+        ([.., "<" | ">"] | [.., "<" | ">", "="], _) => false,
+        ([.., "="], _) | (_, ["=", ..]) => true,
+        ([.., ","], [word, ..]) => word.eq_ignore_ascii_case("as"),
+        (before, _) => before.last().is_some_and(|word| word.eq_ignore_ascii_case("select")),
+    })
+}
+
+/// See [`Load::casts_to_time`].
+pub(super) fn casts_to_time(query: &Query) -> bool {
+    let is_time = |name: &str| TIME_TYPES.iter().any(|it| name.eq_ignore_ascii_case(it));
+    query.tokens().windows(2).any(|pair| (pair[0] == ":" || pair[0].eq_ignore_ascii_case("as")) && is_time(pair[1]))
 }
 
 /// The query with the types of its parameters. The planner reduces each CASE to its parameter, so it sees

@@ -66,15 +66,16 @@ impl PostgresSession {
     }
 
     async fn plan_load(&mut self, queries: &LoadQuery, signature: Signature) -> Result<PostgresPlan, SessionError> {
-        let LoadQuery { query, shape, .. } = queries;
-        let mut parameters = plan::parameters(query, &signature)?;
+        let LoadQuery { query, shape, key, .. } = queries;
+        let mut parameters = plan::parameters(query, key, &signature.types)?;
         for (parameter, of) in parameters.iter_mut().zip(&signature.types) {
             parameter.is_too_narrow = self.has_wider_use(query, parameter, of.oid).await?;
         }
         let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
         let columns = self.columns(&described).await?;
         refuse_unfit_columns(*shape, &columns)?;
-        let load = Load { shape: *shape, signature, parameters, columns };
+        let casts_to_time = plan::casts_to_time(query);
+        let load = Load { shape: *shape, key: key.clone(), casts_to_time, signature, parameters, columns };
         let single = load.single(query)?;
         self.describe(&single.statement.sql).await?;
         let batched = load.batched(query, &single);

@@ -1,7 +1,8 @@
 //! Turns the rows of a load into the values of its keys.
 //!
 //! A column arrives as the text that psql prints, and this text is its value. There are two
-//! exceptions: a `bytea` becomes its bytes, and a boolean becomes `true` or `false`.
+//! exceptions: a `bytea` becomes its bytes, and a boolean becomes `true` or `false`. The
+//! shape `rows` has no exceptions.
 
 use std::sync::Arc;
 
@@ -85,12 +86,13 @@ impl<'p> RowReader<'p> {
         }
         let key = number(place).and_then(|place| self.keys.get_mut(place.checked_sub(1)?)).ok_or_else(invalid)?;
         let (result, had_row) = (&mut results.keys[key.index], std::mem::replace(&mut key.has_row, true));
-        cells.ranges.nth(2).map_err(|_| invalid())?;
+        let (_, unfit, _) = (cells.next()?, cells.next()?, cells.next()?);
         match self.load.shape {
+            _ if unfit.is_some() => *result = Ok(Found { is_unfit: true, ..Found::default() }),
             shape if shape.has_many_rows() => add_row(result, self.element(&mut cells)?),
             // A key with several rows gets an error, and its rows are not kept in memory.
             _ if had_row => *result = Err(KeyProblem::SeveralRows),
-            _ => *result = Ok(Found { value: self.value(&mut cells)?, snapshot: None }),
+            _ => *result = Ok(Found { value: self.value(&mut cells)?, ..Found::default() }),
         }
         Ok(())
     }
@@ -145,6 +147,9 @@ impl<'p> RowReader<'p> {
     /// One row of a collection.
     fn element(&self, cells: &mut Cells<'_>) -> Result<Result<Option<Value>, KeyProblem>, SessionError> {
         let Load { shape, columns, .. } = self.load;
+        if *shape == Shape::Rows {
+            return Ok(Value::of_texts(&columns.iter().map(|_| cells.next()).collect::<Result<Vec<_>, _>>()?));
+        }
         if shape.is_json() {
             return Ok(Ok(Some(Value::List(vec![Bytes::copy_from_slice(cells.next()?.unwrap_or(b"null"))]))));
         }

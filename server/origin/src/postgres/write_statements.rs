@@ -32,9 +32,6 @@ use crate::write::plan::PreparedWrite;
 /// message repeats the word.
 pub(super) const TOO_LATE: &str = "forebay_too_late";
 
-/// Postgres turns these words in a literal into a time when it analyses a statement.
-const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
-
 /// The database's clock, in milliseconds since 1970.
 pub(super) const CLOCK: &str = "(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::int8";
 
@@ -77,7 +74,8 @@ pub(super) struct WriteStatement {
     pub(super) guard: Option<String>,
     /// True for a CALL. Outside of a DO block, its procedure could commit before the second gate.
     pub(super) is_call: bool,
-    /// True if the statement has one of the [`RELATIVE_TIMES`], so that it must not stay prepared.
+    /// True if the statement has a literal such as `'now'`. Postgres turns that into a time when it
+    /// analyses the statement, so it must not stay prepared.
     pub(super) has_relative_time: bool,
 }
 
@@ -192,8 +190,7 @@ impl WriteStatement {
 }
 
 fn is_relative_time(token: &str) -> bool {
-    let is_word = |word: &str| RELATIVE_TIMES.iter().any(|time| word.eq_ignore_ascii_case(time));
-    token.ends_with(['\'', '$']) && token.split(|sign: char| !sign.is_ascii_alphabetic()).any(is_word)
+    token.ends_with(['\'', '$']) && super::spellings::is_relative_time(token)
 }
 
 fn guard(Signature { sql, types, .. }: &Signature) -> String {

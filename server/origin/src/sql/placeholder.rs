@@ -78,6 +78,11 @@ impl Query {
         self.placeholders.iter().map(|(_, number)| *number)
     }
 
+    /// As [`Self::occurrences`], each with the number of characters before it.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.placeholders.iter().map(|(range, number)| (*number, self.text[..range.start].chars().count()))
+    }
+
     /// The numbers of the placeholders, ascending and without repetitions.
     pub(crate) fn used(&self) -> Vec<usize> {
         let mut numbers: Vec<usize> = self.occurrences().collect();
@@ -114,6 +119,17 @@ impl Query {
         replaced.push_str(&self.text[from..]);
         replaced
     }
+}
+
+/// As [`Query::tokens`], for any number of statements, and with their blanks and comments.
+pub(crate) fn pieces(text: &str) -> Result<Vec<&str>, QueryError> {
+    let mut scanner = Scanner { text, at: 0 };
+    std::iter::from_fn(|| scanner.next_piece().transpose()).map(|piece| Ok(&text[piece?.range])).collect()
+}
+
+/// True for one of the [`pieces`] that is white space or a comment.
+pub(crate) fn is_blank(piece: &str) -> bool {
+    piece.trim().is_empty() || piece.starts_with("--") || piece.starts_with("/*")
 }
 
 /// The first [`LookAlike`], such as a curly quote, outside of strings, quoted names and comments.

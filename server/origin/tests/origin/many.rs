@@ -193,7 +193,7 @@ async fn a_query_for_many_keys_that_differs_from_load_is_a_fault() {
         ),
         ("SELECT name AS id, name, price FROM products WHERE id = ANY($1)", "its rows cannot be matched with keys"),
         ("SELECT id, name, prize AS price FROM products WHERE id = ANY($1)", "column \"prize\" does not exist"),
-        ("SELECT id, id, name, price FROM products WHERE id = ANY($1)", "two columns are called \"id\""),
+        ("SELECT id, id, name, price FROM products WHERE id = ANY($1)", "several columns are called \"id\""),
     ];
     let groups: Vec<GroupConfig> = wrong
         .iter()

@@ -159,7 +159,7 @@ async fn rows_that_do_not_fit_their_group_are_errors_that_name_it() {
     assert_eq!(text(&origin, "blob:1").await.as_deref(), Some(r#"{"id":1,"picture":"AP8="}"#));
     for (key, words) in [
         ("wide:1", "a string is one column"),
-        ("twice:1", "two columns"),
+        ("twice:1", "several columns"),
         ("list:1", "an element of a list is one column, but the query returns 2"),
         ("scoreless:1", "an element of a sorted set is two columns, but the query returns 1"),
         ("swapped:1", "the second column is the score, but \"name\" is text"),

@@ -118,7 +118,7 @@ impl Inner {
         let key = self.key_of(flight);
         // The application's own keys need no database. It is asked only in case a migration has
         // changed their column's type.
-        let is_own = || self.node.kind_of(key.bytes()) == Some(KeyKind::Own);
+        let is_own = || self.origin().groups().has_no_row(key.bytes());
         let answer =
             answer.or_else(|error| if is_own() { Ok((Loaded::absent_without_query(), true)) } else { Err(error) });
         match answer {
@@ -177,14 +177,16 @@ impl Inner {
         let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
         let is_stored = stored == FillOutcome::Stored && rules.keeps();
         let loaded = Arc::new(Loaded { is_other_spelling, ..answered.loaded });
-        LoadOutcome::Loaded { loaded, group, fill: rules.fill, voided, is_stored }
+        let is_own = is_other_spelling && self.node.kind_of(key.bytes()) == Some(KeyKind::Own);
+        LoadOutcome::Loaded { loaded, group, fill: rules.fill, voided, is_stored, is_own }
     }
 
-    /// True if changes name the key in another spelling. No fence protects its loads, so each of them
-    /// counts as voided.
+    /// True if changes name the key in another spelling, or not at all. No fence protects its loads,
+    /// so each of them counts as voided.
     fn is_other_spelling(&self, rules: &Rules, flight: &Flight, loaded: &Loaded) -> bool {
         let by_form = || rules.keying().is_some_and(|keying| keying.is_other_spelling(&rules.group, &flight.key));
         (loaded.is_other_spelling || by_form()) && self.node.freshness.guards.has(Guard::Spellings)
+            || rules.is_suspended && loaded.target.is_some()
     }
 
     /// True if the value may take memory of the cache. Evicts for it if necessary.

@@ -42,8 +42,8 @@ pub(super) fn may_be_order(query: &str, one: Option<&Value>, other: Option<&Valu
     one.zip(other).is_some_and(|(one, other)| picks_any_rows(&query) || hasher.of_value(one) == hasher.of_value(other))
 }
 
-/// Splits a query at its last clause, if that is a constant LIMIT that skips no row.
-pub(super) fn split_limit(query: &str) -> Option<(&str, u32)> {
+/// Splits a query at its last clause, if that is a LIMIT by a constant or a parameter that skips no row.
+pub(super) fn split_limit(query: &str) -> Option<(&str, String)> {
     let lower = query.to_ascii_lowercase();
     let at = lower.rfind("limit").max(lower.rfind("fetch"))?;
     let clause = lower[at..].trim_end().trim_end_matches(';');
@@ -51,7 +51,7 @@ pub(super) fn split_limit(query: &str) -> Option<(&str, u32)> {
     let comment = clause.strip_suffix("*/").and_then(|clause| clause.rsplit_once("/*"));
     match Vec::from_iter(comment.map_or(clause, |(clause, _)| clause).split_whitespace())[..] {
         ["limit", rows] | ["limit", rows, "offset", "0"] | ["fetch", _, rows, _, "only"] => {
-            Some((&query[..at], rows.parse().ok()?))
+            rows.trim_start_matches('$').parse::<u32>().is_ok().then(|| (&query[..at], rows.to_owned()))
         }
         _ => None,
     }
@@ -97,7 +97,11 @@ impl Unordered {
         match json {
             Json::Array(elements) => sum(elements.iter().map(|element| self.of_json(element))),
             Json::Object(fields) => sum(fields.iter().map(|(field, value)| (field, self.of_json(value)))),
-            Json::String(text) => self.of_words(text.as_bytes()),
+            // The shape `rows` has numbers as texts.
+            Json::String(text) => match text.parse::<f64>() {
+                Ok(number) if text.contains('.') => self.of_json(&Json::from(number)),
+                _ => self.of_words(text.as_bytes()),
+            },
             Json::Number(number) if number.is_f64() => sum(number.as_f64().map(|number| format!("{number:.DIGITS$e}"))),
             other => sum([other.to_string()]),
         }

@@ -1,11 +1,13 @@
 //! The feed leader's part of a wait for commits.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BarrierError, Feed};
-use futures_util::future::try_join;
+use forebay_origin::{BarrierError, Feed, WriteStrategy};
+use futures_util::future::join;
 
 use super::{RETRY_PAUSE, SYNC_SINCE, Scope, SyncError};
+use crate::member::level::{SETS, require_release};
 use crate::node::Node;
 
 /// Waits for the barriers of the feeds. The caller sets a time limit.
@@ -23,8 +25,18 @@ pub(super) async fn wait_as_leader(node: &Node, scope: Scope) -> Result<(), Sync
     if user_of(Feed::Wal).or(user_of(Feed::Notify)).is_none() {
         return Err(SyncError::NoFeed);
     }
-    let barrier = async |feed| if user_of(feed).is_some() { await_barriers(node, feed).await } else { Ok(()) };
-    try_join(barrier(Feed::Wal), barrier(Feed::Notify)).await?;
+    let barrier = async |feed| match (user_of(feed), scope) {
+        (None, _) => Ok(()),
+        (Some(_), Scope::AllFeeds) => await_or_suspend(node, feed).await,
+        (Some(_), Scope::Only(_)) => await_barriers(node, feed).await,
+    };
+    match join(barrier(Feed::Wal), barrier(Feed::Notify)).await {
+        // This error says that the commits have taken effect in all other groups.
+        (Err(SyncError::Unfollowed { .. }), Err(error)) if !matches!(error, SyncError::Unfollowed { .. }) => {
+            return Err(error);
+        }
+        (of_log, of_triggers) => of_log.and(of_triggers)?,
+    }
     let unfollowed =
         groups.iter().filter(|group| scope == Scope::AllFeeds && group.is_of_table && group.change_feed().is_none());
     let groups: Vec<String> = unfollowed.map(|group| group.name.clone()).collect();
@@ -42,6 +54,55 @@ async fn await_agreed_groups(node: &Node) -> Result<(), SyncError> {
     }
     let mut epochs = node.changes.subscribe();
     epochs.wait_for(|epoch| *epoch >= state.epoch()).await.map(drop).map_err(|_| SyncError::NoLeader)
+}
+
+/// As [`await_barriers`], but has broken groups suspended instead of failing for them.
+async fn await_or_suspend(node: &Node, feed: Feed) -> Result<(), SyncError> {
+    loop {
+        let before = suspended(node);
+        let outcome = await_barriers(node, feed).await;
+        let groups: BTreeSet<String> = match (&outcome, &node.origin) {
+            (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
+            // A feed stops if it can follow none of its groups.
+            (Err(SyncError::FeedDown { .. }), Some(origin)) => {
+                origin.groups().iter().filter(|it| it.change_feed() == Some(feed)).map(|it| it.name.clone()).collect()
+            }
+            _ => return outcome,
+        };
+        if groups.is_empty() {
+            return outcome;
+        }
+        if groups.is_subset(&before) && groups.is_subset(&suspended(node)) {
+            return Ok(());
+        }
+        if !groups.is_subset(&suspendable(node, feed)) {
+            return outcome;
+        }
+        while !groups.is_subset(&suspended(node)) && groups.is_subset(&suspendable(node, feed)) {
+            node.groups.suspensions.lock().wanted.extend(groups.iter().cloned());
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn suspended(node: &Node) -> BTreeSet<String> {
+    let mut agreed = node.groups.suspensions.lock().agreed.clone();
+    // The set may be that of this node's former time as the feed leader.
+    let groups = node.origin.as_ref().filter(|_| !agreed.is_empty()).map(|origin| origin.groups());
+    agreed.retain(|name| groups.iter().flat_map(|it| it.rules()).any(|it| it.is_suspended && it.group.name == *name));
+    agreed
+}
+
+/// The groups that a feed excludes for errors of their own. A group with `write` is not among them, because
+/// it must keep written values.
+pub(crate) fn suspendable(node: &Node, feed: Feed) -> BTreeSet<String> {
+    let (Some(origin), Some(view)) = (&node.origin, node.freshness.view_of(feed)) else { return BTreeSet::new() };
+    if node.member().is_some_and(|it| require_release(&it.membership.state().borrow(), SETS, "").is_err()) {
+        return BTreeSet::new();
+    }
+    let groups = origin.groups();
+    let is_only_read = |name: &String| groups.iter().any(|it| it.name == *name && it.write == WriteStrategy::None);
+    view.status().broken.into_iter().filter(is_only_read).collect()
 }
 
 /// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The

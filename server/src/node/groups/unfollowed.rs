@@ -3,25 +3,40 @@
 use std::collections::BTreeSet;
 
 use forebay_cluster::state::ClusterState;
-use forebay_origin::{Origin, length};
+use forebay_origin::{Origin, Rules, Unfollowed, length};
 
-/// The name under which the cluster stores the unfollowed groups, beside the feeds' checkpoints.
-const CHECKPOINT: &str = "unfollowed";
+/// The names under which the cluster stores the fields of [`Unfollowed`], beside the feeds' checkpoints.
+const CHECKPOINTS: [&str; 2] = ["unfollowed", "suspended"];
 
-/// The unfollowed groups in a state of the cluster.
-pub fn agreed(state: &ClusterState) -> BTreeSet<String> {
-    state.invalidations().checkpoint(CHECKPOINT).unwrap_or_default().lines().map(str::to_owned).collect()
+/// The feed leader's state of the groups that cache nothing for the sake of `FOREBAY.SYNC`.
+#[derive(Default)]
+pub(crate) struct Suspensions {
+    /// The groups that a caller has waited for since the last check.
+    pub(crate) wanted: BTreeSet<String>,
+    /// The groups whose suspension and invalidation all members have applied.
+    pub(crate) agreed: BTreeSet<String>,
 }
 
-/// The name and the text by which the cluster stores these groups.
-pub(crate) fn checkpoint(groups: &BTreeSet<String>) -> (String, String) {
-    (CHECKPOINT.to_owned(), groups.iter().map(String::as_str).collect::<Vec<_>>().join("\n"))
+/// The unfollowed groups in a state of the cluster.
+pub fn agreed(state: &ClusterState) -> Unfollowed {
+    let read = |name| state.invalidations().checkpoint(name).unwrap_or_default().lines().map(str::to_owned).collect();
+    let [groups, suspended] = CHECKPOINTS.map(read);
+    Unfollowed { groups, suspended }
+}
+
+/// The names and the texts by which the cluster stores these groups.
+pub(crate) fn checkpoints(Unfollowed { groups, suspended }: &Unfollowed) -> impl Iterator<Item = (String, String)> {
+    let texts = [groups, suspended].map(|names| Vec::from_iter(names.iter().map(String::as_str)).join("\n"));
+    CHECKPOINTS.map(str::to_owned).into_iter().zip(texts)
 }
 
 /// Says which groups are unfollowed at this node. `None` if there are none.
 pub fn notice(origin: &Origin) -> Option<String> {
     let groups = origin.groups();
-    let names = groups.unfollowed().collect::<Vec<_>>().join(", ");
+    let name = |rules: &Rules| {
+        format!("{}{}", rules.group.name, if rules.is_suspended { " (suspended: it caches nothing)" } else { "" })
+    };
+    let names = Vec::from_iter(groups.rules().filter(|rules| rules.unfollowed_ttl.is_some()).map(name)).join(", ");
     let ttl = length(origin.unfollowed_ttl());
     (!names.is_empty()).then(|| {
         format!(

@@ -7,7 +7,7 @@ use super::{Narrowed, Source, Walk};
 use crate::derived::facts::{Edge, Fact};
 use crate::derived::filter::{Accepted, Filter};
 use crate::derived::operator::Operator;
-use crate::derived::term::{Term, Value};
+use crate::derived::term::{Capture, Term, Value};
 use crate::derived::tree::Tree;
 use crate::feed::Spelling;
 
@@ -24,15 +24,17 @@ const FOLDING: [&str; 8] = ["lower", "upper", "casefold", "btrim", "ltrim", "rtr
 impl<'t> Walk<'t> {
     /// Walks through a condition without AND or OR at its top.
     pub(super) fn require_comparison(&mut self, condition: &'t Tree, narrowed: &Narrowed) -> IsPossible {
-        if let Some(is_possible) = self.pin(condition, true, narrowed) {
+        if let Some(is_possible) = self.pin(condition, narrowed) {
             return is_possible;
         }
         self.note_similar(condition);
         match (condition.kind(), condition.get("args").items(), condition.word("booltesttype")) {
-            ("BOOLEXPR", [negated], _) if self.is_distinct_from_capture(negated) => {
-                self.require_operation(negated, narrowed)
-            }
-            ("BOOLEXPR", [negated], _) => self.require_boolean(negated, false, narrowed),
+            ("BOOLEXPR", [negated], _) => match self.distinct_capture(negated) {
+                Some(capture) => {
+                    self.or_null(Some(&capture), narrowed, |walk| walk.require_operation(negated, narrowed))
+                }
+                None => self.require_boolean(negated, false, narrowed),
+            },
             ("BOOLEANTEST", _, test @ (IS_TRUE | IS_FALSE)) => {
                 self.require_boolean(condition.get("arg"), test == IS_TRUE, narrowed)
             }
@@ -120,12 +122,13 @@ impl<'t> Walk<'t> {
         self.term(if tree.kind() == "COLLATEEXPR" { tree.get("arg") } else { tree })
     }
 
-    /// With a capture that is never NULL, IS NOT DISTINCT FROM is `=`.
-    fn is_distinct_from_capture(&mut self, operation: &'t Tree) -> bool {
-        let arguments = operation.get("args").items();
-        operation.kind() == "DISTINCTEXPR"
-            && arguments.len() == 2
-            && arguments.iter().any(|it| self.capture(it).is_some())
+    /// The capture in IS DISTINCT FROM. Unless it is NULL, the negation of that is `=`.
+    fn distinct_capture(&mut self, operation: &'t Tree) -> Option<Capture> {
+        let ("DISTINCTEXPR", [left, right]) = (operation.kind(), operation.get("args").items()) else { return None };
+        let capture = self.capture(left).or_else(|| self.capture(right))?;
+        // The rows of a subquery on the other side also matter for NULL.
+        let is_plain = [left, right].iter().all(|side| self.without_folding(side).kind() == "VAR");
+        (is_plain || !self.captures[capture.index].is_in_array).then_some(capture)
     }
 
     fn note_lost_edge(&mut self, value: &Value, operator: Operator, other: &Term) {

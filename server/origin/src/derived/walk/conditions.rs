@@ -87,7 +87,7 @@ impl<'t> Walk<'t> {
             let mut is_possible =
                 walk.require(branches.get(at).map_or(case.get("defresult"), |it| it.get("result")), narrowed);
             for failed in tests[..at].iter().flatten() {
-                is_possible &= walk.pin(failed, false, narrowed).unwrap_or(true);
+                is_possible &= walk.pin_failure(failed, narrowed).unwrap_or(true);
             }
             is_possible && tests.get(at).copied().flatten().is_none_or(|test| walk.require(test, narrowed))
         })

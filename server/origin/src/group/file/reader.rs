@@ -11,7 +11,7 @@ use crate::config::duration;
 use crate::config::fault::{Fault, nearest};
 use crate::config::lines::{Lines, Span};
 use crate::group::faults::{
-    fault_invalidations, fault_load_many, fault_reads, fault_statements, fault_switches, fault_writes,
+    fault_array_key, fault_invalidations, fault_load_many, fault_reads, fault_statements, fault_switches, fault_writes,
 };
 use crate::group::invalidation::{Invalidation, InvalidationError};
 use crate::group::pattern::KeyPattern;
@@ -102,6 +102,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
         group.places = self.places();
         fault_statements(&group, self.faults);
         fault_load_many(&group, self.faults);
+        fault_array_key(&group, self.faults);
         fault_invalidations(&group, self.faults);
         self.faults.extend(fault_reads(&group));
         fault_switches(&group, self.faults);
@@ -165,7 +166,7 @@ impl<'r, 'i> GroupReader<'r, 'i> {
     fn shape(&mut self) -> Shape {
         let Some(name) = self.required("as") else { return Shape::String };
         Shape::of(&name.to_ascii_lowercase()).unwrap_or_else(|| {
-            let hint = "string, json, json_array, hash, list, set and zset are available";
+            let hint = "string, json, json_array, rows, hash, list, set and zset are available";
             self.refuse("as", format!("`{name}` is not a type of value"), hint);
             Shape::String
         })

@@ -20,6 +20,8 @@ pub struct Misfit {
 enum MisfitReason {
     /// The capture would be empty.
     Empty,
+    /// The pattern has an array, and the key has none.
+    NoArray,
     /// The capture would contain the separator.
     Separator {
         part: Vec<u8>,
@@ -36,6 +38,7 @@ impl Misfit {
     /// How to correct the key or the pattern.
     pub fn hint(&self) -> String {
         match &self.reason {
+            MisfitReason::NoArray => "append the parameters to the prefix as a JSON array, such as [42]".to_owned(),
             MisfitReason::Empty => "use a key that has a value there".to_owned(),
             MisfitReason::Separator { with_rest: Some(pattern), .. } => format!(
                 "write key = \"{pattern}\" to capture the rest of the key with its colons, and write this group below \
@@ -53,6 +56,7 @@ impl fmt::Display for Misfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let capture = self.capture.as_deref().unwrap_or_default();
         match &self.reason {
+            MisfitReason::NoArray => f.write_str("no JSON array follows the prefix"),
             MisfitReason::Empty => write!(f, "{{{capture}}} would be empty"),
             MisfitReason::Separator { part, .. } => {
                 write!(f, "{{{capture}}} would be {}, but a capture cannot contain a colon", shown_key(part))
@@ -68,6 +72,10 @@ impl KeyPattern {
     /// even have its prefix.
     pub fn misfit(&self, key: &[u8]) -> Option<Misfit> {
         let mut rest = key.strip_prefix(&*self.prefix)?;
+        if self.is_array {
+            let misfit = Misfit { matching: 0, capture: None, reason: MisfitReason::NoArray };
+            return (!rest.starts_with(b"[")).then_some(misfit);
+        }
         for (place, capture) in self.captures.iter().enumerate() {
             let misfit = |reason| Some(Misfit { matching: place, capture: Some(capture.name.clone()), reason });
             let length = match capture.end_in(rest) {

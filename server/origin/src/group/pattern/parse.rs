@@ -1,6 +1,6 @@
 //! Parses key patterns.
 
-use super::{Capture, KeyPattern, MAX_CAPTURES};
+use super::{Capture, KeyPattern, MAX_CAPTURES, MAX_PARAMETERS};
 
 /// The error of a text that is not a key pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -21,6 +21,10 @@ pub enum PatternError {
     RestNotLast(String),
     #[error("there are more than {MAX_CAPTURES} captures")]
     TooMany,
+    #[error("the array has more than {MAX_PARAMETERS} parameters")]
+    TooManyParameters,
+    #[error("an array must be the last part of the pattern, and its only capture")]
+    MisplacedArray,
 }
 
 impl PatternError {
@@ -35,7 +39,9 @@ impl PatternError {
             PatternError::DuplicateName(_) => "give each capture its own name; the query uses $1, $2 … in order",
             PatternError::Adjacent(..) => "write a text between them, such as \":\"",
             PatternError::RestNotLast(_) => "move it to the end, or remove the `*`",
-            PatternError::TooMany => "split the group, or capture the rest with {rest*} and split it in the query",
+            PatternError::TooMany => "put the parameters into an array, as in \"search:{[text, page]}\"",
+            PatternError::TooManyParameters => "pass a list as one parameter, as in id = ANY($1)",
+            PatternError::MisplacedArray => "write a prefix and all parameters, as in \"search:{[text, page]}\"",
         }
     }
 }
@@ -48,8 +54,12 @@ impl KeyPattern {
         }
         let mut prefix = Vec::new();
         let mut captures: Vec<Capture> = Vec::new();
+        let mut is_array = false;
         for token in tokens(text)? {
             match token {
+                _ if is_array => return Err(PatternError::MisplacedArray),
+                Token::Array(_) if !captures.is_empty() => return Err(PatternError::MisplacedArray),
+                Token::Array(names) => (captures, is_array) = (parameters(names)?, true),
                 Token::Literal(byte) => match captures.last_mut() {
                     None => prefix.push(byte),
                     Some(capture) => capture.until.push(byte),
@@ -62,14 +72,19 @@ impl KeyPattern {
         }
         match captures.iter().find(|capture| capture.takes_rest && !capture.until.is_empty()) {
             Some(capture) => Err(PatternError::RestNotLast(capture.name.clone())),
-            None => Ok(KeyPattern { text: text.to_owned(), prefix: prefix.into(), captures }),
+            None => Ok(KeyPattern { text: text.to_owned(), prefix: prefix.into(), captures, is_array }),
         }
     }
 }
 
 enum Token<'t> {
     Literal(u8),
-    Capture { name: &'t str, takes_rest: bool },
+    Capture {
+        name: &'t str,
+        takes_rest: bool,
+    },
+    /// The text between the brackets.
+    Array(&'t str),
 }
 
 fn tokens(text: &str) -> Result<Vec<Token<'_>>, PatternError> {
@@ -104,6 +119,9 @@ fn position(text: &str, at: usize) -> usize {
 }
 
 fn capture(inner: &str) -> Result<Token<'_>, PatternError> {
+    if let Some(names) = inner.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        return Ok(Token::Array(names));
+    }
     let (name, takes_rest) = match inner.strip_suffix('*') {
         Some(name) => (name, true),
         None => (inner, false),
@@ -113,6 +131,23 @@ fn capture(inner: &str) -> Result<Token<'_>, PatternError> {
         return Err(PatternError::BadName(inner.to_owned()));
     }
     Ok(Token::Capture { name, takes_rest })
+}
+
+fn parameters(names: &str) -> Result<Vec<Capture>, PatternError> {
+    let mut captures: Vec<Capture> = Vec::new();
+    for name in names.trim().split_terminator(',').map(str::trim) {
+        if !matches!(capture(name)?, Token::Capture { takes_rest: false, .. }) {
+            return Err(PatternError::BadName(name.to_owned()));
+        }
+        if captures.iter().any(|capture| capture.name == name) {
+            return Err(PatternError::DuplicateName(name.to_owned()));
+        }
+        if captures.len() == MAX_PARAMETERS {
+            return Err(PatternError::TooManyParameters);
+        }
+        captures.push(Capture { name: name.to_owned(), takes_rest: false, until: Vec::new() });
+    }
+    Ok(captures)
 }
 
 /// Refuses the capture `name` if it cannot follow `captures`.

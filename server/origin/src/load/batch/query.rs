@@ -159,12 +159,20 @@ impl Loader {
     }
 
     /// Reports the keys as absent that no row can have. An example is `product:abc`, if the query's
-    /// parameter is an integer.
+    /// parameter is an integer. Such a key gets an error instead if it has an array.
     fn answer_unfit(&self, query: &mut Query<'_>, plan: &Plan) {
-        for index in query.part.extract_if(.., |index| !plan.accepts(query.batch.key(*index))) {
-            self.group.counters.count_absent_without_query();
-            self.answer(query.batch, index, Ok(Loaded::absent_without_query()));
+        let unfit = Vec::from_iter(query.part.extract_if(.., |index| !plan.accepts(query.batch.key(*index))));
+        for index in unfit {
+            match plan.refusal(query.batch.key(index)) {
+                Some(why) => self.fail_key(query.batch, index, self.group.key_error(KeyProblem::Query(why.into()))),
+                None => self.answer_absent(query, index),
+            }
         }
+    }
+
+    fn answer_absent(&self, query: &Query<'_>, index: usize) {
+        self.group.counters.count_absent_without_query();
+        self.answer(query.batch, index, Ok(Loaded::absent_without_query()));
     }
 
     async fn run(
@@ -203,8 +211,9 @@ impl Loader {
         self.group.note_size(results.bytes(), query.part.len());
         for (&index, result) in query.part.iter().zip(results.keys.drain(..)) {
             match result {
-                Ok(Found { value, snapshot }) => {
-                    let value = self.group.finish(value);
+                Ok(Found { snapshot: None, is_unfit: true, .. }) => self.answer_absent(query, index),
+                Ok(Found { value, snapshot, is_unfit }) => {
+                    let value = self.group.finish(value, is_unfit);
                     let is_other_spelling = plan.is_other_spelling(query.batch.key(index));
                     self.answer(
                         query.batch,

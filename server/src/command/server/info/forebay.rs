@@ -86,6 +86,8 @@ fn freshness(report: &mut Report<'_>) {
     }
     let unfollowed = report.node.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
     report.field("unfollowed_groups", unfollowed);
+    let groups = report.node.origin.as_ref().map(|origin| origin.groups());
+    report.field("suspended_groups", groups.iter().flat_map(|it| it.rules()).filter(|it| it.is_suspended).count());
     if let Some(bytes) = report.node.freshness.leftover_bytes() {
         report.field("feed_wal_retained_bytes", bytes);
     }

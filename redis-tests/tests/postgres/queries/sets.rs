@@ -1,0 +1,126 @@
+//! Each service replaces only its own groups, can roll them back, and cannot break another service.
+
+use forebay_redis_tests::reply::Reply;
+use forebay_redis_tests::server::Forebay;
+
+use super::{Store, group};
+use crate::postgres::feeds::sync::SYNC;
+
+const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, a text, b text); INSERT INTO t VALUES (1, 'a', 'b')";
+
+/// The groups of words such as `name=column`.
+fn groups(words: &str) -> String {
+    let pairs = words.split_whitespace().filter_map(|word| word.split_once('='));
+    pairs
+        .map(|(name, of)| group(&format!("{name}:{{id}}"), &format!("SELECT {of} FROM t WHERE id = $1"), "string"))
+        .collect()
+}
+
+fn run(node: &Forebay, line: &str) -> Result<String, String> {
+    node.administer(&Vec::from_iter(["groups"].into_iter().chain(line.split_whitespace())))
+}
+
+fn apply(node: &Forebay, text: &str, flags: &str) -> Result<String, String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, text).expect("the file is written");
+    run(node, &format!("apply {} {flags}", file.path().display()))
+}
+
+/// The value of row 1 in each group, or `-`.
+fn values(node: &Forebay, names: &str) -> String {
+    let replies = node.connect().run_all(names.split(' ').map(|name| format!("GET {name}:1")));
+    replies.iter().map(|reply| if reply.is_nil() { "-".to_owned() } else { reply.words() }).collect()
+}
+
+#[test]
+fn a_set_replaces_and_rolls_back_only_its_own_groups() {
+    let store = Store::on(SCHEMA, &groups("own=a"), &[]);
+    let (node, all) = (&store.server, || values(&store.server, "own both old new mail"));
+    apply(node, &groups("both=a old=a"), "--set shop-1").expect("a new set");
+    apply(node, &groups("both=a new=a"), "--set shop-2").expect("sets can share a group");
+    apply(node, &groups("both=a new=b"), "--set shop-2").expect("a set can change its own group");
+    apply(node, &groups("mail=b"), "--set mail").expect("another service");
+    assert!(run(node, "list").is_ok_and(|list| list.contains("shop-1, shop-2")));
+    for (text, flags, words) in [
+        (groups("both=b"), "--set shop-2", "the set \"shop-1\" has another definition"),
+        (groups("own=b"), "--set mail", "in no set"),
+        (groups("thief=a").replace("thief:", "old:"), "--set mail", "belong to the earlier group \"old\""),
+        (groups("mail=missing"), "--set mail --dry-run", "\"missing\" does not exist"),
+        (String::new(), "--set mail", "--allow-empty"),
+    ] {
+        let refusal = apply(node, &text, flags).expect_err(words);
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    assert!(apply(node, &groups("mail=a"), "--set mail --dry-run").is_ok_and(|it| it.contains("changed  mail")));
+    assert!(apply(node, &groups("both=a old=a"), "--set shop-1").is_ok_and(|it| it.contains("version 4")));
+    assert_eq!(all(), "aaabb");
+
+    run(node, "rollback --set shop-2").expect("it has a former version");
+    apply(node, "", "--set shop-1 --allow-empty").expect("the old version is gone");
+    assert_eq!(all(), "aa-ab");
+    let printed = apply(node, &groups("own=b"), "").expect("a file without a set replaces all groups");
+    assert!(printed.contains("removed  mail") && printed.contains("removes the set \"shop-2\""), "{printed}");
+    assert_eq!(all(), "b----");
+    run(node, "rollback").expect("the last change is undone");
+    assert_eq!(all(), "aa-ab");
+    let history = run(node, "history").expect("a history");
+    assert!(
+        history.starts_with("version 8") && history.contains("rollback to 2, set shop-2\n  changed  new"),
+        "{history}"
+    );
+    run(node, "rollback 0").expect("the groups of the configuration");
+    assert_eq!(all(), "a----");
+}
+
+#[test]
+fn concurrent_sets_all_arrive_and_the_history_is_bounded() {
+    let store = Store::on(SCHEMA, &groups("own=a"), &[]);
+    let node = &store.server;
+    std::thread::scope(|scope| {
+        for name in ["x", "y", "z"] {
+            scope.spawn(move || apply(node, &groups(&format!("{name}=a")), &format!("--set {name}")).expect("a set"));
+        }
+    });
+    assert_eq!(values(node, "own x y z"), "aaaa");
+    for seconds in 1..=20 {
+        apply(node, &format!("{}ttl = '{seconds}s'", groups("x=a")), "--set x --unchecked").expect("a new version");
+    }
+    assert_eq!(run(node, "history").expect("a history").matches("version ").count(), 20);
+    assert!(run(node, "rollback 3").is_err_and(|error| error.contains("keeps no version 3")));
+}
+
+#[test]
+fn a_group_with_a_dropped_column_costs_only_itself() {
+    for feed in ["wal", "notify"] {
+        let listed = groups("listed=a").replace("'auto'", "['t(id; a, b)']");
+        let text = (groups("good=a old=b") + &listed).replace("as = ", &format!("feed = '{feed}'\nas = "));
+        let mut store = Store::on(SCHEMA, &text, &[]);
+        assert_eq!(values(&store.server, "good old listed"), "aba");
+        store.database.sql("ALTER TABLE t DROP b");
+        for value in ["c", "d", "e"] {
+            store.database.sql(&format!("UPDATE t SET a = '{value}'"));
+            assert_eq!(store.client.command(SYNC), Reply::ok(), "{feed}");
+            assert_eq!(values(&store.server, "good listed"), value.repeat(2), "{feed}");
+            assert!(store.get("old:1").is_error("ORIGINERR"), "{feed}");
+        }
+        assert_eq!(store.figure("suspended_groups"), 2, "{feed}");
+        let other = format!("{}feed = '{feed}'", groups("other=a"));
+        apply(&store.server, &other, "--set other").expect("only the set's own groups are checked");
+
+        store.database.sql("ALTER TABLE t ADD b text DEFAULT 'f'");
+        store.client.await_figure("unfollowed_groups", 0);
+        assert_eq!((store.figure("suspended_groups"), &*values(&store.server, "old listed")), (0, "fe"), "{feed}");
+    }
+}
+
+#[test]
+fn sync_holds_if_a_broken_group_is_the_only_one_of_its_feed() {
+    for [good, old] in [["wal", "notify"], ["notify", "wal"]] {
+        let text = format!("{}feed = '{good}'\n{}feed = '{old}'", groups("good=a"), groups("old=b"));
+        let mut store = Store::on(SCHEMA, &text, &[]);
+        assert_eq!(values(&store.server, "good old"), "ab");
+        store.database.sql("ALTER TABLE t DROP b; UPDATE t SET a = 'c'");
+        assert_eq!(store.client.command(SYNC), Reply::ok(), "{old}");
+        assert!(store.get("good:1") == Reply::bulk("c") && store.get("old:1").is_error("ORIGINERR"), "{old}");
+    }
+}
