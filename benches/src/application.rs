@@ -1,7 +1,7 @@
 //! Measures how much work a cache saves the database of an application.
 //!
-//! Each route has its own Postgres with the same rows, and plays the same operations. The routes take
-//! turns. benches/README.md explains the method.
+//! Each route has its own Postgres with the same rows, and plays the same operations. The routes
+//! take turns. benches/README.md explains the method.
 
 mod client;
 mod delay_line;
@@ -11,6 +11,7 @@ mod plot;
 mod report;
 mod stage;
 mod turn;
+mod tutorial;
 mod workload;
 
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ const RATE_OF_MANY: f64 = 4000.0;
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The parts to run.
-    #[arg(long, value_delimiter = ',', default_value = "shop,site,joins")]
+    #[arg(long, value_delimiter = ',', default_value = "shop,site,tutorial,joins")]
     only: Vec<Part>,
     /// The routes that are compared with no cache.
     #[arg(long, value_delimiter = ',', default_value = "aside,one-node,three-nodes,current")]
@@ -67,6 +68,8 @@ enum Part {
     Shop,
     /// A publishing site with the queries of Django and Prisma.
     Site,
+    /// The site with the groups of `forebay groups suggest --workload`.
+    Tutorial,
     /// 2,000 commits a second that need a reverse query.
     Joins,
 }
@@ -82,6 +85,9 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     }
     if let Some(path) = &options.plot {
         std::fs::write(path, plot::svg(&plotted)).map_err(|error| Failure::Report { path: path.clone(), error })?;
+    }
+    if options.only.contains(&Part::Tutorial) {
+        tutorial::run(options.rounds, (RATE_OF_ONE * options.seconds) as usize).map_err(Failure::Client)?;
     }
     if options.only.contains(&Part::Joins) { joins::run() } else { Ok(()) }
 }

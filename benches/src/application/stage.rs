@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::processor::{CpuTime, ProcessId, running_time};
 
 /// Forebay's role. It owns the tables, and is no superuser.
-const ROLE: &str = "CREATE ROLE app LOGIN REPLICATION; ALTER DATABASE postgres OWNER TO app; SET ROLE app;";
+pub(super) const ROLE: &str = "CREATE ROLE app LOGIN REPLICATION; ALTER DATABASE postgres OWNER TO app; SET ROLE app;";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Route {
@@ -40,8 +40,8 @@ pub(super) struct Stage<'w> {
     pub(super) workload: &'w Workload,
     pub(super) route: Route,
     pub(super) clients: Vec<Client<'w>>,
-    /// The hash of each key's last value, and for each query the reads that have found a new one. An
-    /// ideal cache would miss only these.
+    /// The hash of each key's last value, and for each query the reads that have found a new one.
+    /// An ideal cache would miss only these.
     pub(super) values: HashMap<String, u64>,
     pub(super) changes: Vec<u64>,
     pub(super) cluster: Option<Cluster>,
