@@ -1,8 +1,8 @@
 //! Random schemas, queries, writes and migrations, for the test of `invalidated_by = "auto"`.
 //!
 //! Every table, view and subquery has the columns `id`, `a`, `b`, `s` and `v`, so that any of them
-//! can stand for any other. The columns have few values, so that joins and keys find rows. Tables also have
-//! `c`, `p` and `n`, whose equalities ignore case or spaces.
+//! can stand for any other. The columns have few values, so that joins and keys find rows. Tables
+//! also have `c`, `p` and `n`, whose equalities ignore case or spaces.
 
 mod query;
 

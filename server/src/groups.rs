@@ -2,12 +2,12 @@
 //! query. This module takes over the groups that the cluster has agreed on, and drops the entries
 //! that former groups have loaded.
 //!
-//! Until its cluster has agreed on groups, a node uses those of the members' [newest file]. From then
-//! on it uses the agreed ones, also after a restart. The groups of `--tables` come after either
-//! ([`tables`]). A node that cannot use the agreed groups logs
-//! their faults and keeps its former groups. [`follow`] applies the groups of a cluster state
-//! before the slots of that state. So when a node gets a slot, it already uses the groups of the
-//! same state, unless it cannot use them.
+//! Until its cluster has agreed on groups, a node uses those of the members' [newest file]. From
+//! then on it uses the agreed ones, also after a restart. The groups of `--tables` come after
+//! either ([`tables`]). A node that cannot use the agreed groups logs their faults and keeps its
+//! former groups. [`follow`] applies the groups of a cluster state before the slots of that state.
+//! So when a node gets a slot, it already uses the groups of the same state, unless it cannot use
+//! them.
 //!
 //! **Invariant.** *Once a node uses new groups, it answers no request from an entry that was loaded
 //! by a former definition of its group (key, query, shape).*

@@ -269,7 +269,8 @@ impl Admin {
                 .list_groups(service::request(None, &()))
                 .await
                 .map_err(|status| self.unreachable(&status))?;
-            wire::decode(&reply.into_inner().content).map_err(|status| self.unreachable(&status))
+            wire::decode_extended(&reply.into_inner().content, ListedGroups::ADDED_FIELDS)
+                .map_err(|status| self.unreachable(&status))
         }
         .boxed()
     }

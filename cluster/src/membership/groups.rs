@@ -2,7 +2,7 @@
 //! keys are loaded from the database, and by which query. This crate only carries the messages. The
 //! server's [`GroupsHandler`] checks the groups and has the cluster agree on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::future::BoxFuture;
@@ -14,7 +14,6 @@ pub const HELD_TABLE: &str = "held table/";
 
 /// Groups to be applied to the cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ApplyGroups {
     /// The text of a groups file.
     pub text: String,
@@ -24,12 +23,17 @@ pub struct ApplyGroups {
     pub unchecked: bool,
     /// Allows a file without any group, which removes all groups.
     pub may_be_empty: bool,
-    /// Replaces only the groups of this set. Send this field and the following ones only to a node that
-    /// [knows them](ListedGroups::knows_sets), because another one would replace all groups.
+    /// Replaces only the groups of this set. Send this field and the following ones only to a node
+    /// that [knows them](ListedGroups::knows_sets), because another one would replace all groups.
     pub set: Option<String>,
     pub is_dry_run: bool,
     /// Takes the groups of this former version instead of `text`.
     pub restores: Option<u64>,
+}
+
+impl ApplyGroups {
+    /// The fields since version 0.13.
+    pub(super) const ADDED_FIELDS: usize = 3;
 }
 
 /// The result of a successful change: the new version of the groups, and the names of the groups
@@ -66,8 +70,14 @@ pub struct ListedGroups {
     /// Why the node cannot use the agreed version.
     pub faults: Vec<String>,
     /// False for a node before version 0.13.
-    #[serde(default)]
     pub knows_sets: bool,
+    /// The names of each set's groups.
+    pub sets: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl ListedGroups {
+    /// The fields since version 0.13.
+    pub(super) const ADDED_FIELDS: usize = 2;
 }
 
 /// A group, as a node lists it.
@@ -85,9 +95,6 @@ pub struct ListedGroup {
     /// True if `--tables` has made it.
     #[serde(default)]
     pub is_of_table: bool,
-    /// The named sets that have it.
-    #[serde(default)]
-    pub sets: Vec<String>,
 }
 
 /// A question about loading a group's keys in advance.

@@ -13,7 +13,7 @@
 //! | `prepared` | the statements that a session keeps |
 //! | `describe` | the types of a statement's parameters, and its columns |
 //! | `typing` | the casts that a query of an application lacks |
-//! | `parameter`, `spellings` | the texts that are valid for a type |
+//! | `parameter`, `spellings`, `context` | the texts that are valid for a type, and for a place in the query |
 //! | `captures`, `argument` | the values of a key's parameters, and their encoding |
 //! | `plan`, `many` | the statements that wrap `load` and `load_many` |
 //! | `planning`, `columns` | making these statements, and checking them |
@@ -26,6 +26,7 @@ mod argument;
 mod captures;
 mod catalog;
 mod columns;
+mod context;
 mod describe;
 mod estimate;
 mod exchange;

@@ -1,4 +1,5 @@
-//! Suggests groups for the queries of an application: `forebay groups suggest --workload` and `--sql`.
+//! Suggests groups for the queries of an application: `forebay groups suggest --workload` and
+//! `--sql`.
 //!
 //! Postgres describes and plans each query, as for `forebay check`, and reads no row of it.
 //!

@@ -165,7 +165,8 @@ impl Task {
         matches!(self, Task::Cluster(_) | Task::Groups(_) | Task::Feed(_))
     }
 
-    /// False if the task reads no configuration, so that it works even if the configuration is invalid.
+    /// False if the task reads no configuration, so that it works even if the configuration is
+    /// invalid.
     pub(super) fn has_settings(&self) -> bool {
         !matches!(self, Task::Migrate(_) | Task::Completions(_) | Task::Manual(_))
     }

@@ -135,8 +135,8 @@ impl EventHandler {
         self.failure.notify_one();
     }
 
-    /// Applies an event on all nodes that it concerns. It gives up its `place` among the events under way
-    /// when only work is left that it can share with later ones.
+    /// Applies an event on all nodes that it concerns. It gives up its `place` among the events
+    /// under way when only work is left that it can share with later ones.
     pub(super) fn handle(
         self: &Arc<Self>,
         feed: Feed,

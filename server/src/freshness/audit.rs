@@ -1,11 +1,14 @@
 //! Compares cached entries with the database, independently of rules and feeds.
 //!
-//! **Invariant.** *An entry counts as stale only if it has outlasted a change that should have removed it.*
+//! **Invariant.** *An entry counts as stale only if it has outlasted a change that should have
+//! removed it.*
 //!
 //! 1. The owner notes an entry, and loads its key again.
-//! 2. If the values differ, it waits for a barrier. Every commit that the load has seen has then taken effect.
-//! 3. If the same entry is still there, it is removed. It counts as stale, unless the query does not define its
-//!    result: a further load differs again, or another order of the rows explains the difference.
+//! 2. If the values differ, it waits for a barrier. Every commit that the load has seen has then
+//!    taken effect.
+//! 3. If the same entry is still there, it is removed. It counts as stale, unless the query does
+//!    not define its result: a further load differs again, or another order of the rows explains
+//!    the difference.
 
 mod difference;
 mod sampling;
@@ -130,7 +133,8 @@ impl<'n> Audit<'n> {
         is_same
     }
 
-    /// The time of the load, if this node owns the key, and would answer a read with a loaded entry.
+    /// The time of the load, if this node owns the key, and would answer a read with a loaded
+    /// entry.
     fn filled_at(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<UnixMillis> {
         let is_served = self.node.roles.get(key.slot()).serves()
             && self.node.is_in_touch()
@@ -141,7 +145,8 @@ impl<'n> Audit<'n> {
     }
 }
 
-/// The feed that promises to keep a group fresh. `None` if the group may rely on its TTL, or has no barriers.
+/// The feed that promises to keep a group fresh. `None` if the group may rely on its TTL, or has no
+/// barriers.
 fn feed_of(rules: &Rules) -> Option<Feed> {
     let is_complete = rules.group.ttl.is_none() || rules.derived.as_ref().is_some_and(|derived| derived.is_complete);
     rules.group.change_feed().filter(|feed| *feed != Feed::Kafka && is_complete)

@@ -47,7 +47,8 @@ pub enum LoadOutcome {
         voided: Option<u32>,
         /// True if the store has accepted the value.
         is_stored: bool,
-        /// True for a key such as `visits:today`. Reads find a row, but a write makes it the client's own key.
+        /// True for a key such as `visits:today`. Reads find a row, but a write makes it the
+        /// client's own key.
         is_own: bool,
     },
     /// A read replica answered, but may lack a change, and the primary did not answer. The group

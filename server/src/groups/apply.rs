@@ -12,7 +12,7 @@ use tracing::info;
 
 use super::history::History;
 use super::service::{GroupsService, refused};
-use super::sets::GroupSets;
+use super::sets::{GroupSets, sets_in};
 use super::{MAX_TEXT, level};
 use crate::node::groups::file;
 
@@ -45,7 +45,13 @@ impl GroupsService {
             self.ask_databases(&to_check).await?
         };
         for _ in 0..if wanted.set.is_some() { ATTEMPTS } else { 1 } {
-            if let Some(mut applied) = self.attempt(&member.membership, &own, &wanted).await? {
+            // A rollback of all groups must not undo a change that has arrived during the check.
+            let base = if wanted.set.is_some() || wanted.restores.is_none() {
+                Arc::clone(&member.membership.state().borrow())
+            } else {
+                Arc::clone(&state)
+            };
+            if let Some(mut applied) = self.attempt(&member.membership, base, &own, &wanted).await? {
                 applied.notes.extend(notes);
                 return Ok(applied);
             }
@@ -57,10 +63,10 @@ impl GroupsService {
     async fn attempt(
         &self,
         membership: &Membership,
+        state: Arc<ClusterState>,
         own: &GroupSets,
         wanted: &ApplyGroups,
     ) -> Result<Option<AppliedGroups>, GroupsError> {
-        let state = Arc::clone(&membership.state().borrow());
         let (tables, configured): (Vec<_>, Vec<_>) = self.present().into_iter().partition(|group| group.is_of_table);
         let before = match state.groups().map(|agreed| &*agreed.text).or(file::shared(&state).map(|(_, text)| text)) {
             Some(text) => GroupSets::parse(text)
@@ -68,7 +74,7 @@ impl GroupsService {
             None => GroupSets { groups: configured, ..GroupSets::default() },
         };
         let after = match &wanted.set {
-            Some(set) => merged(&before, set, own)?,
+            Some(set) => merged(&before, set, own, wanted.restores.is_some())?,
             None => own.clone(),
         };
         let served = [tables, before.groups.clone()].concat();
@@ -134,7 +140,8 @@ impl GroupsService {
 
     /// # Errors
     /// When a database finds a fault in the groups, or the primary cannot be reached. Returns a
-    /// note for each read replica that cannot be reached, and one with the SQL that the groups lack.
+    /// note for each read replica that cannot be reached, and one with the SQL that the groups
+    /// lack.
     async fn ask_databases(&self, groups: &[GroupConfig]) -> Result<Vec<String>, GroupsError> {
         let Some(origin) = &self.node.origin else {
             let hint = "apply them through a node that has one, or pass --unchecked";
@@ -207,7 +214,8 @@ fn refuse_equal_fingerprints(before: &[GroupConfig], after: &[GroupConfig]) -> R
 fn restored(state: &ClusterState, version: u64, wanted: &ApplyGroups) -> Result<GroupSets, GroupsError> {
     let missing = || refused(&format!("the cluster keeps no version {version}"), "`forebay groups history` lists them");
     let all = History::of(state).groups(version).ok_or_else(missing)?;
-    let groups = all.of(wanted.set.as_deref());
+    let present = state.groups().map(|agreed| sets_in(&agreed.text)).unwrap_or_default();
+    let groups = wanted.set.as_ref().map_or_else(|| all.groups.clone(), |set| all.to_restore(set, &present));
     if groups.is_empty() && !wanted.may_be_empty {
         return Err(nothing_left(&format!("version {version} has none of the groups"), wanted));
     }
@@ -220,8 +228,13 @@ fn nothing_left(reason: &str, wanted: &ApplyGroups) -> GroupsError {
 }
 
 /// All groups, with `own` as those of the set.
-fn merged(before: &GroupSets, set: &str, own: &GroupSets) -> Result<GroupSets, GroupsError> {
-    let text = before.with(set, own.groups.clone()).map_err(|(problem, hint)| refused(&problem, hint))?.to_text();
+fn merged(before: &GroupSets, set: &str, own: &GroupSets, is_rollback: bool) -> Result<GroupSets, GroupsError> {
+    let mut after = before.with(set, own.groups.clone()).map_err(|(problem, hint)| refused(&problem, hint))?;
+    if is_rollback {
+        after.sets.remove(set);
+        after.sets.extend(own.sets.get(set).map(|names| (set.to_owned(), names.clone())));
+    }
+    let text = after.to_text();
     if text.len() > MAX_TEXT {
         let problem = format!("all sets together would have {} bytes, and the limit is {MAX_TEXT}", text.len());
         return Err(refused(&problem, "remove the sets that no service uses"));

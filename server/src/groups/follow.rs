@@ -182,8 +182,8 @@ pub async fn invalidate_alone(node: &Node, groups: &BTreeSet<String>) {
     invalidate(node, origin, node.groups.next_generations(groups), groups.iter().cloned().collect()).await;
 }
 
-/// Sets the generation of every group ([`crate::node::groups::invalidated`]). `newly_invalidated` are the groups
-/// whose generation has changed.
+/// Sets the generation of every group ([`crate::node::groups::invalidated`]). `newly_invalidated`
+/// are the groups whose generation has changed.
 ///
 /// All slots are marked for revalidation before the first load of a new generation. In a marked
 /// slot, a client's write is noted as new, so the revalidation keeps it. So if a client has read a

@@ -1,7 +1,8 @@
-//! The last versions of the applied groups, for `forebay groups history` and `forebay groups rollback`.
+//! The last versions of the applied groups, for `forebay groups history` and `forebay groups
+//! rollback`.
 //!
-//! The node that has applied a version stores the history beside the feeds' checkpoints. If it dies before
-//! that, the next change adds the missing version, without its time.
+//! The node that has applied a version stores the history beside the feeds' checkpoints. If it dies
+//! before that, the next change adds the missing version, without its time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::follow::AGREED;
-use super::sets::{Sets, owners, sets_in};
+use super::sets::sets_in;
 use super::warm::Warmings;
 use crate::engine::Engine;
 use crate::freshness::audit::verify::verify;
@@ -68,12 +68,9 @@ impl GroupsHandler for GroupsService {
         ListedGroups {
             agreed: agreed.map_or(0, |agreed| agreed.version),
             used: self.node.origin.as_ref().map_or(0, |origin| origin.groups().version()),
-            groups: self
-                .present()
-                .iter()
-                .map(|group| listed(group, derived.get(&*group.name).copied(), &sets))
-                .collect(),
+            groups: self.present().iter().map(|group| listed(group, derived.get(&*group.name).copied())).collect(),
             knows_sets: true,
+            sets,
             faults: used.faults.iter().map(one_line).collect(),
         }
     }
@@ -95,7 +92,7 @@ impl GroupsService {
     }
 }
 
-fn listed(group: &GroupConfig, derived: Option<&Derived>, sets: &Sets) -> ListedGroup {
+fn listed(group: &GroupConfig, derived: Option<&Derived>) -> ListedGroup {
     let lines = derived.iter().flat_map(|derived| derived.sentences.iter().chain(&derived.remarks));
     let comments: String = lines.map(|line| format!("# {}\n", line.replace(char::is_control, " "))).collect();
     ListedGroup {
@@ -105,7 +102,6 @@ fn listed(group: &GroupConfig, derived: Option<&Derived>, sets: &Sets) -> Listed
         ttl: group.ttl.map_or_else(|| "none".to_owned(), length),
         toml: group.to_toml() + &comments,
         is_of_table: group.is_of_table,
-        sets: owners(sets, &group.name).cloned().collect(),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Named sets of groups, so that each service replaces only its own.
 //!
-//! Several sets can have the same group, as two versions of a service do. It stays until the last of them
-//! drops it. The first line of the agreed text is a comment with the sets, so they change with the groups.
+//! Several sets can have the same group, as two versions of a service do. It stays until the last
+//! of them drops it. The first line of the agreed text is a comment with the sets, so they change
+//! with the groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,18 @@ impl GroupSets {
         self.groups.iter().filter(is_member).cloned().collect()
     }
 
-    /// The same groups, with `new` in the place of the set's. The set takes over equal groups without a set.
+    /// The set's groups in this former version, and those without a set that it has taken over
+    /// since.
+    pub(super) fn to_restore(&self, set: &str, present: &Sets) -> Vec<GroupConfig> {
+        let is_wanted = |group: &&GroupConfig| {
+            let sets = if owners(&self.sets, &group.name).next().is_some() { &self.sets } else { present };
+            owners(sets, &group.name).any(|it| it == set)
+        };
+        self.groups.iter().filter(is_wanted).cloned().collect()
+    }
+
+    /// The same groups, with `new` in the place of the set's. The set takes over equal groups
+    /// without a set.
     ///
     /// # Errors
     /// A problem and a hint, when one of `new` would change a group that is not the set's alone.
@@ -60,6 +72,16 @@ impl GroupSets {
                 return Err((format!("the cluster has another definition of the group {name:?}, in no set"), hint));
             }
             let stays = other.is_some() || !former.contains(name) && !names.contains(name);
+            let is_taker = |group: &&GroupConfig| {
+                old.key.may_overlap(&group.key) && !self.groups.iter().any(|it| it.key == group.key)
+            };
+            if let Some(taker) = new.iter().find(is_taker).filter(|_| stays && !names.contains(name)) {
+                let problem = format!(
+                    "keys of `{}` can belong to the group {name:?} with `{}`, which is not in this set",
+                    taker.key, old.key
+                );
+                return Err((problem, "give the keys of each set a prefix of their own"));
+            }
             new.retain(|group| !stays || group.name != *name);
             // A specific pattern must precede a general one of the same file.
             if !stays || names.contains(name) && new.iter().any(|group| old.key.covers(&group.key)) {
@@ -80,6 +102,6 @@ pub(super) fn sets_in(text: &str) -> Sets {
 }
 
 /// The sets that have a group.
-pub(super) fn owners<'s>(sets: &'s Sets, group: &'s str) -> impl Iterator<Item = &'s String> {
+pub(crate) fn owners<'s>(sets: &'s Sets, group: &'s str) -> impl Iterator<Item = &'s String> {
     sets.iter().filter(move |(_, names)| names.contains(group)).map(|(set, _)| set)
 }

@@ -35,7 +35,8 @@ const PIECES: Release = Release::new(0, 11);
 /// The level of the change table in Postgres. Its release has also added horizons and audits.
 pub const HORIZONS: Release = Release::new(0, 12);
 
-/// The level of named sets of groups, keys with arrays, and `as = "rows"`. Its release can suspend groups.
+/// The level of named sets of groups, keys with arrays, and `as = "rows"`. Its release can suspend
+/// groups.
 pub const SETS: Release = Release::new(0, 13);
 
 /// The longest wait until this node has received the state with the new level.

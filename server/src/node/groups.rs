@@ -43,8 +43,8 @@ pub struct Agreement {
     pub(crate) spared: Mutex<BTreeSet<String>>,
     /// Notified when the groups have changed, or one was spared.
     pub(crate) needs_key_types: Notify,
-    /// The tables' groups that are not used ([`crate::groups::held`]), each with a key that it would
-    /// delete.
+    /// The tables' groups that are not used ([`crate::groups::held`]), each with a key that it
+    /// would delete.
     pub(crate) held: Mutex<BTreeMap<String, String>>,
     /// The same for groups that a snapshot has keys of, until they are held back.
     pub(crate) contested: Mutex<BTreeMap<String, String>>,
@@ -107,8 +107,8 @@ impl Agreement {
         self.dropped.load(Relaxed)
     }
 
-    /// The rules of the key's group, if a client's value of the key may be dropped in favour of a row.
-    /// If that is unknown, the group is invalidated again when it is known.
+    /// The rules of the key's group, if a client's value of the key may be dropped in favour of a
+    /// row. If that is unknown, the group is invalidated again when it is known.
     pub(crate) fn rules_of_row<'g>(&self, groups: &'g Groups, key: &[u8]) -> Option<&'g Rules> {
         let (rules, kind) = groups.classify(key)?;
         if kind == KeyKind::Unknown && self.spared.lock().insert(rules.group.name.clone()) {

@@ -42,8 +42,8 @@ pub struct AppliedCommit {
     /// The changed keys that had an entry.
     pub removed: u64,
     pub whole_groups: Vec<String>,
-    /// From the commit until no node served the old values. If the feed lacks the commit's time, the
-    /// delay begins when the change arrives.
+    /// From the commit until no node served the old values. If the feed lacks the commit's time,
+    /// the delay begins when the change arrives.
     pub delay_us: u64,
     /// The reason for a gap.
     pub gap: Option<String>,

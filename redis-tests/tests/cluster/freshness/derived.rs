@@ -139,7 +139,7 @@ impl Bench {
             for ((key, cached), truth) in keys.iter().zip(cached.expect("the node replies")).zip(truth) {
                 self.compared += 1;
                 if cached != if truth == "nil" { Reply::NilBulk } else { Reply::bulk(&truth) } {
-                    let explained = client.command(&format!("FOREBAY.EXPLAIN {key}"));
+                    let explained = client.command(&format!("FOREBAY.EXPLAIN '{key}'"));
                     return Err(format!("{key} is {cached}, but psql has {truth}\n{explained}"));
                 }
             }
@@ -149,7 +149,7 @@ impl Bench {
 
     fn count_kinds(&mut self, groups: &[Group]) {
         for group in groups {
-            let explained = self.clients[0].command(&format!("FOREBAY.EXPLAIN {}", group.keys()[0]));
+            let explained = self.clients[0].command(&format!("FOREBAY.EXPLAIN '{}'", group.keys()[0]));
             let facts = explained.items().expect("facts");
             let rules = facts.iter().skip_while(|fact| fact.text() != Some(b"rules")).nth(1).expect("rules").words();
             for kind in KINDS {
@@ -196,7 +196,8 @@ fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
         ("filters", 36),
         ("functions", 39),
     ];
-    // The invalidations of races would hide old values by chance. Rules are the same for any number of nodes.
+    // The invalidations of races would hide old values by chance. Rules are the same for any number
+    // of nodes.
     let (mut bench, mut numbers, seed) = (Bench::start(1, false), 0..150, sizes::seed());
     for (guard, first) in GUARDS {
         bench.set_guard(guard, 0);

@@ -31,7 +31,8 @@ impl Store {
     }
 
     pub(crate) fn on(schema: &str, groups: &str, args: &[&str]) -> Store {
-        // A gap is reported twice if autovacuum has a transaction open, which would change the counts.
+        // A gap is reported twice if autovacuum has a transaction open, which would change the
+        // counts.
         let database = Database::start_with(schema, &[("autovacuum", "off")]);
         let url = database.url();
         Store::at(database, &url, groups, args)

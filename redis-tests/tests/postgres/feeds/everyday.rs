@@ -31,7 +31,8 @@ const DRAFT: &str = "UPDATE posts SET v = v + 1 WHERE id = 2";
 const RELATED: &str =
     "(SELECT p.v FROM posts p LEFT JOIN users u ON u.id = p.user_id WHERE u.mail = $1 AND u.id IS NOT NULL) q";
 
-/// The rows whose `v` a group sums up, its keys, a commit, and the number of keys that this changes.
+/// The rows whose `v` a group sums up, its keys, a commit, and the number of keys that this
+/// changes.
 const CASES: [(&str, &str, &str, usize); 31] = [
     ("users WHERE $1 = 0 OR id = $1", "0 1 2 3", USER, 2),
     ("users WHERE $1::int IS NULL OR id = $1", "1 2 3", USER, 1),

@@ -16,7 +16,8 @@ const SCHEMA: &str = r#"
     INSERT INTO links VALUES (1, 1, 11), (2, 2, 12);
 "#;
 
-/// A condition, the row that changes, the arrays whose values change, and those that must stay cached.
+/// A condition, the row that changes, the arrays whose values change, and those that must stay
+/// cached.
 const CASES: [(&str, u8, &str, &str); 22] = [
     ("id = $1", 1, r#"[1]|[ 1 ]|["1"]|["001"]"#, "[2]|[null]|[9007199254740993]"),
     ("s = $1", 1, r#"["a:é<\""]|["a:\u00e9<\""]|["a:é\u003c\""]"#, r#"[""]|[null]"#),

@@ -45,6 +45,7 @@ fn a_set_replaces_and_rolls_back_only_its_own_groups() {
         (groups("both=b"), "--set shop-2", "the set \"shop-1\" has another definition"),
         (groups("own=b"), "--set mail", "in no set"),
         (groups("thief=a").replace("thief:", "old:"), "--set mail", "belong to the earlier group \"old\""),
+        (groups("thief=a").replace("thief:", "mail:x"), "--set shop-2", "belong to the group \"mail\""),
         (groups("mail=missing"), "--set mail --dry-run", "\"missing\" does not exist"),
         (String::new(), "--set mail", "--allow-empty"),
     ] {
@@ -69,6 +70,9 @@ fn a_set_replaces_and_rolls_back_only_its_own_groups() {
         "{history}"
     );
     run(node, "rollback 0").expect("the groups of the configuration");
+    assert_eq!(all(), "a----");
+    apply(node, &groups("own=a new=a"), "--set shop").expect("an equal group moves into the set");
+    run(node, "rollback --set shop").expect("the group returns to no set");
     assert_eq!(all(), "a----");
 }
 

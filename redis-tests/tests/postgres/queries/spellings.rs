@@ -55,12 +55,20 @@ fn a_key_finds_its_row_if_postgres_does() {
 
 #[test]
 fn a_relative_time_is_never_cached_and_can_still_be_a_key_of_the_application() {
-    let groups = [("g", "tz < $1"), ("cast", "d < $1::text::date")].map(|(name, it)| both(name, it, "string")).concat();
+    let groups = [
+        ("g", "tz < $1"),
+        ("cast", "d < $1::text::date"),
+        ("call", "d < date(trim($1))"),
+        ("text", "$1 <> d::date::text"),
+    ]
+    .map(|(name, it)| both(name, it, "string"))
+    .concat();
     let mut store = Store::on(SCHEMA, &groups, &[]);
-    for key in ["g:now", "g:Today 10:00", r#"ag:["now"]"#, "cast:today", r#"acast:["tomorrow"]"#] {
+    for key in ["g:now", "g:Today 10:00", r#"ag:["now"]"#, "cast:today", "call:today", r#"acast:["tomorrow"]"#] {
         assert_eq!(get(&mut store, key), Reply::bulk("0"), "{key}");
     }
     assert_eq!(store.client.command("DBSIZE"), Reply::Integer(0));
+    assert_eq!((store.get("text:buy-now"), store.client.command("DBSIZE")), (Reply::bulk("0"), Reply::Integer(1)));
     store.commit("UPDATE t SET v = 100");
     assert_eq!(store.client.command("INCRBY g:today 5"), Reply::Integer(5));
     store.commit("TRUNCATE t");

@@ -86,7 +86,8 @@ impl Analyst {
             is_in_array: group.key.is_array(),
         });
         let parsed = Parsed { tree, captures: captures.collect(), role };
-        // Such a group works with a function as a blind spot, so the function must not stop its feed.
+        // Such a group works with a function as a blind spot, so the function must not stop its
+        // feed.
         let accepts_blind_spots = group.ttl.is_some() || group.is_of_table;
         let is_risky = |usage: &Use| usage.is_in_function && !usage.tables.iter().all(|table| table.is_easy_to_follow);
         match walk(&parsed, &self.schema, true) {

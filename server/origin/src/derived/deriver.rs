@@ -1,8 +1,9 @@
 //! Keeps the rules of a feed's groups with `invalidated_by = "auto"` up to date.
 //!
-//! **Invariant.** *A feed covers such a group only with rules that were derived after the last change
-//! of the group's definitions.* Each attempt is stamped with the sum of the definitions from before
-//! it. If a migration comes in between, the next sum differs, and the rules are derived again.
+//! **Invariant.** *A feed covers such a group only with rules that were derived after the last
+//! change of the group's definitions.* Each attempt is stamped with the sum of the definitions from
+//! before it. If a migration comes in between, the next sum differs, and the rules are derived
+//! again.
 
 use std::collections::HashMap;
 
@@ -58,8 +59,8 @@ impl Deriver {
         GroupConfig { invalidated_by, ..group.clone() }
     }
 
-    /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks` are
-    /// the feed's problems with the group.
+    /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks`
+    /// are the feed's problems with the group.
     pub(crate) fn derived<'f>(&self, group: &GroupConfig, remarks: impl Iterator<Item = &'f Fault>) -> Derived {
         let mut keying = Keying::default();
         for rule in &group.invalidated_by {
@@ -145,8 +146,8 @@ impl Deriver {
         Some(group.fault("invalidated_by", problem, hint))
     }
 
-    /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the statement
-    /// for an index, unless one of the columns has one.
+    /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the
+    /// statement for an index, unless one of the columns has one.
     pub(crate) fn advice(
         &self,
         group: &GroupConfig,

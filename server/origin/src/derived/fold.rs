@@ -1,7 +1,7 @@
 //! Captures that Postgres does not compare byte by byte. Many keys then belong to one row.
 //!
-//! **Invariant.** *If a capture matches a row's value in Postgres, then [`Fold::of_capture`] contains
-//! [`Fold::of_value`], or one of the two is `None`.* Further matches only cost loads.
+//! **Invariant.** *If a capture matches a row's value in Postgres, then [`Fold::of_capture`]
+//! contains [`Fold::of_value`], or one of the two is `None`.* Further matches only cost loads.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,8 @@ use crate::postgres::printed_uuid;
 pub(crate) enum Fold {
     /// As `citext`.
     Case,
-    /// By `lower()` or `upper()`. Only for keys with an array, because nodes before version 0.13 lack it.
+    /// By `lower()` or `upper()`. Only for keys with an array, because nodes before version 0.13
+    /// lack it.
     AnyCase,
     /// As `char(n)`, which ignores spaces at the end.
     Spaces,

@@ -17,13 +17,17 @@ const FOLDED: u8 = 1;
 const UNCERTAIN: u8 = 2;
 const ROSTER: u8 = 3;
 
+/// The most bytes in the names of the parts for a key's list. Each name repeats the key's other
+/// captures.
+const MAX_BYTES_OF_PARTS: usize = 64 << 10;
+
 const UUID_DIGITS: usize = 32;
 
 /// The rules of the groups that have any, by the groups' names.
 pub type DerivedGroups = BTreeMap<String, Arc<Derived>>;
 
-/// The rules of one group, as the cluster agrees on them. They are stored as JSON, so the names must
-/// stay.
+/// The rules of one group, as the cluster agrees on them. They are stored as JSON, so the names
+/// must stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Derived {
     #[serde(default)]
@@ -43,8 +47,8 @@ pub struct Derived {
 /// stored under another keying must be invalidated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keying {
-    /// For each kind of *part*, the captures that it leaves open. A part stands for all keys with the
-    /// same values in the other captures.
+    /// For each kind of *part*, the captures that it leaves open. A part stands for all keys with
+    /// the same values in the other captures.
     #[serde(default)]
     pub(crate) parts: BTreeSet<Open>,
     /// The forms in which changes name the captures with these indexes.
@@ -196,9 +200,12 @@ pub(super) fn array_part(group: &str, open: Open, is_folded: bool, values: &[Vec
 /// Each way to take one value of each capture. `None` if there are too many, or some are unknown.
 fn combinations(captures: impl Iterator<Item = Option<Vec<Vec<u8>>>>) -> Option<Vec<Vec<Vec<u8>>>> {
     let mut parts: Vec<Vec<Vec<u8>>> = vec![Vec::new()];
+    let mut longest = 0;
     for values in captures {
         let values = values?;
-        if parts.len() * values.len() > MAX_PARTS_OF_KEY {
+        let count = parts.len() * values.len();
+        longest += values.iter().map(Vec::len).max().unwrap_or_default();
+        if count > MAX_PARTS_OF_KEY || count > 1 && count * longest > MAX_BYTES_OF_PARTS {
             return None;
         }
         let longer = parts.iter().flat_map(|part| values.chunks(1).map(move |value| [part, value].concat()));
@@ -229,5 +236,19 @@ impl Form {
             Form::Integer | Form::Uuid => "as Postgres prints it",
             Form::IntegerOrText => "as SQLite prints it",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_capture_is_not_repeated_for_each_element_of_a_list() {
+        let count = |bytes, elements| {
+            combinations([Some(vec![vec![b'x'; bytes]]), Some(vec![vec![b'1']; elements])].into_iter())
+                .map(|it| it.len())
+        };
+        assert_eq!([count(100, 100), count(1 << 20, 1), count(1 << 20, 2)], [Some(100), Some(1), None]);
     }
 }

@@ -40,7 +40,8 @@ impl Naming {
         !self.open.is_empty() || !self.folds.is_empty() || self.pattern.is_array()
     }
 
-    /// `values` are the captures that are neither open nor fixed. `None` if any key may be affected.
+    /// `values` are the captures that are neither open nor fixed. `None` if any key may be
+    /// affected.
     pub(crate) fn names<'v>(&'v self, values: impl IntoIterator<Item = &'v [u8]>) -> Option<Vec<Vec<u8>>> {
         let mut values = values.into_iter();
         let indexes = || (0..self.pattern.names().len()).filter(|index| !self.open.has(*index));

@@ -1,15 +1,17 @@
 //! Finds the *path* from each use of a table to the captures. It is the use's rule.
 //!
-//! **Invariant.** *If a changed row affects the value of a key, some reported change names the key.*
+//! **Invariant.** *If a changed row affects the value of a key, some reported change names the
+//! key.*
 //!
 //! 1. The row affects the value only if the edges of its use hold, before or after the change. So
 //!    each join on its path has a matching row, which affects the value, too.
 //! 2. If those rows are still there when the reverse query runs, it finds the key.
-//! 3. Otherwise one of them has changed, and the feed reports its old values. Its path is the rest of
-//!    the first one, so the argument repeats with a shorter path.
+//! 3. Otherwise one of them has changed, and the feed reports its old values. Its path is the rest
+//!    of the first one, so the argument repeats with a shorter path.
 //!
-//! Step 3 needs paths without cycles: two deleted rows must not wait to be found through each other.
-//! So the uses get their paths one after the other, the best first, and join only earlier uses.
+//! Step 3 needs paths without cycles: two deleted rows must not wait to be found through each
+//! other. So the uses get their paths one after the other, the best first, and join only earlier
+//! uses.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +108,8 @@ impl<'w> Combination<'w> {
 impl Path {
     fn direct(usage: usize, edges: &[Edge], facts: &[&Fact]) -> Path {
         let mut path = Path { usage, ..Path::default() };
-        // More keys can be cached without forms. A fold needs an index, and a function needs a query.
+        // More keys can be cached without forms. A fold needs an index, and a function needs a
+        // query.
         let cost = |value: &Value, capture: &Capture| (capture.forms.len(), capture.fold.is_some(), !value.is_plain());
         for Edge { from, to } in edges {
             path.neighbours.extend(to.values().iter().map(|value| value.usage).filter(|other| *other != usage));
@@ -146,8 +149,8 @@ impl Path {
         (Reverse([self.keys(walked), self.captures().len(), self.pins().len()]), self.joins())
     }
 
-    /// The number of captures that unique or foreign keys give. These name fewer cached keys than a column
-    /// such as `status`.
+    /// The number of captures that unique or foreign keys give. These name fewer cached keys than a
+    /// column such as `status`.
     pub(super) fn keys(&self, walked: &Walked) -> usize {
         let is_key = |value: &Value| walked.uses[value.usage].table().column(&value.column).is_some_and(|it| it.is_key);
         self.captures().values().filter(|(_, (value, _))| is_key(value)).count()
@@ -169,7 +172,8 @@ impl Path {
         pins.map(|(index, pin)| (*index, pin)).collect()
     }
 
-    /// For each capture that a column gives, the number of the first stage that has it, and its value.
+    /// For each capture that a column gives, the number of the first stage that has it, and its
+    /// value.
     pub(super) fn captures(&self) -> BTreeMap<usize, (usize, &(Value, Capture))> {
         let mut captures = BTreeMap::new();
         for (stage, path) in self.stages().enumerate() {

@@ -168,7 +168,8 @@ fn quoted(table: &TableName) -> String {
     names.collect::<Vec<_>>().join(".")
 }
 
-/// Such as "a change of public.actor removes the keys film:{film_id} found through public.film_actor".
+/// Such as "a change of public.actor removes the keys film:{film_id} found through
+/// public.film_actor".
 fn sentence(group: &GroupConfig, rule: &Invalidation, path: &Path, uses: &[Use]) -> String {
     let table = &rule.table;
     if rule.is_void() {

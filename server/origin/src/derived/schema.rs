@@ -31,8 +31,9 @@ pub(super) const COLLATIONS: &str = "
 /// Postgres' own objects have lower oids.
 const FIRST_OID_OF_USERS: u32 = 16384;
 
-/// Stable functions of Postgres whose results depend on the time, on the catalog, or on tables that a text names,
-/// by parts of their names. Its other stable functions depend on settings and privileges.
+/// Stable functions of Postgres whose results depend on the time, on the catalog, or on tables that
+/// a text names, by parts of their names. Its other stable functions depend on settings and
+/// privileges.
 const BLIND: [&str; 7] = [
     "transaction_timestamp",
     "statement_timestamp",
@@ -88,11 +89,12 @@ const RELATIONS: &str = "
 
 /// The functions whose oids are in `$1`.
 ///
-/// - A user's function *may read* tables unless it is immutable, or is a stable function in C of an extension that
-///   is known to read none. `crosstab` is such a function of another extension.
-/// - Postgres believes any function that calls itself immutable. Here it counts as stable if its text names a table
-///   after `FROM`, runs a statement, or names a function that may read.
-/// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its functions may read.
+/// - A user's function *may read* tables unless it is immutable, or is a stable function in C of an
+///   extension that is known to read none. `crosstab` is such a function of another extension.
+/// - Postgres believes any function that calls itself immutable. Here it counts as stable if its
+///   text names a table after `FROM`, runs a statement, or names a function that may read.
+/// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its
+///   functions may read.
 /// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
 ///   function gets no `source`.
 const FUNCTIONS: &str = "
@@ -322,8 +324,8 @@ impl Column {
 }
 
 impl Function {
-    /// Lets Postgres parse a body that it stores as text, by a temporary copy of the function. `None`
-    /// unless the body is one query, because the text must not end the copy.
+    /// Lets Postgres parse a body that it stores as text, by a temporary copy of the function.
+    /// `None` unless the body is one query, because the text must not end the copy.
     async fn parse(&self, session: &mut Catalog) -> Result<Option<Tree>, SessionError> {
         let Some((signature, text)) = &self.source else { return Ok(None) };
         let is_query = |query: &Query| ["select", "with", "("].iter().any(|word| query.begins_with(word));

@@ -161,8 +161,9 @@ impl Term {
             (Some("btrim" | "ltrim" | "rtrim"), Spelling::Printed, Term::Capture(it)) => it.with(Form::Trimmed, result),
             // Casts between integers were dropped, but they choose among functions of one name.
             (_, Spelling::Integer, _) => Term::Unknown,
-            // The cast from `char(n)` removes the spaces that its equality ignores. The column may be a
-            // `varchar` that was cast to `char(n)`, and only `rtrim` has this effect on both types.
+            // The cast from `char(n)` removes the spaces that its equality ignores. The column may
+            // be a `varchar` that was cast to `char(n)`, and only `rtrim` has this effect on both
+            // types.
             (Some("text"), Spelling::Loose(Fold::Spaces), Term::Column(value)) if value.collation == collation => {
                 value.with(Step::Call("pg_catalog.rtrim".to_owned()), result)
             }
@@ -184,8 +185,8 @@ impl Term {
         }
     }
 
-    /// The term as a column of a branch whose own uses begin with `first`. An earlier use is outside
-    /// the branch, so its row can reach the result through another branch.
+    /// The term as a column of a branch whose own uses begin with `first`. An earlier use is
+    /// outside the branch, so its row can reach the result through another branch.
     pub(super) fn of_uses_from(&self, first: usize) -> Term {
         match self {
             Term::Column(value) if value.usage < first => Term::Unknown,
@@ -196,7 +197,8 @@ impl Term {
 }
 
 impl Capture {
-    /// The same capture with a fold in the place of a form for its case, so that all cases are cached.
+    /// The same capture with a fold in the place of a form for its case, so that all cases are
+    /// cached.
     pub(super) fn in_any_case(&self) -> Capture {
         let forms = &self.forms - &BTreeSet::from([Form::LowerCase, Form::UpperCase]);
         if self.fold.is_some() || forms == self.forms {

@@ -77,7 +77,8 @@ pub(super) struct Use {
     pub(super) is_in_function: bool,
     /// True if it has a fact because a condition has made an outer join an inner one.
     pub(super) relies_on_outer_join: bool,
-    /// True if a FULL join has added facts. They hold for its rows, but do not refuse the join's NULLs.
+    /// True if a FULL join has added facts. They hold for its rows, but do not refuse the join's
+    /// NULLs.
     may_stay_null: bool,
     /// The first part of the query that could have narrowed the use, but does not.
     pub(super) obstacle: Option<String>,
@@ -162,7 +163,8 @@ pub(super) fn walk(parsed: &Parsed, schema: &Schema, enters_functions: bool) -> 
 }
 
 impl<'t> Walk<'t> {
-    /// Returns the query's columns. If the query returns a row, its WHERE holds for the uses `outer`.
+    /// Returns the query's columns. If the query returns a row, its WHERE holds for the uses
+    /// `outer`.
     fn query(&mut self, query: &'t Tree, outer: Narrowed) -> Vec<Term> {
         self.steps += 1;
         if query.kind() != "QUERY" || self.steps > MAX_STEPS {

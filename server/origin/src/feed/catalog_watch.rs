@@ -2,11 +2,12 @@
 //! [`Survey`] takes several queries. So cheaper queries first show whether anything was altered.
 //!
 //! 1. A prepared statement depends on the tables that it names as `regclass` constants, without
-//!    locking them. Postgres analyses it again after any acknowledged change of their definitions, or of
-//!    the search path. The *glance* is such a statement. It returns the time of its analysis, and
-//!    reads no block.
+//!    locking them. Postgres analyses it again after any acknowledged change of their definitions,
+//!    or of the search path. The *glance* is such a statement. It returns the time of its analysis,
+//!    and reads no block.
 //! 2. After a commit, [`OTHERS`] compares the few catalog rows that the glance does not cover.
-//! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the glance.
+//! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the
+//!    glance.
 //! 4. If no row is new, but a partitioned table has changed, its groups are in doubt ([`Parents`]).
 
 use std::sync::Arc;
@@ -84,8 +85,8 @@ pub(super) struct CatalogWatch {
     checked: Option<Checked>,
     /// As they were before the last query of [`VERSIONS`].
     parents: Option<Parents>,
-    /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can be gone
-    /// before that check's survey, and this result then returns.
+    /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can
+    /// be gone before that check's survey, and this result then returns.
     former_versions: String,
     /// True until the next survey if a partition may have come and gone.
     doubts_partitions: bool,
@@ -191,9 +192,9 @@ impl CatalogWatch {
         self.last_commit.is_some() || self.is_unfinished
     }
 
-    /// Updates the checkpoint for the groups whose new definitions change no value, so that they get no
-    /// gap. Returns true if there are any. The groups whose partitions are in doubt get one. Call it before
-    /// [`Self::surveyed`].
+    /// Updates the checkpoint for the groups whose new definitions change no value, so that they
+    /// get no gap. Returns true if there are any. The groups whose partitions are in doubt get one.
+    /// Call it before [`Self::surveyed`].
     pub(super) async fn carry_over(
         &self,
         control: &mut PgConnection,

@@ -278,7 +278,8 @@ impl Outlet {
         Ok(control)
     }
 
-    /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole database.
+    /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole
+    /// database.
     async fn end_earlier_terms(&self, control: &mut PgConnection) -> Result<(), SessionError> {
         let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
                    WHERE datname = current_database() AND usename = session_user \
@@ -381,8 +382,8 @@ impl Outlet {
         self.within(self.config.timeout, asking)
     }
 
-    /// Runs a request with a time limit. It is boxed, because sqlx's futures would overflow the stack of an
-    /// unoptimized build.
+    /// Runs a request with a time limit. It is boxed, because sqlx's futures would overflow the
+    /// stack of an unoptimized build.
     pub(super) fn within<T>(
         &self,
         limit: Duration,

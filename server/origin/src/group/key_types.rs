@@ -47,8 +47,8 @@ impl KeyTypes {
         self
     }
 
-    /// False if Postgres refuses a capture. It reads some words, such as `today`, that [`Self::admit`]
-    /// leaves to the application.
+    /// False if Postgres refuses a capture. It reads some words, such as `today`, that
+    /// [`Self::admit`] leaves to the application.
     pub(crate) fn may_find_row(&self, key: &[u8], captures: &Captures) -> bool {
         self.0.iter().zip(captures.of(key)).all(|(kind, text)| kind.admits(text) || may_be_value(kind.widest(), text))
     }

@@ -17,6 +17,7 @@
 
 mod array;
 mod misfit;
+mod overlap;
 mod parse;
 
 pub(crate) use array::{Argument, NULL};
@@ -139,7 +140,8 @@ impl KeyPattern {
     fn sample(&self, filler: &[u8]) -> Vec<u8> {
         let mut key = self.prefix.to_vec();
         if self.is_array {
-            // A pattern with a plain capture would take most of these keys, so the sample has no colon.
+            // A pattern with a plain capture would take most of these keys, so the sample has no
+            // colon.
             return [&key[..], b"[\x01]"].concat();
         }
         for capture in &self.captures {

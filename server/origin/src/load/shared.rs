@@ -44,8 +44,8 @@ pub(crate) struct GroupLoad {
     pub(crate) key_types: ArcSwapOption<KeyTypes>,
     /// True if only a new definition may widen the types, after a check of the existing keys.
     is_of_table: bool,
-    /// The time of the group's last invalidation, whose cause may be a migration. At first, the time
-    /// of its creation, because a former group may have prepared the same statements.
+    /// The time of the group's last invalidation, whose cause may be a migration. At first, the
+    /// time of its creation, because a former group may have prepared the same statements.
     pub(crate) invalidated_at: Mutex<Instant>,
     /// True if the log already has the warning that each key needs a query of its own.
     warned_of_single_queries: AtomicBool,

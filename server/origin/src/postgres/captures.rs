@@ -29,9 +29,12 @@ impl PostgresPlan {
     }
 
     pub(crate) fn is_other_spelling(&self, matched: &MatchedKey) -> bool {
-        let is_relative = |value: &Bytes| str::from_utf8(value).is_ok_and(is_relative_time);
+        let is_relative = |place: usize| {
+            self.values(matched).is_ok_and(|values| str::from_utf8(&values[place]).is_ok_and(is_relative_time))
+        };
+        let mut parameters = self.load.parameters.iter().enumerate();
         self.reading(matched) > if self.load.key.is_array() { Reading::Alias } else { Reading::Printed }
-            || self.load.casts_to_time && self.values(matched).iter().flatten().any(is_relative)
+            || parameters.any(|(place, it)| it.context.may_be_time && is_relative(place))
     }
 
     pub(super) fn values(&self, matched: &MatchedKey) -> Result<Values, SessionError> {
@@ -42,8 +45,8 @@ impl PostgresPlan {
         Ok(read.into_iter().map(|(text, _)| text.into()).collect())
     }
 
-    /// True if only Postgres can tell whether a row can have this key. A key with an array needs no such
-    /// question, because it gets Postgres' error.
+    /// True if only Postgres can tell whether a row can have this key. A key with an array needs no
+    /// such question, because it gets Postgres' error.
     pub(super) fn is_doubtful(&self, matched: &MatchedKey) -> bool {
         !self.load.key.is_array() && self.reading(matched) == Reading::Doubtful
     }
@@ -63,14 +66,14 @@ impl PostgresPlan {
 
     fn read_array(&self, matched: &MatchedKey) -> Result<Vec<Read>, String> {
         let arguments = self.load.key.arguments(&matched.key)?;
-        let read = |(Parameter { number, is_plain, .. }, of): (&Parameter, &Type)| {
+        let read = |(Parameter { number, context, .. }, of): (&Parameter, &Type)| {
             let is_ambiguous =
-                |it: &&Argument<'_>| of.name == "text" && (it.is_boolean() || it.is_number() && !is_plain);
+                |it: &&Argument<'_>| of.name == "text" && (it.is_boolean() || it.is_number() && !context.is_plain);
             arguments.get(number - 1).filter(|it| !is_ambiguous(it)).and_then(|it| read(*it, of)).ok_or_else(|| {
                 let name = self.load.key.names().nth(number - 1).unwrap_or_default();
                 let hint = match &*of.name {
                     "bytea" | "_bytea" => r": write \x and hexadecimal digits".to_owned(),
-                    "text" => format!(": write it as a string, or cast ${number} to its type in the query"),
+                    "text" => format!(": cast ${number} to its type in the query, or send a string if it is a text"),
                     _ => String::new(),
                 };
                 format!("element {number} of the key's array, `{name}`, is no value of the type {}{hint}", of.exact)

@@ -33,15 +33,15 @@ use crate::session::{MatchedKey, SessionError};
 /// A key to load, and its index in the [`Results`].
 pub(super) type Asked<'k> = (usize, &'k MatchedKey);
 
-/// The most bytes of a pipeline. The node reads no reply until it has sent all of them, so they must fit
-/// into the sockets' buffers.
+/// The most bytes of a pipeline. The node reads no reply until it has sent all of them, so they
+/// must fit into the sockets' buffers.
 const PIPELINE_BYTES: usize = 64 << 10;
 
 /// The bytes of a key's messages, beside the key and the SQL.
 const MESSAGE_BYTES: usize = 112;
 
-/// Gives the next statement the rest of the transaction's `$1` milliseconds. Otherwise each statement of
-/// a pipeline would get the whole time limit.
+/// Gives the next statement the rest of the transaction's `$1` milliseconds. Otherwise each
+/// statement of a pipeline would get the whole time limit.
 static REST_OF_TIME: LazyLock<Statement> = LazyLock::new(|| {
     Statement::new(
         "SELECT WHERE pg_catalog.set_config('statement_timeout', greatest(1, $1::text::int8 \
@@ -161,7 +161,8 @@ impl PostgresSession {
         for (place, (index, _)) in asked.iter().enumerate() {
             results.keys[*index] = Ok(Found::default());
             let mut reader = RowReader::new(&plan.load, std::mem::take(&mut described), std::iter::once(*index));
-            // After an error, the remaining replies are still read, so that the connection stays usable.
+            // After an error, the remaining replies are still read, so that the connection stays
+            // usable.
             if !self.read(&mut reader, results, if place + 1 < asked.len() { 2 } else { usize::MAX }).await? {
                 return Ok(false);
             }

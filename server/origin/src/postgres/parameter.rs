@@ -113,8 +113,8 @@ impl ParameterType {
             ParameterType::Bytea => format!("${number}::bytea[]"),
             // Postgres has no arrays of arrays, so the query casts each text.
             ParameterType::Other(_) => format!("${number}::text[]"),
-            // A text that is no label of the enum becomes NULL, and its key gets no row. Every query
-            // reads the labels from the catalogue, so that a new label works at once.
+            // A text that is no label of the enum becomes NULL, and its key gets no row. Every
+            // query reads the labels from the catalogue, so that a new label works at once.
             ParameterType::Enum(_) => format!(
                 "ARRAY(SELECT {} FROM unnest(${number}::text[]) WITH ORDINALITY AS __forebay_t(label, n) ORDER BY n)",
                 self.label("__forebay_t.label")

@@ -16,6 +16,7 @@ use tokio::sync::OnceCell;
 
 use super::argument::SentAs;
 use super::columns::{Column, is_document};
+use super::context::Context;
 use super::describe::{Signature, Type, place_among};
 use super::parameter::{ACCEPTED, ParameterType};
 use super::prepared::{BINARY, Statement, TEXT};
@@ -25,10 +26,6 @@ use crate::group::pattern::KeyPattern;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 use crate::sql::quoting::quoted_name;
-
-/// The types that read words such as `today`.
-const TIME_TYPES: [&str; 8] =
-    ["date", "time", "timetz", "timestamp", "timestamptz", "daterange", "tsrange", "tstzrange"];
 
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
@@ -40,8 +37,8 @@ pub(crate) struct PostgresPlan {
     /// Wraps `load` for many keys. `None` if `load` cannot be joined with a list of keys, such as
     /// an UPDATE with RETURNING.
     pub(super) batched: Option<Wrapped>,
-    /// The least number of keys for which the plan of `batched` is as good as theirs. Fewer keys are
-    /// loaded by a pipeline of single statements.
+    /// The least number of keys for which the plan of `batched` is as good as theirs. Fewer keys
+    /// are loaded by a pipeline of single statements.
     pub(super) least_joined: OnceCell<usize>,
     /// Wraps `load_many`.
     pub(super) many: Option<Wrapped>,
@@ -52,8 +49,6 @@ pub(crate) struct PostgresPlan {
 pub(super) struct Load {
     pub(super) shape: Shape,
     pub(super) key: KeyPattern,
-    /// True if the query has a cast that could read a text parameter as a time.
-    pub(super) casts_to_time: bool,
     pub(super) signature: Signature,
     pub(super) parameters: Vec<Parameter>,
     pub(super) columns: Vec<Column>,
@@ -78,12 +73,10 @@ pub(super) struct Wrapped {
 pub(super) struct Parameter {
     pub(super) number: usize,
     pub(super) kind: ParameterType,
-    /// True if the first use of the capture makes it a smaller integer than a later use needs, as in
-    /// `$1 = 0 OR id = $1` for a `bigint`.
+    /// True if the first use of the capture makes it a smaller integer than a later use needs, as
+    /// in `$1 = 0 OR id = $1` for a `bigint`.
     pub(super) is_too_narrow: bool,
-    /// True if the query only selects it, or compares it by `=`. Elsewhere, a text that has the digits of a
-    /// number can give another result than the number, as in `ORDER BY` or `document -> $1`.
-    pub(super) is_plain: bool,
+    pub(super) context: Context,
 }
 
 impl PostgresPlan {
@@ -157,8 +150,8 @@ impl Load {
         self.with_head_row("__forebay_k.__forebay_n", &format!("{keys} {joins}")) + &labels
     }
 
-    /// The end of a statement with enums. An unknown label is NULL in the query, where it could switch a
-    /// filter off. So its key gets a marked row instead of the query's.
+    /// The end of a statement with enums. An unknown label is NULL in the query, where it could
+    /// switch a filter off. So its key gets a marked row instead of the query's.
     fn check_labels(&self, place: &str, keys: &str, value: impl Fn(usize, &ParameterType) -> String) -> String {
         let enums = self.parameters.iter().zip(1..).filter(|(it, _)| matches!(it.kind, ParameterType::Enum(_)));
         let known = Vec::from_iter(enums.map(|(it, at)| format!("{} IS NOT NULL", value(at, &it.kind)))).join(" AND ");
@@ -176,8 +169,8 @@ impl Load {
         ", NULL".repeat(if self.is_object() { 1 } else { self.columns.len() })
     }
 
-    /// The row as a JSON object. JSON has no binary strings, so they are in base64, without the line
-    /// breaks that `encode` adds.
+    /// The row as a JSON object. JSON has no binary strings, so they are in base64, without the
+    /// line breaks that `encode` adds.
     fn object(&self) -> String {
         let is_binary = |column: &Column| column.type_name == "bytea";
         if !self.columns.iter().any(is_binary) {
@@ -222,6 +215,7 @@ impl Wrapped {
 
 /// The captures that `query` uses.
 pub(super) fn parameters(query: &Query, key: &KeyPattern, types: &[Type]) -> Result<Vec<Parameter>, SessionError> {
+    let tokens = query.tokens();
     let kind = |of: &Type| match ParameterType::of(of) {
         None | Some(ParameterType::Enum(_) | ParameterType::Bytea) if key.is_array() => {
             Some(ParameterType::Other(of.declared.clone()))
@@ -229,7 +223,7 @@ pub(super) fn parameters(query: &Query, key: &KeyPattern, types: &[Type]) -> Res
         kind => kind,
     };
     let parameters = query.used().into_iter().zip(types).map(|(number, of)| match kind(of) {
-        Some(kind) => Ok(Parameter { number, kind, is_too_narrow: false, is_plain: is_plain(query, number) }),
+        Some(kind) => Ok(Parameter { number, kind, is_too_narrow: false, context: Context::of(&tokens, number) }),
         None => Err(SessionError::unfit(
             format!("${number} is of the type {}, which a capture cannot have", of.name),
             ACCEPTED,
@@ -238,25 +232,8 @@ pub(super) fn parameters(query: &Query, key: &KeyPattern, types: &[Type]) -> Res
     parameters.collect()
 }
 
-/// See [`Parameter::is_plain`].
-fn is_plain(query: &Query, number: usize) -> bool {
-    let (tokens, placeholder) = (query.tokens(), format!("${number}"));
-    (0..tokens.len()).filter(|at| tokens[*at] == placeholder).all(|at| match (&tokens[..at], &tokens[at + 1..]) {
-        ([.., "<" | ">"] | [.., "<" | ">", "="], _) => false,
-        ([.., "="], _) | (_, ["=", ..]) => true,
-        ([.., ","], [word, ..]) => word.eq_ignore_ascii_case("as"),
-        (before, _) => before.last().is_some_and(|word| word.eq_ignore_ascii_case("select")),
-    })
-}
-
-/// See [`Load::casts_to_time`].
-pub(super) fn casts_to_time(query: &Query) -> bool {
-    let is_time = |name: &str| TIME_TYPES.iter().any(|it| name.eq_ignore_ascii_case(it));
-    query.tokens().windows(2).any(|pair| (pair[0] == ":" || pair[0].eq_ignore_ascii_case("as")) && is_time(pair[1]))
-}
-
-/// The query with the types of its parameters. The planner reduces each CASE to its parameter, so it sees
-/// the value. The ELSE gives a selected parameter the name that it has in a batch.
+/// The query with the types of its parameters. The planner reduces each CASE to its parameter, so
+/// it sees the value. The ELSE gives a selected parameter the name that it has in a batch.
 pub(super) fn for_one_key(query: &Query, parameters: &[Parameter]) -> String {
     let used = query.used();
     query.replace(|number| {

@@ -74,8 +74,7 @@ impl PostgresSession {
         let described = self.describe(&plan::for_one_key(query, &parameters)).await?;
         let columns = self.columns(&described).await?;
         refuse_unfit_columns(*shape, &columns)?;
-        let casts_to_time = plan::casts_to_time(query);
-        let load = Load { shape: *shape, key: key.clone(), casts_to_time, signature, parameters, columns };
+        let load = Load { shape: *shape, key: key.clone(), signature, parameters, columns };
         let single = load.single(query)?;
         self.describe(&single.statement.sql).await?;
         let batched = load.batched(query, &single);

@@ -1,10 +1,10 @@
 //! The texts that Postgres reads for a type, besides those that it prints.
 //!
-//! A change of row 7 invalidates only `product:7`, so `product:007` is loaded, but not cached. Changes
-//! name a key with an array by its [`canonical`] arguments, so its aliases are cached, too.
+//! A change of row 7 invalidates only `product:7`, so `product:007` is loaded, but not cached.
+//! Changes name a key with an array by its [`canonical`] arguments, so its aliases are cached, too.
 //!
-//! **Invariant.** *If a type can name keys, an alias and the printed text of its value have the same
-//! canonical form.*
+//! **Invariant.** *If a type can name keys, an alias and the printed text of its value have the
+//! same canonical form.*
 
 use std::borrow::Cow;
 
@@ -27,7 +27,8 @@ pub(super) enum Reading {
     Printed,
     /// Another spelling of a fixed value, such as `True` or `1E+3`.
     Alias,
-    /// Postgres may read it, depending on its version, its settings and the time. It is never cached.
+    /// Postgres may read it, depending on its version, its settings and the time. It is never
+    /// cached.
     Doubtful,
     Invalid,
 }
@@ -99,9 +100,11 @@ pub(crate) fn canonical(value: &[u8]) -> Vec<u8> {
         value = Cow::Owned(bytes);
     }
     let Ok(text) = str::from_utf8(value.trim_ascii()) else { return value.into_owned() };
+    // A uuid without hyphens can look like an integer.
+    let uuid = printed_uuid(text).map(|uuid| uuid.replace('-', ""));
+    let text = uuid.as_deref().unwrap_or(if is_iso_time(text) { &text[..DATE] } else { text });
     let number = text.parse::<i64>().ok().or_else(|| boolean(text).map(i64::from));
-    let plain = || if is_iso_time(text) { &text[..DATE] } else { text }.to_owned();
-    number.map(|number| number.to_string()).or_else(|| printed_uuid(text)).unwrap_or_else(plain).into_bytes()
+    number.map_or_else(|| text.to_owned(), |number| number.to_string()).into_bytes()
 }
 
 pub(super) fn is_relative_time(text: &str) -> bool {
@@ -170,6 +173,7 @@ mod tests {
             }
         }
         assert_eq!(canonical(br"\x303037"), canonical(b"007"));
+        assert_eq!(canonical(&[b'0'; 32]), canonical(b"00000000-0000-0000-0000-000000000000"));
     }
 
     #[test]

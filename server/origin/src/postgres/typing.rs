@@ -1,7 +1,7 @@
 //! Adds the casts without which Postgres cannot prepare an application's query.
 //!
-//! A constant has a type, but loses it when it becomes a parameter, as in `sum(CASE … THEN $1 END)`.
-//! The search only lets Postgres describe statements, and runs none.
+//! A constant has a type, but loses it when it becomes a parameter, as in `sum(CASE … THEN $1
+//! END)`. The search only lets Postgres describe statements, and runs none.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,8 @@ impl PostgresSession {
         })
     }
 
-    /// Postgres takes a parameter's type from its first use, which has none in `$1 IS NULL OR id = $1`.
+    /// Postgres takes a parameter's type from its first use, which has none in `$1 IS NULL OR id =
+    /// $1`.
     async fn types_of_later_uses(&mut self, query: &Query) -> Result<Casts, SessionError> {
         let is_repeated = |number: usize| query.occurrences().filter(|other| *other == number).count() > 1;
         if !query.occurrences().any(is_repeated) {

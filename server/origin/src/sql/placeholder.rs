@@ -26,6 +26,12 @@ pub(crate) enum QueryError {
     Several,
     #[error("`{0}` is not a parameter")]
     BadPlaceholder(String),
+    #[error("it mixes `@{0}` with other placeholders: use one kind, or write abs({0})")]
+    MixedPlaceholders(String),
+    #[error(
+        "groups run without its SET: remove it, and put the setting into --origin, as in ?options=-csearch_path=shop"
+    )]
+    Setting,
 }
 
 impl Query {

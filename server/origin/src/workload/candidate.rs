@@ -110,7 +110,8 @@ fn read(statement: &Statement) -> Result<(Numbered, Words), SessionError> {
     words.refusal().or(once).map_or(Ok((numbered, words)), |reason| Err(refusal(reason)))
 }
 
-/// Such as `users_by_email_5f3a9c`. The checksum keeps a later run from giving the name to another query.
+/// Such as `users_by_email_5f3a9c`. The checksum keeps a later run from giving the name to another
+/// query.
 fn group_name(words: &Words, subjects: &BTreeMap<usize, String>, sql: &str) -> String {
     let mut columns =
         Vec::from_iter(subjects.values().map(String::as_str).filter(|it| !["limit", "offset"].contains(it)));

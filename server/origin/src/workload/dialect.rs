@@ -20,20 +20,31 @@ pub(super) struct Numbered {
     pub(super) names: BTreeMap<usize, String>,
 }
 
-/// Finds a placeholder at the start of the second argument, which follows the piece in the first. Returns
-/// its number of pieces, and its name.
+/// Finds a placeholder at the start of the second argument, which follows the piece in the first.
+/// Returns its number of pieces, and its name.
 type Style = for<'t> fn(&str, &[&'t str]) -> Option<(usize, Option<&'t str>)>;
 
 /// The statements of a file.
 pub(super) fn split(text: &str) -> Result<Vec<Statement>, QueryError> {
-    let pieces = pieces(text)?;
+    let (mut pieces, mut is_of_psql) = (pieces(text)?, false);
+    // A command such as `\timing` ends with its line.
+    pieces.retain(|piece| {
+        is_of_psql = *piece == "\\" || is_of_psql && !piece.contains('\n');
+        !is_of_psql
+    });
     let statement = |pieces: &[&str]| {
         let (comments, sql) = pieces.split_at(pieces.iter().position(|piece| !is_blank(piece))?);
         let name = comments.iter().rev().find_map(|it| it.strip_prefix("--")?.trim().strip_prefix("name:"));
-        let name = name.and_then(|words| words.split_whitespace().next()).map(str::to_owned);
+        let name = name
+            .and_then(|words| words.split_whitespace().next())
+            .map(|name| name.trim_end_matches(['^', '$']).to_owned());
         Some(Statement { sql: sql.concat(), name, usage: None })
     };
     let statements = Vec::from_iter(pieces.split(|piece| *piece == ";").filter_map(statement));
+    if statements.iter().filter_map(|it| it.sql.split_whitespace().next()).any(|word| word.eq_ignore_ascii_case("set"))
+    {
+        return Err(QueryError::Setting);
+    }
     if statements.is_empty() { Err(QueryError::Empty) } else { Ok(statements) }
 }
 
@@ -41,7 +52,12 @@ pub(super) fn numbered(statement: &Statement) -> Result<Numbered, QueryError> {
     let (is_normalized, mut names) = (statement.usage.is_some(), BTreeMap::new());
     let is_numbered = is_normalized || Query::parse(&statement.sql)?.highest() > 0;
     let sql = if is_numbered { statement.sql.clone() } else { with_numbers(&pieces(&statement.sql)?, &mut names) };
-    let query = Query::parse(&with_valid_syntax(&pieces(&sql)?, is_normalized))?;
+    let pieces = pieces(&sql)?;
+    // Postgres would read `id = @id` as `id = abs(id)`, which filters nothing.
+    if !is_normalized && let Some(name) = (1..pieces.len()).find_map(|at| at_sign(pieces[at - 1], &pieces[at..])?.1) {
+        return Err(QueryError::MixedPlaceholders(name.to_owned()));
+    }
+    let query = Query::parse(&with_valid_syntax(&pieces, is_normalized))?;
     let used = query.used();
     Ok(Numbered { query: Query::parse(&query.replace(|number| format!("${}", place_among(&used, number))))?, names })
 }
@@ -49,7 +65,7 @@ pub(super) fn numbered(statement: &Statement) -> Result<Numbered, QueryError> {
 /// Replaces the placeholders of the first style that occurs.
 fn with_numbers(pieces: &[&str], names: &mut BTreeMap<usize, String>) -> String {
     let find = |style: Style, at: usize| style(pieces[..at].last().unwrap_or(&""), &pieces[at..]);
-    let styles: [(Style, &str); 3] = [(percent, "%"), (colon, ""), (question_mark, "?")];
+    let styles: [(Style, &str); 4] = [(percent, "%"), (colon, ""), (at_sign, ""), (question_mark, "?")];
     let Some((style, doubled)) = styles.into_iter().find(|(it, _)| (0..pieces.len()).any(|at| find(*it, at).is_some()))
     else {
         return pieces.concat();
@@ -59,6 +75,9 @@ fn with_numbers(pieces: &[&str], names: &mut BTreeMap<usize, String>) -> String 
         if pieces[at..].starts_with(&[doubled; 2]) {
             sql += doubled;
             at += 2;
+        } else if doubled == "?" && matches!(pieces[at..], ["?", number, ..] if number.parse::<usize>().is_ok()) {
+            sql += if sql.ends_with(char::is_alphanumeric) { " $" } else { "$" };
+            at += 1;
         } else if let Some((length, name)) = find(style, at) {
             let known = names.iter().find(|(_, known)| name == Some(known)).map(|(number, _)| *number);
             count += usize::from(known.is_none());
@@ -92,6 +111,13 @@ fn colon<'t>(before: &str, pieces: &[&'t str]) -> Option<(usize, Option<&'t str>
         }
         _ => None,
     }
+}
+
+/// None of the operators `<@`, `@@` and `^@`.
+fn at_sign<'t>(before: &str, pieces: &[&'t str]) -> Option<(usize, Option<&'t str>)> {
+    let ["@", name, ..] = pieces else { return None };
+    let is_name = name.starts_with(|it: char| it.is_alphabetic() || it == '_');
+    (is_name && !["<", "@", "^"].contains(&before)).then_some((2, Some(*name)))
 }
 
 /// None of the operators `?`, `?|` and `?&` of `jsonb`.
@@ -158,6 +184,8 @@ mod tests {
                 "a ? 'k' AND b ?| c AND d ?? ? AND e = ?||'?' LIMIT?",
                 "a ? 'k' AND b ?| c AND d ? $1 AND e = $2||'?' LIMIT $3",
             ),
+            ("a=@x AND b <@c AND d @@e AND f = @y OR g = @x", "a=$1 AND b <@c AND d @@e AND f = $2 OR g = $1"),
+            ("a = ?2 AND b = ?1 LIMIT?2", "a = $2 AND b = $1 LIMIT $2"),
             ("a = $1 AND b ? c AND d %s", "a = $1 AND b ? c AND d %s"),
         ] {
             assert_eq!(converted(pasted, None), sql);
@@ -176,8 +204,16 @@ mod tests {
     }
 
     #[test]
+    fn a_text_that_postgres_would_misread_is_refused() {
+        let mixed = numbered(&split("SELECT 1 WHERE id = @id AND own = $1").unwrap()[0]);
+        assert!(matches!(mixed, Err(QueryError::MixedPlaceholders(_))));
+        assert!(matches!(split("set search_path = other; SELECT 1"), Err(QueryError::Setting)));
+    }
+
+    #[test]
     fn a_file_is_split_at_semicolons_outside_of_strings_and_comments() {
-        let statements = split("-- name: one :many\r\nSELECT ';' /* ; */;;\nSELECT 2; -- the end").unwrap();
+        let statements =
+            split("-- name: one :many\r\nSELECT ';' /* ; */;;\n\\timing on\nSELECT 2; -- the end").unwrap();
         let found = Vec::from_iter(statements.iter().map(|it| (it.name.as_deref(), &*it.sql)));
         assert_eq!(found, [(Some("one"), "SELECT ';' /* ; */"), (None, "SELECT 2")]);
     }

@@ -20,8 +20,8 @@ const SCHEMA: &str = "
     SELECT to_json(ARRAY(SELECT extnamespace::regnamespace::text AS __forebay_s FROM pg_catalog.pg_extension
         WHERE extname = 'pg_stat_statements'))";
 
-/// The statements of this database in the view `$1`, the slowest first. The time of a nested statement is
-/// a part of its caller's. Old versions of the extension lack some columns.
+/// The statements of this database in the view `$1`, the slowest first. The time of a nested
+/// statement is a part of its caller's. Old versions of the extension lack some columns.
 const STATEMENTS: &str = "
     SELECT coalesce(json_agg(json_build_array(query, json_build_array(calls, coalesce(share, 0))) ORDER BY share DESC, query), '[]')
     FROM (SELECT query, sum(calls) AS calls, sum(time) / nullif(sum(sum(time)) OVER (), 0) AS share
@@ -31,8 +31,8 @@ const STATEMENTS: &str = "
             AND j ->> 'toplevel' IS DISTINCT FROM 'false' AND query IS NOT NULL
         GROUP BY query) __forebay_s";
 
-/// The [`TableUsage`] of the table with the schema and name `$1`. Counters that were never reset are as old
-/// as those of the archiver.
+/// The [`TableUsage`] of the table with the schema and name `$1`. Counters that were never reset
+/// are as old as those of the archiver.
 const TABLE: &str = "
     SELECT json_build_array(
         (SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_catalog.pg_stat_all_tables

@@ -13,6 +13,7 @@ use forebay_origin::{TextFileError, nearest, read_text_file};
 
 use super::AdministerError;
 use crate::config::{Config, GroupsAction};
+use crate::groups::sets::owners;
 use crate::groups::{MAX_TEXT, held};
 
 /// Runs an action of `forebay groups` and prints the result.
@@ -60,7 +61,7 @@ fn read(file: &str) -> Result<String, AdministerError> {
 }
 
 async fn list(admin: &Admin, node: &str) -> Result<(), AdministerError> {
-    let ListedGroups { agreed, used, groups, faults, .. } = admin.list_groups().await?;
+    let ListedGroups { agreed, used, groups, faults, sets, .. } = admin.list_groups().await?;
     let mut out = io::stdout().lock();
     match agreed {
         0 => writeln!(
@@ -88,9 +89,10 @@ async fn list(admin: &Admin, node: &str) -> Result<(), AdministerError> {
             writeln!(out, "{}", line.trim_end())
         };
         row([""; 5])?;
-        row(["name", "key", "as", "ttl", if groups.iter().all(|group| group.sets.is_empty()) { "" } else { "sets" }])?;
+        row(["name", "key", "as", "ttl", if sets.is_empty() { "" } else { "sets" }])?;
         for group in &groups {
-            row([&group.name, &group.key, &group.shape, &group.ttl, &group.sets.join(", ")])?;
+            let sets = Vec::from_iter(owners(&sets, &group.name).cloned());
+            row([&group.name, &group.key, &group.shape, &group.ttl, &sets.join(", ")])?;
         }
     }
     Ok(())

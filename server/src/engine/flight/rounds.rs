@@ -181,8 +181,8 @@ impl Inner {
         LoadOutcome::Loaded { loaded, group, fill: rules.fill, voided, is_stored, is_own }
     }
 
-    /// True if changes name the key in another spelling, or not at all. No fence protects its loads,
-    /// so each of them counts as voided.
+    /// True if changes name the key in another spelling, or not at all. No fence protects its
+    /// loads, so each of them counts as voided.
     fn is_other_spelling(&self, rules: &Rules, flight: &Flight, loaded: &Loaded) -> bool {
         let by_form = || rules.keying().is_some_and(|keying| keying.is_other_spelling(&rules.group, &flight.key));
         (loaded.is_other_spelling || by_form()) && self.node.freshness.guards.has(Guard::Spellings)

@@ -42,7 +42,8 @@ pub(super) fn may_be_order(query: &str, one: Option<&Value>, other: Option<&Valu
     one.zip(other).is_some_and(|(one, other)| picks_any_rows(&query) || hasher.of_value(one) == hasher.of_value(other))
 }
 
-/// Splits a query at its last clause, if that is a LIMIT by a constant or a parameter that skips no row.
+/// Splits a query at its last clause, if that is a LIMIT by a constant or a parameter that skips no
+/// row.
 pub(super) fn split_limit(query: &str) -> Option<(&str, String)> {
     let lower = query.to_ascii_lowercase();
     let at = lower.rfind("limit").max(lower.rfind("fetch"))?;
@@ -57,7 +58,8 @@ pub(super) fn split_limit(query: &str) -> Option<(&str, String)> {
     }
 }
 
-/// True if the query keeps only some rows, and may have ties. Only a column `id` is taken for unique.
+/// True if the query keeps only some rows, and may have ties. Only a column `id` is taken for
+/// unique.
 fn picks_any_rows(query: &str) -> bool {
     let words =
         Vec::from_iter(query.split(|sign: char| !sign.is_alphanumeric() && sign != '_').filter(|it| !it.is_empty()));
@@ -71,7 +73,8 @@ fn picks_any_rows(query: &str) -> bool {
             .any(|it| it.iter().position(cuts).is_some_and(|at| !is_ordered(&it[..at])))
 }
 
-/// A hash that ignores the order of elements, and of the words of a text, because aggregates build these.
+/// A hash that ignores the order of elements, and of the words of a text, because aggregates build
+/// these.
 #[derive(Clone, Copy)]
 struct Unordered {
     keeps_words: bool,

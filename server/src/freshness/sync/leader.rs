@@ -93,8 +93,8 @@ fn suspended(node: &Node) -> BTreeSet<String> {
     agreed
 }
 
-/// The groups that a feed excludes for errors of their own. A group with `write` is not among them, because
-/// it must keep written values.
+/// The groups that a feed excludes for errors of their own. A group with `write` is not among them,
+/// because it must keep written values.
 pub(crate) fn suspendable(node: &Node, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&node.origin, node.freshness.view_of(feed)) else { return BTreeSet::new() };
     if node.member().is_some_and(|it| require_release(&it.membership.state().borrow(), SETS, "").is_err()) {

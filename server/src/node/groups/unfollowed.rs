@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use forebay_cluster::state::ClusterState;
 use forebay_origin::{Origin, Rules, Unfollowed, length};
 
-/// The names under which the cluster stores the fields of [`Unfollowed`], beside the feeds' checkpoints.
+/// The names under which the cluster stores the fields of [`Unfollowed`], beside the feeds'
+/// checkpoints.
 const CHECKPOINTS: [&str; 2] = ["unfollowed", "suspended"];
 
 /// The feed leader's state of the groups that cache nothing for the sake of `FOREBAY.SYNC`.

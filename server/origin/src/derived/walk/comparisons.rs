@@ -97,8 +97,8 @@ impl<'t> Walk<'t> {
         term != Term::Null && term.constant(Spelling::Bool).is_none_or(|text| *text == wanted)
     }
 
-    /// A row on the nullable side of a join affects the result although it fails IS NULL. A subquery
-    /// may have such a join, so only the columns of tables count.
+    /// A row on the nullable side of a join affects the result although it fails IS NULL. A
+    /// subquery may have such a join, so only the columns of tables count.
     fn require_null_test(&mut self, test: &'t Tree, narrowed: &Narrowed) -> IsPossible {
         let term = self.term(test.get("arg"));
         if test.word("nulltesttype") != IS_NULL {

@@ -23,8 +23,8 @@ pub(super) struct OuterJoin {
 pub(super) type IsPossible = bool;
 
 impl<'t> Walk<'t> {
-    /// Walks through WHERE or ON. A strict fact refuses the rows that an earlier outer join has filled
-    /// with NULL, so that join narrows its other side, too.
+    /// Walks through WHERE or ON. A strict fact refuses the rows that an earlier outer join has
+    /// filled with NULL, so that join narrows its other side, too.
     pub(super) fn clause(&mut self, condition: &'t Tree, narrowed: &Narrowed) -> Facts {
         let earlier = self.outer_joins.len();
         let (_, mut all) = self.apart(|walk| walk.require(condition, narrowed));
@@ -43,7 +43,8 @@ impl<'t> Walk<'t> {
         all
     }
 
-    /// Walks through ON. `is_kept` tells for each side if its rows stay when they fail the condition.
+    /// Walks through ON. `is_kept` tells for each side if its rows stay when they fail the
+    /// condition.
     pub(super) fn join_on(&mut self, condition: &'t Tree, sides: [Range<usize>; 2], is_kept: [bool; 2]) {
         let facts = self.clause(condition, &Narrowed(sides.to_vec()));
         let kept = || (0..2).filter(|side| is_kept[*side]);

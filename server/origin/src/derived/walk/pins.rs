@@ -75,8 +75,9 @@ impl<'t> Walk<'t> {
         true
     }
 
-    /// The term of an expression that is a capture, and is NULL only if the key says so. The column of a
-    /// subquery can be NULL anyway, and nodes before version 0.13 cache rows for an unknown label.
+    /// The term of an expression that is a capture, and is NULL only if the key says so. The column
+    /// of a subquery can be NULL anyway, and nodes before version 0.13 cache rows for an unknown
+    /// label.
     pub(super) fn capture(&mut self, tree: &'t Tree) -> Option<Capture> {
         let variable = self.without_casts(tree);
         if !matches!(self.source_of(variable)?, Source::Captures) {

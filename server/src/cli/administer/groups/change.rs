@@ -26,7 +26,7 @@ pub(super) async fn roll_back(
     version: Option<u64>,
     options: &ChangeOptions,
 ) -> Result<(), AdministerError> {
-    let history = History::of(&admin.status().await?.state);
+    let history = read_history(admin).await?;
     let version = version.or_else(|| history.previous(options.set.as_deref())).ok_or_else(|| {
         let of = options.set.as_ref().map_or_else(|| "the groups".to_owned(), |set| format!("the set {set:?}"));
         AdministerError::Refused(format!(
@@ -37,7 +37,7 @@ pub(super) async fn roll_back(
 }
 
 pub(super) async fn history(admin: &Admin) -> Result<(), AdministerError> {
-    let history = History::of(&admin.status().await?.state);
+    let history = read_history(admin).await?;
     let mut out = io::stdout().lock();
     if history.versions.is_empty() {
         writeln!(out, "no groups were applied to the cluster")?;
@@ -54,6 +54,14 @@ pub(super) async fn history(admin: &Admin) -> Result<(), AdministerError> {
     Ok(())
 }
 
+async fn read_history(admin: &Admin) -> Result<History, AdministerError> {
+    let status = admin.status().await?;
+    if status.state.epoch() == 0 {
+        return Err(AdministerError::Refused(format!("the node is in no cluster yet: {}", status.phase)));
+    }
+    Ok(History::of(&status.state))
+}
+
 fn age(unix_seconds: u64) -> String {
     let seconds = (UNIX_EPOCH + Duration::from_secs(unix_seconds)).elapsed().unwrap_or_default().as_secs();
     let units = [(86_400, "days"), (3_600, "h"), (60, "min")];
@@ -67,7 +75,9 @@ fn request(options: &ChangeOptions) -> ApplyGroups {
 }
 
 async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError> {
-    let (listed, is_dry_run) = (admin.list_groups().await?, wanted.is_dry_run);
+    let is_dry_run = wanted.is_dry_run;
+    let needs_sets = is_dry_run || wanted.set.is_some() || wanted.restores.is_some();
+    let listed = if needs_sets { admin.list_groups().await? } else { Default::default() };
     let applied = match wanted {
         ApplyGroups { set: Some(_), .. } | ApplyGroups { restores: Some(_), .. } if !listed.knows_sets => {
             let problem = format!("sets and rollbacks need a node of version {SETS} or later");
