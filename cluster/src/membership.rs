@@ -182,7 +182,7 @@ impl Membership {
             let (directory, id) = (config.data_dir.clone(), config.me.id.clone());
             let abandoned = config.succession.as_ref().map(|succession| succession.summary(&id));
             let opened =
-                tokio::task::spawn_blocking(move || recovery::open(directory.as_deref(), &id, abandoned)).await;
+                forebay_platform::spawn_blocking(move || recovery::open(directory.as_deref(), &id, abandoned)).await;
             let Opened { disk, contents, summary, former_cluster } = opened.map_err(std::io::Error::other)??;
             if let Some(identity) = contents.identity.as_ref().filter(|identity| identity.id != config.me.id) {
                 let (theirs, ours) = (identity.id.to_string(), config.me.id.to_string());

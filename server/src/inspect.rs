@@ -82,7 +82,7 @@ async fn answer(node: Arc<Node>, question: Question) -> Vec<u8> {
         return encode::<()>(Err(Silence::Busy));
     }
     // Walking the store and reading files must not hold up the tasks of a runtime.
-    let answering = tokio::task::spawn_blocking(move || match question {
+    let answering = forebay_platform::spawn_blocking(move || match question {
         Question::Vitals(millis) => encode(Ok(overview::Vitals::of(&node, millis))),
         Question::Definitions => encode(Ok(groups::definitions_here(&node))),
         Question::Groups => encode(Ok(groups::activity_here(&node))),

@@ -20,6 +20,7 @@ pub mod record;
 
 use std::collections::HashMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -90,6 +91,14 @@ impl Journal {
     fn start(directory: &Path, mut pages: Option<Pages>) -> io::Result<Journal> {
         let (path, was_damaged) = (directory.join(FILE), pages.as_ref().is_some_and(|pages| pages.was_damaged));
         let (messages, mut inbox) = mpsc::channel(MAX_WAITING);
+        let messages = Mutex::new(Some(messages));
+        if forebay_platform::is_simulated() {
+            forebay_platform::simulate_writer(inbox, MAX_TOGETHER, move |messages| {
+                write_together(&path, &mut pages, messages, &mut false);
+                ControlFlow::Continue(())
+            });
+            return Ok(Journal { messages, thread: Mutex::new(None), was_damaged });
+        }
         let mut is_restart = false;
         let thread = forebay_tasks::thread("journal", move || {
             if std::mem::replace(&mut is_restart, true)
@@ -99,7 +108,7 @@ impl Journal {
             }
             write(&path, &mut pages, &mut inbox);
         })?;
-        Ok(Journal { messages: Mutex::new(Some(messages)), thread: Mutex::new(Some(thread)), was_damaged })
+        Ok(Journal { messages, thread: Mutex::new(Some(thread)), was_damaged })
     }
 
     /// Returns when the record is on disk.
@@ -172,19 +181,22 @@ impl Journal {
 fn write(path: &Path, pages: &mut Option<Pages>, inbox: &mut mpsc::Receiver<Message>) {
     let (mut together, mut is_logged) = (Vec::new(), false);
     while inbox.blocking_recv_many(&mut together, MAX_TOGETHER) > 0 {
-        let messages = std::mem::take(&mut together);
-        match pages.take().map_or_else(|| Pages::open(path.to_owned()), Ok) {
-            Ok(opened) => pages.insert(opened).write(messages),
-            Err(error) => {
-                if !std::mem::replace(&mut is_logged, true) {
-                    error!("{} cannot be created, so write-behind refuses writes: {error}", path.display());
-                }
-                refuse(messages, &Arc::from(error.to_string()));
-            }
-        }
+        write_together(path, pages, std::mem::take(&mut together), &mut is_logged);
     }
     if let Some(pages) = pages.take() {
         pages.close();
+    }
+}
+
+fn write_together(path: &Path, pages: &mut Option<Pages>, messages: Vec<Message>, is_logged: &mut bool) {
+    match pages.take().map_or_else(|| Pages::open(path.to_owned()), Ok) {
+        Ok(opened) => pages.insert(opened).write(messages),
+        Err(error) => {
+            if !std::mem::replace(is_logged, true) {
+                error!("{} cannot be created, so write-behind refuses writes: {error}", path.display());
+            }
+            refuse(messages, &Arc::from(error.to_string()));
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use forebay_platform::net::NetStream;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
@@ -49,7 +50,11 @@ impl Connection {
     /// thread that has written last.
     pub(crate) async fn open_inline(address: &str, access: &Access) -> Result<Connection, Failure> {
         let stream = Connector::new(address, access, CONNECT).connect().await?;
-        let stream = secured(inline::Socket::new(stream.into_std()?.into())?.urgent(), address, access).await?;
+        let stream = match stream {
+            NetStream::Tcp(stream) => Either::Left(inline::Socket::new(stream.into_std()?.into())?.urgent()),
+            NetStream::Simulated(pipe) => Either::Right(pipe),
+        };
+        let stream = secured(stream, address, access).await?;
         let (requests, connection) = builder(InlineExecutor).handshake(stream).await?;
         tokio::spawn(inline::task(drive(connection)));
         Ok(Connection(requests))

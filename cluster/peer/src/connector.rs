@@ -4,10 +4,10 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use forebay_platform::net::NetStream;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use tonic::codegen::Service;
@@ -16,7 +16,7 @@ use tonic::transport::Endpoint;
 
 use crate::access::{Access, handshake};
 
-type ChannelStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+type ChannelStream = Either<NetStream, Box<TlsStream<NetStream>>>;
 
 /// Connects to one node, and exchanges the proofs of [`Access`] with it.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl Connector {
         Endpoint::from_shared(format!("http://{}", self.address))
     }
 
-    pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
+    pub(crate) async fn connect(&self) -> io::Result<NetStream> {
         handshake::connect(&self.address, &self.access, self.within).await
     }
 

@@ -26,7 +26,6 @@ mod peers;
 mod queue;
 pub mod refusal;
 mod serve;
-mod sockets;
 pub mod tls;
 mod worker;
 
@@ -37,12 +36,12 @@ pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 pub use failed_logins::FailedLogins;
 pub use feed::{FeedError, PeerFeed};
 pub use forebay_inline as inline;
+pub use forebay_platform::net::Listener;
 pub use hello::{CallerRefusal, Hello};
 pub use link::{CallError, PeerCall};
 pub use peers::Peers;
 pub use queue::{gather_on_this_thread, send_gathered, send_gathered_replies};
 pub use serve::{Answer, Caller, CallerStream, PeerHandler, PeerService};
-pub use sockets::Listener;
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};
 pub use worker::{Entered, WorkerSocket, WorkerThread, enter, here as worker_here, number as worker_number};
 

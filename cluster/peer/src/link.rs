@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
+use forebay_platform::RandomState;
 use forebay_proto::peer::Batch;
 use forebay_proto::peer::peer_client::PeerClient;
 use forebay_slots::NodeNumber;

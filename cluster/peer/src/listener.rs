@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use forebay_platform::net::{Listener, NetStream};
 use forebay_tasks::Supervisor;
 use futures_util::future::Either;
 use hyper::body::Incoming;
@@ -24,7 +25,6 @@ use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::{TowerToHyperService, TowerToHyperServiceFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +37,6 @@ use crate::access::handshake::{self, SecretRefusal};
 use crate::access::{Access, Credentials};
 use crate::arrivals::{Arrivals, Watched};
 use crate::connection_limit::{Admitted, ConnectionLimit};
-use crate::sockets::Listener;
 use crate::worker::WorkerExecutor;
 use crate::{MAX_FRAME, WINDOW, WorkerThread, refusal};
 
@@ -65,7 +64,7 @@ pub struct PeerPort {
 
 /// A connection on which the proofs of secret and password have been exchanged.
 pub struct CheckedConnection {
-    stream: TcpStream,
+    stream: NetStream,
     caller: Arc<Caller>,
 }
 
@@ -135,7 +134,7 @@ impl PeerPort {
         while tasks.join_next().await.is_some() {}
     }
 
-    async fn next(&self, listener: &mut Listener) -> (TcpStream, IpAddr, Admitted) {
+    async fn next(&self, listener: &mut Listener) -> (NetStream, IpAddr, Admitted) {
         loop {
             match listener.accept().await {
                 Ok((stream, caller)) => return (stream, caller.ip(), self.unknown.admit(caller.ip()).await),
@@ -150,10 +149,10 @@ impl PeerPort {
     }
 
     /// `None` if the caller leaves or stays silent, as a TCP health check does.
-    async fn check(&self, mut stream: TcpStream, address: IpAddr, admitted: Admitted) -> Option<CheckedConnection> {
+    async fn check(&self, mut stream: NetStream, address: IpAddr, admitted: Admitted) -> Option<CheckedConnection> {
         // Without TCP_NODELAY a reply of several packets waits 40 ms for the caller's delayed
         // acknowledgement.
-        stream.set_nodelay(true).ok()?;
+        stream.set_nodelay().ok()?;
         let deadline = Instant::now() + FIRST_REQUEST;
         let decision = in_time(&admitted, deadline, handshake::accept(&mut stream, &self.access)).await?.ok()?;
         match &decision {

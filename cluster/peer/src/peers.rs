@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use foldhash::fast::RandomState;
+use forebay_platform::RandomState;
 use forebay_slots::NodeNumber;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

@@ -107,7 +107,7 @@ impl SummaryWriter {
         };
         self.written = Some(summary.clone());
         let directory = self.directory.clone();
-        let _shutting_down = tokio::task::spawn_blocking(move || store_or_remove(&summary, &directory)).await;
+        let _shutting_down = forebay_platform::spawn_blocking(move || store_or_remove(&summary, &directory)).await;
     }
 }
 

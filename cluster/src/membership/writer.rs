@@ -3,11 +3,12 @@
 //! thread of tokio.
 
 use std::io;
-use std::sync::mpsc::{self, TrySendError};
+use std::ops::ControlFlow;
 use std::thread;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
 
 use super::disk::{Disk, Edit};
 
@@ -36,15 +37,20 @@ enum Job {
 /// A handle to the thread.
 #[derive(Clone)]
 pub(super) struct Writer {
-    jobs: mpsc::SyncSender<Job>,
+    jobs: mpsc::Sender<Job>,
 }
 
 impl Writer {
     /// Starts the thread.
     pub(super) fn start(disk: Disk) -> io::Result<Writer> {
-        let (jobs, queue) = mpsc::sync_channel(MAX_WAITING);
-        let writing = move || forebay_tasks::essential_blocking("raft-log", || run(disk, &queue));
-        thread::Builder::new().name("raft-log".to_owned()).spawn(writing)?;
+        let (jobs, queue) = mpsc::channel(MAX_WAITING);
+        let mut batches = Batches { disk, failure: None, edits: Vec::new() };
+        if forebay_platform::is_simulated() {
+            forebay_platform::simulate_writer(queue, BATCH, move |jobs| batches.write(jobs));
+        } else {
+            let writing = move || forebay_tasks::essential_blocking("raft-log", || batches.run(queue));
+            thread::Builder::new().name("raft-log".to_owned()).spawn(writing)?;
+        }
         Ok(Writer { jobs })
     }
 
@@ -53,7 +59,7 @@ impl Writer {
     pub(super) fn write_then(&self, edits: Vec<Edit>, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         match self.jobs.try_send(Job::Write(edits, Box::new(done))) {
             Err(TrySendError::Full(Job::Write(_, done))) => done(Err(full())),
-            Err(TrySendError::Disconnected(Job::Write(_, done))) => done(Err(closed())),
+            Err(TrySendError::Closed(Job::Write(_, done))) => done(Err(closed())),
             Ok(()) | Err(_) => {}
         }
     }
@@ -92,15 +98,26 @@ fn closed() -> io::Error {
     io::Error::other("the Raft log is closed")
 }
 
-fn run(mut disk: Disk, queue: &mpsc::Receiver<Job>) {
-    // After a failed write the content of the disk is unknown. All later writes fail too, until the
-    // node restarts.
-    let mut failure: Option<String> = None;
-    let mut edits = Vec::new();
-    while let Ok(first) = queue.recv() {
+/// The state of the thread.
+struct Batches {
+    disk: Disk,
+    /// After a failed write the content of the disk is unknown. All later writes fail too, until
+    /// the node restarts.
+    failure: Option<String>,
+    edits: Vec<Edit>,
+}
+
+impl Batches {
+    fn run(mut self, mut queue: mpsc::Receiver<Job>) {
+        let mut jobs = Vec::new();
+        while queue.blocking_recv_many(&mut jobs, BATCH) > 0 && self.write(std::mem::take(&mut jobs)).is_continue() {}
+    }
+
+    fn write(&mut self, jobs: Vec<Job>) -> ControlFlow<()> {
+        let Batches { disk, failure, edits } = self;
         let mut waiting: Vec<Done> = Vec::new();
         let mut close = None;
-        for job in std::iter::once(first).chain(queue.try_iter()).take(BATCH) {
+        for job in jobs {
             match job {
                 Job::Write(more, done) => {
                     edits.extend(more);
@@ -114,10 +131,10 @@ fn run(mut disk: Disk, queue: &mpsc::Receiver<Job>) {
             }
         }
         if waiting.is_empty() && close.is_none() {
-            continue;
+            return ControlFlow::Continue(());
         }
         if failure.is_none() && !edits.is_empty() {
-            failure = disk.write(edits.drain(..)).err().map(|error| error.to_string());
+            *failure = disk.write(edits.drain(..)).err().map(|error| error.to_string());
             if let Some(problem) = &failure {
                 tracing::error!("this node no longer takes part in the cluster: {problem}");
             }
@@ -129,8 +146,9 @@ fn run(mut disk: Disk, queue: &mpsc::Receiver<Job>) {
         if let Some(sender) = close {
             disk.close();
             let _gone = sender.send(());
-            return;
+            return ControlFlow::Break(());
         }
+        ControlFlow::Continue(())
     }
 }
 

@@ -14,6 +14,7 @@
 //! | `wal` | the feed that reads the write-ahead log |
 //! | `notify` | the feed of triggers and a change table |
 //! | `sqlite` | the same for SQLite |
+//! | `model` | the feed of the simulator's database |
 //! | `kafka` | the feed that reads Kafka topics |
 //! | `attempts`, `outlet`, `settling`, `lasting`, `log_once`, `pace`, `server_state` | shared by the feeds |
 //! | `visibility` | waits until new snapshots see a transaction |
@@ -41,6 +42,7 @@ mod lasting;
 mod log_once;
 mod lookup;
 mod mapping;
+mod model;
 mod notify;
 mod outlet;
 mod pace;
@@ -113,6 +115,9 @@ pub(crate) fn follow(
             format!("`{name}` cannot be the name of a replication slot"),
             "write lower case letters, digits and `_`, at most 40 of them, beginning with a letter or `_`",
         );
+    }
+    if let Some(address) = crate::model::address(url) {
+        return Ok(model::follow(address, config, groups));
     }
     if origin.is_sqlite() {
         return sqlite::obstacle(origin, feed).map_or_else(|| Ok(sqlite::follow(url, config, groups)), Err);

@@ -19,6 +19,7 @@
 //! | `check` | checking a configuration with the databases |
 //! | `targets` | the databases, their health, their connections |
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
+//! | `model` | the same for the simulator's database |
 //! | `connect` | Postgres' URLs, TLS and login |
 //! | `snapshot` | the transactions that a load has seen |
 //! | `sql` | scanning and quoting SQL |
@@ -34,6 +35,7 @@ mod feed;
 mod group;
 mod load;
 mod logging;
+pub mod model;
 mod origin;
 mod postgres;
 mod session;

@@ -9,6 +9,7 @@ use crate::connect::{Database, Purpose};
 use crate::group::Shape;
 use crate::group::pattern::{Captures, KeyPattern};
 use crate::load::results::{Oversize, Results};
+use crate::model::{self, ModelSession};
 use crate::postgres::{LargeScan, PostgresConnector, PostgresPlan, PostgresSession};
 use crate::sql::placeholder::Query;
 use crate::sqlite::{self, SqlitePlan, SqliteSession};
@@ -20,6 +21,7 @@ use crate::write::{WriteError, Written};
 pub(crate) enum Connector {
     Postgres(Box<PostgresConnector>),
     Sqlite(Box<SqliteConnectOptions>),
+    Model(String),
 }
 
 /// An open connection.
@@ -27,6 +29,7 @@ pub(crate) enum Connector {
 pub(crate) enum Session {
     Postgres(Box<PostgresSession>),
     Sqlite(SqliteSession),
+    Model(Box<ModelSession>),
 }
 
 /// The prepared statements of a group's query, and a check for captures (variable parts of a key)
@@ -35,6 +38,7 @@ pub(crate) enum Session {
 pub(crate) enum Plan {
     Postgres(Box<PostgresPlan>),
     Sqlite(SqlitePlan),
+    Model,
 }
 
 /// A group's settings `load`, `load_many` and `as`.
@@ -184,6 +188,9 @@ impl Connector {
     /// query whose caller has given up. With SQLite, a query waits for a lock for at most half of
     /// `timeout`, and a connection can cache the prepared statements of `groups` groups.
     pub(crate) fn parse(url: &str, timeout: Duration, groups: usize) -> Result<Self, String> {
+        if let Some(address) = model::address(url) {
+            return Ok(Connector::Model(address.to_owned()));
+        }
         match url.split_once("://").map(|(scheme, _)| scheme) {
             Some("postgres" | "postgresql") => {
                 Ok(Connector::Postgres(Box::new(PostgresConnector::parse(url, timeout)?)))
@@ -202,7 +209,7 @@ impl Connector {
     pub(crate) fn postgres(&self) -> Option<&Database> {
         match self {
             Connector::Postgres(connector) => Some(&connector.database),
-            Connector::Sqlite(_) => None,
+            Connector::Sqlite(_) | Connector::Model(_) => None,
         }
     }
 
@@ -212,6 +219,7 @@ impl Connector {
                 PostgresSession::connect(connector, purpose).await.map(Box::new).map(Session::Postgres)
             }
             Connector::Sqlite(options) => SqliteSession::connect(options).await.map(Session::Sqlite),
+            Connector::Model(address) => ModelSession::connect(address).await.map(Box::new).map(Session::Model),
         }
     }
 }
@@ -224,7 +232,11 @@ impl Session {
 
     /// False if a query was given up before its end. Then the connection must be closed.
     pub(crate) fn is_ready(&self) -> bool {
-        !matches!(self, Session::Postgres(session) if !session.is_ready())
+        match self {
+            Session::Postgres(session) => session.is_ready(),
+            Session::Sqlite(_) => true,
+            Session::Model(session) => session.is_ready,
+        }
     }
 
     /// The same connection, whose statements can change nothing from now on.
@@ -232,6 +244,7 @@ impl Session {
         match &mut self {
             Session::Postgres(session) => session.make_read_only(),
             Session::Sqlite(session) => session.make_read_only().await?,
+            Session::Model(_) => {}
         }
         Ok(self)
     }
@@ -241,6 +254,7 @@ impl Session {
         match self {
             Session::Postgres(session) => session.ping().await,
             Session::Sqlite(session) => session.ping().await,
+            Session::Model(session) => session.snapshot().await.map(drop),
         }
     }
 
@@ -252,6 +266,7 @@ impl Session {
         match self {
             Session::Postgres(session) => session.plan(load).await.map(Box::new).map(Plan::Postgres),
             Session::Sqlite(session) => session.plan(load).await.map(Plan::Sqlite).map_err(|error| ("load", error)),
+            Session::Model(_) => Ok(Plan::Model),
         }
     }
 
@@ -279,6 +294,7 @@ impl Session {
         match (self, plan) {
             (_, Plan::Postgres(plan)) => Ok(plan.columns()),
             (Session::Sqlite(session), Plan::Sqlite(plan)) => session.loaded_columns(plan).await,
+            (_, Plan::Model) => Ok(Vec::new()),
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
     }
@@ -287,7 +303,7 @@ impl Session {
     pub(crate) async fn columns_of_tables(&mut self, names: &[String]) -> Result<Vec<String>, SessionError> {
         match self {
             Session::Postgres(session) => session.columns_of_tables(names).await,
-            Session::Sqlite(_) => Ok(Vec::new()),
+            Session::Sqlite(_) | Session::Model(_) => Ok(Vec::new()),
         }
     }
 
@@ -326,6 +342,7 @@ impl Session {
         match (self, plan) {
             (Session::Postgres(session), Plan::Postgres(plan)) => session.load(plan, keys, results).await,
             (Session::Sqlite(session), Plan::Sqlite(plan)) => Box::pin(session.load(plan, keys, results)).await,
+            (Session::Model(session), _) => Box::pin(session.load(keys, results)).await,
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
     }
@@ -341,6 +358,7 @@ impl Session {
         match self {
             Session::Postgres(session) => session.plan_writes(queries).await.map(Box::new).map(WritePlan::Postgres),
             Session::Sqlite(session) => session.plan_writes(queries).await.map(WritePlan::Sqlite),
+            Session::Model(_) => Ok(WritePlan::Model),
         }
     }
 
@@ -368,6 +386,7 @@ impl Session {
             (Session::Sqlite(session), WritePlan::Sqlite(plan)) => {
                 session.write(plan, writes, each_by_itself, limits.until).await
             }
+            (Session::Model(session), _) => session.write(writes, limits.until).await,
             _ => Err(Failure::try_again("the targets are databases of different kinds")),
         }
     }
@@ -377,6 +396,7 @@ impl Session {
         match self {
             Session::Postgres(session) => session.close().await,
             Session::Sqlite(session) => session.close().await,
+            Session::Model(_) => {}
         }
     }
 }
@@ -388,6 +408,7 @@ impl Plan {
         match self {
             Plan::Postgres(plan) => plan.accepts(matched),
             Plan::Sqlite(plan) => plan.accepts(matched),
+            Plan::Model => true,
         }
     }
 
@@ -395,7 +416,7 @@ impl Plan {
     pub(crate) fn refusal(&self, matched: &MatchedKey) -> Option<String> {
         match self {
             Plan::Postgres(plan) => plan.refusal(matched),
-            Plan::Sqlite(_) => None,
+            Plan::Sqlite(_) | Plan::Model => None,
         }
     }
 
@@ -409,7 +430,7 @@ impl Plan {
     pub(crate) fn is_batched(&self) -> bool {
         match self {
             Plan::Postgres(plan) => plan.is_batched(),
-            Plan::Sqlite(_) => true,
+            Plan::Sqlite(_) | Plan::Model => true,
         }
     }
 
@@ -417,7 +438,7 @@ impl Plan {
     pub(crate) fn statements_for(&self, keys: usize) -> usize {
         match self {
             Plan::Postgres(plan) => plan.statements_for(keys),
-            Plan::Sqlite(_) => keys,
+            Plan::Sqlite(_) | Plan::Model => keys,
         }
     }
 }

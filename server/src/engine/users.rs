@@ -219,5 +219,5 @@ impl Engine {
 
 /// A slow disk must not stop the worker's other connections.
 async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    forebay_platform::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

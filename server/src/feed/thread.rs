@@ -14,6 +14,9 @@ pub struct FeedThread {
 impl FeedThread {
     /// Only this kind of runtime can hand its tasks over during a [stall](crate::system::stall).
     pub(super) fn start() -> io::Result<FeedThread> {
+        if forebay_platform::is_simulated() {
+            return Ok(FeedThread { handle: Handle::current(), runtime: None });
+        }
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("feed")

@@ -34,7 +34,8 @@ use crate::report::metrics;
 /// The thread that serves HTTP.
 pub struct Thread {
     stop: CancellationToken,
-    thread: JoinHandle<()>,
+    /// `None` without a listener.
+    thread: Option<JoinHandle<()>>,
 }
 
 impl Thread {
@@ -49,6 +50,9 @@ impl Thread {
         tls: Option<ClientTls>,
     ) -> io::Result<Thread> {
         let stop = CancellationToken::new();
+        if http.is_none() && metrics.is_none() {
+            return Ok(Thread { stop, thread: None });
+        }
         // Unlike a runtime of the current thread, this one can replace a thread that waits for a
         // script.
         let runtime =
@@ -69,13 +73,14 @@ impl Thread {
         // Each listener supervises itself.
         let serving = async { ((), ()) = tokio::join!(api, metrics) };
         let thread = std::thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(serving))?;
-        Ok(Thread { stop, thread })
+        Ok(Thread { stop, thread: Some(thread) })
     }
 
     /// Waits for the requests under way, up to a time limit, then ends the thread.
     pub async fn stop(self) {
         self.stop.cancel();
-        let ended = tokio::task::spawn_blocking(move || self.thread.join()).await;
+        let Some(thread) = self.thread else { return };
+        let ended = forebay_platform::spawn_blocking(move || thread.join()).await;
         if !matches!(ended, Ok(Ok(()))) {
             error!("the HTTP thread ended by a panic");
         }

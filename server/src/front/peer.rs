@@ -11,6 +11,9 @@ use super::resp::Workers;
 
 /// Accepts connections until the future is dropped.
 pub async fn accept(listener: Listener, port: Arc<PeerPort>, workers: Arc<Workers>) {
+    if forebay_platform::is_simulated() {
+        return port.serve(listener, CancellationToken::new()).await;
+    }
     let served = Arc::clone(&port);
     let hand_over = move |connection| {
         let (port, workers) = (Arc::clone(&served), Arc::clone(&workers));

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::Listener;
+use forebay_platform::net::NetStream;
 use forebay_tasks::Supervisor;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
@@ -74,7 +75,8 @@ async fn accept_until(
 ) {
     while let Some(accepted) = closing.run_until_cancelled(listener.accept()).await {
         match accepted {
-            Ok((stream, peer)) => admit(engine, workers, entry_port, stream, peer).await,
+            Ok((NetStream::Tcp(stream), peer)) => admit(engine, workers, entry_port, stream, peer).await,
+            Ok((NetStream::Simulated(pipe), peer)) => workers.serve_pipe(pipe, peer, entry_port).await,
             Err(error) => {
                 warn!(%error, "a connection could not be accepted");
                 tokio::time::sleep(ACCEPT_PAUSE).await;

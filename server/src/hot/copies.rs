@@ -51,7 +51,7 @@ pub struct CopiesAge {
 
 /// The cached replies.
 pub struct CachedReplies {
-    hasher: foldhash::fast::RandomState,
+    hasher: forebay_platform::RandomState,
     /// The number of keys with cached replies. While it is 0, no request needs the lock.
     keys: AtomicUsize,
     /// One lock for lookups, inserts and revocations. So a reply that is found has not been revoked
@@ -87,7 +87,7 @@ impl Default for CachedReplies {
     fn default() -> Self {
         let cache = Cache { by_key: HashMap::new(), bytes: 0, voided: vec![None; REVOCATION_TIMES].into() };
         CachedReplies {
-            hasher: foldhash::fast::RandomState::default(),
+            hasher: forebay_platform::RandomState::default(),
             keys: AtomicUsize::new(0),
             cache: RwLock::new(cache),
             served: AtomicU64::new(0),

@@ -30,7 +30,7 @@ pub struct Asker {
 
 /// The key leases that this node has granted for its own keys.
 pub struct Grants {
-    hasher: foldhash::fast::RandomState,
+    hasher: forebay_platform::RandomState,
     sketch: Sketch,
     /// The number of keys in the table. While it is 0, a request need not lock the table to look
     /// for a key's leases.
@@ -122,7 +122,7 @@ impl Revocation {
 impl Default for Grants {
     fn default() -> Self {
         Grants {
-            hasher: foldhash::fast::RandomState::default(),
+            hasher: forebay_platform::RandomState::default(),
             sketch: Sketch::default(),
             keys: AtomicUsize::new(0),
             by_slot: (0..SLOT_COUNT).map(|_| AtomicU16::new(0)).collect(),

@@ -87,7 +87,7 @@ async fn load(node: &Arc<Node>, slots: Vec<(u16, Position)>) -> bool {
     let node = Arc::clone(node);
     // After a panic, the slots would have only some of their keys.
     let loading = move || forebay_tasks::essential_blocking("restore", || load_here(&node, slots));
-    tokio::task::spawn_blocking(loading).await.unwrap_or_default()
+    forebay_platform::spawn_blocking(loading).await.unwrap_or_default()
 }
 
 fn load_here(node: &Node, mut slots: Vec<(u16, Position)>) -> bool {

@@ -95,7 +95,7 @@ async fn save_when_complete(node: &Arc<Node>, skips_unchanged: bool) -> Result<S
 
 async fn save_on_a_thread(node: &Arc<Node>, terms: SaveTerms) -> Result<Saved, SaveError> {
     let node = Arc::clone(node);
-    tokio::task::spawn_blocking(move || save(&node, terms)).await.map_err(std::io::Error::other)?
+    forebay_platform::spawn_blocking(move || save(&node, terms)).await.map_err(std::io::Error::other)?
 }
 
 /// Makes the cluster wait for this node's snapshot. Without that, the file would never be read.
@@ -196,5 +196,5 @@ pub fn give_up_the_last_save(node: &Node) -> bool {
 pub async fn cancel(node: &Arc<Node>) {
     node.snapshots.is_cancelled.store(true, Relaxed);
     let node = Arc::clone(node);
-    let _panicked = tokio::task::spawn_blocking(move || drop(node.snapshots.in_use.lock())).await;
+    let _panicked = forebay_platform::spawn_blocking(move || drop(node.snapshots.in_use.lock())).await;
 }

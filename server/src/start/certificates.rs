@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::PeerTls;
+use forebay_platform::spawn_blocking;
 use forebay_tasks::Tasks;
-use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::front::tls::ClientTls;

@@ -152,7 +152,7 @@ async fn release(engine: &Engine, threads: Threads) {
     if tokio::time::timeout(LOADS_END, engine.close()).await.is_err() {
         warn!("loads from the database have not ended in time");
     }
-    if tokio::task::spawn_blocking(move || threads.join()).await.is_err() {
+    if forebay_platform::spawn_blocking(move || threads.join()).await.is_err() {
         warn!("the wait for the worker threads has failed");
     }
     info!("ended");

@@ -189,7 +189,7 @@ async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
         let level = states.borrow_and_update().level();
         if level > stored {
             let directory = directory.clone();
-            let storing = tokio::task::spawn_blocking(move || data_dir::require_release(&directory, level));
+            let storing = forebay_platform::spawn_blocking(move || data_dir::require_release(&directory, level));
             match storing.await.map_err(|error| error.to_string()).and_then(|it| it.map_err(|error| error.to_string()))
             {
                 Ok(()) => stored = level,

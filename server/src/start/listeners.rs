@@ -82,6 +82,9 @@ fn ports(config: &Config) -> [(&'static str, Option<u16>); 6] {
 
 /// Opens a port on all addresses. With port 0, the system chooses it for the main address.
 fn listen(flag: &'static str, addresses: &Bind, port: u16) -> Result<Listener, Failure> {
+    if let Some(listener) = Listener::simulated(port) {
+        return Ok(listener);
+    }
     // Alone, `::` also stands for all IPv4 addresses. Beside one of them, it must leave them free.
     let is_v6_only = addresses.addresses().iter().any(|address| address.ip.is_ipv4());
     let main = SocketAddr::new(addresses.main(), port);

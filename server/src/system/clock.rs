@@ -14,9 +14,10 @@ pub struct Clock {
 pub struct Instant(u64);
 
 impl Clock {
-    /// Calibrates the cycle counter, which takes some milliseconds once per process.
+    /// Calibrates the cycle counter, which takes some milliseconds once per process. In a
+    /// simulation, work takes no time.
     pub fn new() -> Clock {
-        Clock { cycles: quanta::Clock::new() }
+        Clock { cycles: if forebay_platform::is_simulated() { quanta::Clock::mock().0 } else { quanta::Clock::new() } }
     }
 
     /// Wall time in milliseconds since 1970.

@@ -17,6 +17,9 @@ impl RuntimeThread {
     /// # Errors
     /// When the system cannot start a thread.
     pub fn start(name: &'static str) -> io::Result<RuntimeThread> {
+        if forebay_platform::is_simulated() {
+            return Ok(RuntimeThread { handle: Handle::current(), stop: CancellationToken::new() });
+        }
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (handle, stop) = (runtime.handle().clone(), CancellationToken::new());
         let stopped = stop.clone();

@@ -31,14 +31,29 @@ const CHECKS_PER_TIDYING: u32 = 50;
 /// # Errors
 /// If the system cannot create a thread.
 pub fn start(node: &Arc<Node>, tasks: &mut Tasks) -> io::Result<()> {
-    let (running, stopped) = mpsc::channel();
-    let checked = Arc::clone(node);
-    // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
-    forebay_tasks::thread("housekeeping", move || check_periodically(&checked, &stopped))?;
-    tasks.hold(running);
+    if forebay_platform::is_simulated() {
+        tasks.keep("housekeeping", node, check_simulated);
+    } else {
+        let (running, stopped) = mpsc::channel();
+        let checked = Arc::clone(node);
+        // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
+        forebay_tasks::thread("housekeeping", move || check_periodically(&checked, &stopped))?;
+        tasks.hold(running);
+    }
     tasks.keep_with("tracking", node, listen::listen, |node| listen::forget_owners(node));
     tasks.keep_with("pubsub", node, pubsub::listen, |node| node.channels.forget_sources());
     Ok(())
+}
+
+/// The checks that depend on neither the process's memory nor its CPU time.
+async fn check_simulated(node: Arc<Node>) {
+    for check in (0..CHECKS_PER_TIDYING).cycle() {
+        if check == 0 {
+            node.freshness.memory.tidy(0, Instant::now());
+        }
+        expiry::notify_if_due(&node, INTERVAL);
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// Runs until the sender of `stopped` is dropped.

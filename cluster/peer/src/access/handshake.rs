@@ -20,10 +20,10 @@
 use std::io;
 use std::time::Duration;
 
+use forebay_platform::net::NetStream;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use super::{Access, ClusterSecrets, Credentials};
 
@@ -74,7 +74,7 @@ pub(crate) struct UnprovenNode;
 ///
 /// # Errors
 /// When the connection fails, or the node does not prove a secret that is required.
-pub(crate) async fn connect(address: &str, access: &Access, within: Duration) -> io::Result<TcpStream> {
+pub(crate) async fn connect(address: &str, access: &Access, within: Duration) -> io::Result<NetStream> {
     let mut stream = in_time(within, open(address)).await?;
     // Guesses can be tested against a proof, and a password can be short. So it is proved only if
     // the node may need it.
@@ -92,7 +92,7 @@ pub(crate) async fn connect(address: &str, access: &Access, within: Duration) ->
 }
 
 /// True if the node proves the secret, too. `None` if it does not know the exchange.
-async fn prove(stream: &mut TcpStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<Option<bool>> {
+async fn prove(stream: &mut NetStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<Option<bool>> {
     let Some(challenge) = ask_for_challenge(stream).await? else { return Ok(None) };
     let [secret, other] = both(access.secrets.as_ref());
     let proofs = [
@@ -110,14 +110,14 @@ pub(crate) async fn in_time<T>(limit: Duration, step: impl Future<Output = io::R
     tokio::time::timeout(limit, step).await.map_err(late)?
 }
 
-async fn open(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+async fn open(address: &str) -> io::Result<NetStream> {
+    let stream = NetStream::connect(address).await?;
+    stream.set_nodelay()?;
     Ok(stream)
 }
 
 /// `None` if the other end does not know the exchange.
-async fn ask_for_challenge(stream: &mut TcpStream) -> io::Result<Option<Challenge>> {
+async fn ask_for_challenge(stream: &mut NetStream) -> io::Result<Option<Challenge>> {
     let own: Random = rand::random();
     stream.write_all(&[&GREETING[..], &own].concat()).await?;
     match read(stream).await {
@@ -130,12 +130,8 @@ async fn ask_for_challenge(stream: &mut TcpStream) -> io::Result<Option<Challeng
 ///
 /// # Errors
 /// When the connection ends, or begins like the exchange and goes on differently.
-pub(crate) async fn accept(stream: &mut TcpStream, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
-    let mut first = [0];
-    if stream.peek(&mut first).await? == 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    if first[0] != GREETING[0] {
+pub(crate) async fn accept(stream: &mut NetStream, access: &Access) -> io::Result<Result<Credentials, SecretRefusal>> {
+    if stream.peek().await?.ok_or(io::ErrorKind::UnexpectedEof)? != GREETING[0] {
         return Ok(without_secret(access, None));
     }
     if read(stream).await? != *GREETING {
@@ -169,7 +165,7 @@ fn both(secrets: Option<&ClusterSecrets>) -> [Option<&[u8]>; 2] {
     [secrets.map(|secrets| secrets.secret.as_bytes()), other.map(String::as_bytes)]
 }
 
-async fn read<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {
+async fn read<const N: usize>(stream: &mut NetStream) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).await?;
     Ok(bytes)

@@ -89,7 +89,7 @@ fn rows_have_the_texts_of_postgres_and_a_wrong_array_is_an_error() {
         (r#"r:[1,"\u0000",1]"#, "`p2`, is no value"),
         (r#"r:[1,"gald",1]"#, "invalid input value for enum"),
         (r#"x:["MAc=","k"]"#, "hexadecimal"),
-        ("x:[null,0]", "write it as a string, or cast $2"),
+        ("x:[null,0]", "cast $2 to its type"),
     ] {
         let reply = get(&mut store, key);
         assert!(reply.is_error("ORIGINERR") && reply.words().contains(words), "{key}: {reply}");

@@ -75,7 +75,7 @@ async fn sasl(wire: &mut Wire, expected: i32) -> Result<String, SessionError> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SessionError> + Send + 'static,
 ) -> Result<T, SessionError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| SessionError::Unreachable(error.to_string()))?
+    forebay_platform::spawn_blocking(work).await.map_err(|error| SessionError::Unreachable(error.to_string()))?
 }
 
 fn unknown_method(method: i32) -> SessionError {

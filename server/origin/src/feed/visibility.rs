@@ -10,6 +10,7 @@ use sqlx::{PgConnection, Row as _};
 use tokio::sync::Mutex;
 
 use super::address::Address;
+use crate::model::{self, ModelSession};
 use crate::snapshot::{Snapshot, Xid};
 
 /// The pause after the first check. It doubles with each further check.
@@ -30,7 +31,7 @@ const NOT_ASSIGNED: &str = "22023";
 
 /// Checks whether new snapshots of the primary see a transaction. It has its own connection.
 pub struct Visibility {
-    address: Address,
+    address: Primary,
     /// One task at a time asks the server.
     asker: Mutex<Asker>,
     latest: parking_lot::Mutex<LatestSnapshot>,
@@ -53,15 +54,24 @@ struct LatestSnapshot {
     asked_at: Instant,
 }
 
+enum Primary {
+    Postgres(Address),
+    Model(String),
+}
+
 #[derive(Default)]
 struct Asker {
+    model: Option<ModelSession>,
     connection: Option<PgConnection>,
 }
 
 impl Visibility {
     /// Creates the check for the primary at `url`. `None` if that is not Postgres.
     pub(crate) fn of(url: &str, name: &str) -> Option<Visibility> {
-        let address = Address::parse(url, &format!("{name} visibility")).ok()?;
+        let address = match model::address(url) {
+            Some(address) => Primary::Model(address.to_owned()),
+            None => Primary::Postgres(Address::parse(url, &format!("{name} visibility")).ok()?),
+        };
         let latest = LatestSnapshot { snapshot: None, asked_at: Instant::now() }.into();
         Some(Visibility { address, asker: Mutex::default(), latest })
     }
@@ -115,7 +125,10 @@ impl Visibility {
         let mut asker = self.asker.lock().await;
         if !self.has_seen(xid) && self.latest.lock().asked_at < since {
             let asked_at = Instant::now();
-            let snapshot = Box::pin(asker.snapshot(&self.address)).await?;
+            let snapshot = match &self.address {
+                Primary::Postgres(address) => Box::pin(asker.snapshot(address)).await?,
+                Primary::Model(address) => Box::pin(asker.snapshot_of_model(address)).await,
+            };
             let mut latest = self.latest.lock();
             if latest.asked_at < asked_at {
                 *latest = LatestSnapshot { snapshot, asked_at };
@@ -130,7 +143,8 @@ impl Visibility {
     }
 
     async fn is_of_another_server(&self, xid: Xid) -> Result<bool, sqlx::Error> {
-        Box::pin(self.asker.lock().await.is_unassigned(&self.address, xid)).await
+        let Primary::Postgres(address) = &self.address else { return Ok(false) };
+        Box::pin(self.asker.lock().await.is_unassigned(address, xid)).await
     }
 }
 
@@ -140,6 +154,13 @@ impl Asker {
         let row = sqlx::query("SELECT pg_current_snapshot()::text").fetch_one(&mut connection).await?;
         self.connection = Some(connection);
         Ok(row.try_get::<&str, _>(0)?.parse().ok())
+    }
+
+    async fn snapshot_of_model(&mut self, address: &str) -> Option<Snapshot> {
+        if !self.model.as_ref().is_some_and(|session| session.is_ready) {
+            self.model = ModelSession::connect(address).await.ok();
+        }
+        self.model.as_mut()?.snapshot().await.ok()
     }
 
     /// True if the server has not assigned the id yet.

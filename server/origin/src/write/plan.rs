@@ -24,6 +24,7 @@ pub(crate) struct WriteQueries {
 pub(crate) enum WritePlan {
     Postgres(Box<PostgresWrites>),
     Sqlite(SqliteWrites),
+    Model,
 }
 
 /// A write that is ready to be sent.
@@ -66,6 +67,7 @@ impl WritePlan {
         match self {
             WritePlan::Postgres(plan) => plan.refuses(write),
             WritePlan::Sqlite(plan) => plan.refuses(write),
+            WritePlan::Model => None,
         }
     }
 
@@ -73,7 +75,7 @@ impl WritePlan {
     pub(crate) fn takes_batches(&self) -> bool {
         match self {
             WritePlan::Postgres(plan) => plan.takes_batches,
-            WritePlan::Sqlite(_) => true,
+            WritePlan::Sqlite(_) | WritePlan::Model => true,
         }
     }
 }

@@ -100,7 +100,7 @@ pub(super) async fn serve(listener: Option<Listener>, router: Router, tls: Optio
 
 async fn accept(listener: &mut Listener, limit: &Arc<ConnectionLimit>) -> (TcpStream, Admitted) {
     loop {
-        match listener.accept().await {
+        match listener.accept_tcp().await {
             Ok((stream, client)) => return (stream, limit.admit(client.ip()).await),
             // Closing a waiting connection frees a descriptor.
             Err(_) if limit.make_room() => tokio::task::yield_now().await,

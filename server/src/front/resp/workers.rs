@@ -1,6 +1,8 @@
 //! The worker threads. Each has its own scheduler, and a connection stays on its thread until it
 //! ends. So threads neither share connections nor take tasks from each other.
 
+mod simulated;
+
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
@@ -41,6 +43,7 @@ const MAX_WAITING: usize = 1024;
 pub struct Workers {
     queues: Vec<mpsc::Sender<Arrival>>,
     next: AtomicUsize,
+    simulated: Option<mpsc::Sender<simulated::Arrival>>,
 }
 
 /// The threads, to be joined after all connections have ended.
@@ -78,6 +81,9 @@ impl Workers {
         tls: Option<&ClientTls>,
         timers: &Handle,
     ) -> io::Result<(Workers, Threads)> {
+        if forebay_platform::is_simulated() {
+            return Ok((Workers::simulated(engine), Threads(Vec::new())));
+        }
         let mut queues = Vec::with_capacity(count);
         let mut threads = Vec::with_capacity(count);
         for number in 0..count {
@@ -94,7 +100,7 @@ impl Workers {
             queues.push(queue);
             threads.push(thread);
         }
-        Ok((Workers { queues, next: AtomicUsize::new(0) }, Threads(threads)))
+        Ok((Workers { queues, next: AtomicUsize::new(0), simulated: None }, Threads(threads)))
     }
 
     /// Hands a client's connection to the next worker in turn. If the workers have ended, closes

@@ -34,7 +34,7 @@ pub async fn adopt(behind: &Behind, cluster: ClusterId, of_log: Option<ClusterId
         let named = read(&path);
         let is_same = named.or(of_log) == Some(cluster);
         if (is_same || adopt_records(behind).await) && named != Some(cluster) {
-            let storing = tokio::task::spawn_blocking(move || store(&path, cluster));
+            let storing = forebay_platform::spawn_blocking(move || store(&path, cluster));
             let _shutting_down = storing.await;
         }
     }

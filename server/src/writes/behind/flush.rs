@@ -222,7 +222,7 @@ impl Round<'_> {
         }
         let (behind, at) = (&node.writes.behind, node.clock.unix_millis());
         let directory = behind.directory.clone();
-        let adding = tokio::task::spawn_blocking(move || {
+        let adding = forebay_platform::spawn_blocking(move || {
             let letters: Vec<_> = refused.iter().map(|refused| refused.letter(at)).collect();
             let directory = directory.ok_or_else(|| std::io::Error::other("there is no --data-dir"));
             let added = directory.and_then(|directory| dead_letters::add(&directory, &letters));

@@ -27,7 +27,7 @@ async fn exchange(caller: &Access, node: &Access) -> (Result<Credentials, Secret
         let mut stream = connect(&address, caller, DEADLINE).await?;
         stream.write_all(b"PRI").await.map(|()| stream)
     };
-    let accepting = async { accept(&mut listener.accept().await?.0, node).await };
+    let accepting = async { accept(&mut NetStream::Tcp(listener.accept().await?.0), node).await };
     let (called, accepted) = tokio::join!(calling, accepting);
     (accepted.expect("the exchange is complete"), called.is_ok())
 }
@@ -79,7 +79,7 @@ async fn a_caller_may_administer_as_soon_as_the_node_has_its_password_too() {
 async fn a_recorded_proof_is_refused_on_another_connection() {
     let ((stranger, address), member) = (port().await, access("the-secret ! =password"));
     let recording = async {
-        let mut stream = stranger.accept().await?.0;
+        let mut stream = NetStream::Tcp(stranger.accept().await?.0);
         let first: [u8; 48] = read(&mut stream).await?;
         // The caller's own greeting and proof are sent back to it.
         stream.write_all(&first).await?;
@@ -94,9 +94,9 @@ async fn a_recorded_proof_is_refused_on_another_connection() {
     assert!(recorded.ends_with(&NO_PROOF), "the password is proved needlessly");
 
     let (node, address) = port().await;
-    let mut replay = TcpStream::connect(address).await.expect("a connection");
+    let mut replay = NetStream::connect(&address).await.expect("a connection");
     replay.write_all(&recorded).await.expect("it is sent");
-    let decided = accept(&mut node.accept().await.expect("a connection").0, &member).await;
+    let decided = accept(&mut NetStream::Tcp(node.accept().await.expect("a connection").0), &member).await;
     assert_eq!(decided.expect("the exchange is complete").err(), Some(SecretRefusal::Wrong));
 }
 

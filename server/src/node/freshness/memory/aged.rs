@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use foldhash::fast::RandomState;
+use forebay_platform::RandomState;
 
 /// The most keys. The oldest are forgotten first.
 const MAX_KEYS: usize = 1024;

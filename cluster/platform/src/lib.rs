@@ -1,0 +1,74 @@
+//! The network, the threads and the hash seeds of a node. They come from the operating system,
+//! unless the simulator has [entered](enter) a machine (docs/internals/simulator.md).
+//!
+//! The choice is made when a connection or a thread starts, so requests pay nothing for it, and the
+//! simulator runs the same compiled code as a node.
+
+#![forbid(unsafe_code)]
+
+mod hashing;
+pub mod net;
+
+pub use hashing::RandomState;
+
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+thread_local! {
+    static MACHINE: RefCell<Option<SimulatedMachine>> = const { RefCell::new(None) };
+}
+
+/// A machine on which all threads of a node are tasks of one runtime.
+#[derive(Clone)]
+pub struct SimulatedMachine {
+    pub sockets: mpsc::UnboundedSender<net::SocketCall>,
+    /// The longest time that blocking work takes, such as a write to the disk.
+    pub disk_latency: Duration,
+}
+
+/// Lets this thread run on `machine` from now on.
+pub fn enter(machine: SimulatedMachine) {
+    MACHINE.set(Some(machine));
+}
+
+pub fn is_simulated() -> bool {
+    MACHINE.with_borrow(Option::is_some)
+}
+
+/// Runs work that would block a runtime.
+#[expect(clippy::disallowed_methods, reason = "this is the replacement")]
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    if !is_simulated() {
+        return tokio::task::spawn_blocking(work);
+    }
+    tokio::spawn(async move {
+        wait_for_disk().await;
+        work()
+    })
+}
+
+/// Starts a task in the place of a thread that writes batches of up to `limit` jobs.
+pub fn simulate_writer<T: Send + 'static>(
+    mut queue: mpsc::Receiver<T>,
+    limit: usize,
+    mut write: impl FnMut(Vec<T>) -> ControlFlow<()> + Send + 'static,
+) {
+    tokio::spawn(async move {
+        let mut jobs = Vec::new();
+        while queue.recv_many(&mut jobs, limit).await > 0 {
+            wait_for_disk().await;
+            if write(std::mem::take(&mut jobs)).is_break() {
+                break;
+            }
+        }
+    });
+}
+
+async fn wait_for_disk() {
+    let longest = MACHINE.with_borrow(|machine| machine.as_ref().map(|machine| machine.disk_latency));
+    tokio::time::sleep(longest.unwrap_or_default().mul_f64(rand::random())).await;
+}

@@ -1,0 +1,118 @@
+//! The load. Requests begin at a steady rate at random nodes, even while earlier ones hang.
+
+mod archive;
+mod expiry;
+mod pool;
+mod registers;
+mod rows;
+mod transactions;
+mod write_behind;
+
+use std::cell::{Cell, RefCell};
+
+use forebay_redis_tests::cluster::history::History;
+use forebay_redis_tests::cluster::transaction_order::Transaction;
+use tokio::time::sleep;
+use tokio_util::task::TaskTracker;
+
+use crate::database::ITEMS;
+use crate::faults::Fault;
+use crate::run::World;
+use crate::system::{millis, one_of};
+use pool::Pool;
+
+/// A kind of request, with its check.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Request {
+    Register,
+    Transaction,
+    Expiry,
+    Row,
+    Sync,
+    WriteBehind,
+}
+
+impl Request {
+    pub(crate) const OF_KEYS: [Request; 4] =
+        [Request::Register, Request::Register, Request::Transaction, Request::Expiry];
+    pub(crate) const OF_ROWS: [Request; 2] = [Request::Sync, Request::WriteBehind];
+}
+
+pub(crate) struct Clients {
+    world: &'static World,
+    pool: Pool,
+    tasks: TaskTracker,
+    last_value: Cell<u64>,
+    registers: RefCell<History>,
+    transactions: RefCell<Vec<Transaction>>,
+    notes: RefCell<History>,
+    /// For each row, the oldest version that a new read may return.
+    floors: [Cell<Option<u64>>; ITEMS],
+}
+
+impl Clients {
+    /// `without` is a guard that each connection switches off.
+    pub(crate) async fn start(world: &'static World, without: Option<String>) -> &'static Clients {
+        let (tasks, last_value, registers, transactions, notes, floors) = Default::default();
+        let clients =
+            Clients { world, pool: Pool::new(without), tasks, last_value, registers, transactions, notes, floors };
+        let clients: &Clients = Box::leak(Box::new(clients));
+        clients.write_archive().await;
+        clients.tasks.spawn_local(async move {
+            while !clients.tasks.is_closed() {
+                clients.tasks.spawn_local(clients.send(one_of(&world.plan.requests)));
+                sleep(millis(0..8)).await;
+            }
+        });
+        clients
+    }
+
+    pub(crate) async fn stop(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    /// Checks the histories and the final values. The cluster must be whole.
+    pub(crate) async fn check(&self, faults: &[Fault]) {
+        self.pool.expect_answers();
+        self.check_registers().await;
+        self.check_transactions();
+        self.check_archive(faults).await;
+        if self.world.plan.has_database {
+            self.check_rows().await;
+            self.check_write_behind(faults).await;
+        }
+    }
+
+    async fn send(&self, request: Request) {
+        let node = self.world.any_member().name;
+        match request {
+            _ if self.pool.is_crowded(node) && rand::random_bool(0.95) => {}
+            Request::Register => self.use_register(node).await,
+            Request::Transaction if rand::random_bool(0.3) => self.transact(node).await,
+            Request::Expiry if rand::random_bool(0.03) => _ = self.watch_expiry(node).await,
+            Request::Row => self.use_row(node).await,
+            Request::Sync if rand::random_bool(0.2) => self.sync_and_read(node).await,
+            Request::WriteBehind if rand::random_bool(0.3) => self.write_behind(node).await,
+            _ => {}
+        }
+    }
+
+    /// No value is written twice, so a read identifies the write that it saw.
+    fn next_value(&self) -> u64 {
+        self.last_value.replace(self.last_value.get() + 1)
+    }
+
+    fn era(&self) -> u32 {
+        self.world.promise.borrow().era()
+    }
+
+    fn lasts(&self, era: u32) -> bool {
+        self.world.promise.borrow().lasts(era)
+    }
+
+    /// The name of a key that can share a transaction, and a pipeline's order, with the key `tag`.
+    fn beside(&self, tag: &str, name: &str) -> String {
+        if self.world.plan.is_together { format!("{tag}:{name}") } else { format!("{{{tag}}}:{name}") }
+    }
+}

@@ -1,0 +1,139 @@
+//! The clients' connections.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use forebay_redis_tests::cluster::history::Outcome;
+use forebay_redis_tests::connection::encode;
+use forebay_redis_tests::reply::Reply;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use turmoil::net::TcpStream;
+
+use crate::run::{REPORT, fail};
+use crate::system::now;
+use crate::trace;
+
+/// A node answers or refuses a request within this time, unless it is paused.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// With this many requests under way, a node gets few new ones.
+const CROWD: usize = 16;
+
+type Idle = Rc<RefCell<Vec<TcpStream>>>;
+
+pub(super) struct Pool {
+    idle: RefCell<BTreeMap<&'static str, Idle>>,
+    without: Option<String>,
+    expects_answers: Cell<bool>,
+}
+
+/// A connection in use. It returns to the pool unless it has failed.
+pub(super) struct Connection<'p> {
+    pool: &'p Pool,
+    node: &'static str,
+    stream: Option<TcpStream>,
+    idle: Idle,
+}
+
+impl Pool {
+    pub(super) fn new(without: Option<String>) -> Pool {
+        Pool { idle: RefCell::default(), without, expects_answers: Cell::new(false) }
+    }
+
+    /// Makes each further error a violation.
+    pub(super) fn expect_answers(&self) {
+        self.idle.take();
+        self.expects_answers.set(true);
+    }
+
+    pub(super) fn is_crowded(&self, node: &str) -> bool {
+        self.idle.borrow().get(node).is_some_and(|idle| Rc::strong_count(idle) > CROWD)
+    }
+
+    pub(super) fn take(&self, node: &'static str) -> Connection<'_> {
+        let idle = Rc::clone(self.idle.borrow_mut().entry(node).or_default());
+        let stream = idle.borrow_mut().pop();
+        Connection { pool: self, node, stream, idle }
+    }
+
+    pub(super) async fn call(&self, node: &'static str, request: &str) -> Reply {
+        self.take(node).pipeline(request).await.remove(0)
+    }
+}
+
+impl Connection<'_> {
+    /// Semicolons separate the requests. A missing reply becomes the error `UNSURE`.
+    pub(super) async fn pipeline(&mut self, requests: &str) -> Vec<Reply> {
+        let (began, mut replies) = (now(), Vec::new());
+        if !matches!(timeout(TIMEOUT, self.exchange(requests, &mut replies)).await, Ok(Ok(()))) {
+            self.idle.take();
+            replies.resize(requests.split(';').count(), Reply::Error(b"UNSURE no reply".to_vec()));
+        }
+        let shown = Vec::from_iter(replies.iter().map(Reply::to_string)).join("; ");
+        let line = format!("{requests} at {} since {:.3} -> {shown}", self.node, began.as_secs_f64());
+        trace::request(&line);
+        let answered = replies.iter().filter(|reply| !matches!(reply, Reply::Error(_))).count();
+        REPORT.with_borrow_mut(|report| report.requests += answered as u64);
+        let is_final = |reply: &Reply| ["ERR", "CROSSSLOT", "ORIGINERR"].iter().any(|code| reply.is_error(code));
+        if answered < replies.len() && self.pool.expects_answers.get() || replies.iter().any(is_final) {
+            fail(format!("an unexpected error: {line}"));
+        }
+        replies
+    }
+
+    async fn exchange(&mut self, requests: &str, replies: &mut Vec<Reply>) -> io::Result<()> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => self.connect().await?,
+        };
+        exchange(&mut stream, requests, replies).await?;
+        self.stream = Some(stream);
+        Ok(())
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect((self.node, 6379)).await?;
+        if let Some(guard) = &self.pool.without {
+            exchange(&mut stream, &format!("DEBUG GUARD {guard} 0"), &mut Vec::new()).await?;
+        }
+        Ok(stream)
+    }
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        self.idle.borrow_mut().extend(self.stream.take());
+    }
+}
+
+async fn exchange(stream: &mut TcpStream, requests: &str, replies: &mut Vec<Reply>) -> io::Result<()> {
+    let requests = Vec::from_iter(requests.split(';').map(|it| encode(&Vec::from_iter(it.split_whitespace()))));
+    stream.write_all(&requests.concat()).await?;
+    let mut input = Vec::new();
+    while replies.len() < requests.len() {
+        if let Some((reply, length)) = Reply::read(&input).expect("a valid reply") {
+            replies.push(reply);
+            input.drain(..length);
+        } else if stream.read_buf(&mut input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(())
+}
+
+/// The outcome of a GET or a SET.
+pub(super) fn outcome(reply: &Reply) -> Outcome {
+    match reply {
+        Reply::Error(words) => Outcome::of_error(&String::from_utf8_lossy(words)),
+        Reply::Simple(_) => Outcome::Written,
+        _ => Outcome::Seen(number(reply)),
+    }
+}
+
+pub(super) fn number(reply: &Reply) -> Option<u64> {
+    (!reply.is_nil()).then(|| reply.words().parse().unwrap_or_else(|_| fail(format!("no client has written {reply}"))))
+}

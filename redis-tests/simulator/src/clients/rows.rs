@@ -1,0 +1,64 @@
+//! Rows that the application changes in the database. Under any faults, a read returns no older
+//! version than an earlier read, than the last `FOREBAY.SYNC`, or than the [`LIMIT`] allows.
+
+use std::time::Duration;
+
+use forebay_redis_tests::cluster::history::Outcome;
+use forebay_redis_tests::reply::Reply;
+
+use super::Clients;
+use super::pool::outcome;
+use crate::database::{ITEMS, LIMIT, item};
+use crate::run::fail;
+use crate::system::{millis, now};
+
+impl Clients {
+    /// The last rows change rarely, so that the next change does not hide a stale value.
+    pub(super) async fn use_row(&self, node: &'static str) {
+        let row = rand::random_range(0..ITEMS);
+        if rand::random_ratio(1, 3 << row) {
+            let invisible_for = if rand::random_bool(0.1) { millis(0..100) } else { Duration::ZERO };
+            self.world.database.borrow_mut().update(item(row), invisible_for);
+        }
+        self.read_row(node, row).await;
+    }
+
+    pub(super) async fn sync_and_read(&self, node: &'static str) {
+        let committed = Vec::from_iter((0..ITEMS).map(|row| self.world.database.borrow().present(&item(row))));
+        if self.pool.call(node, "FOREBAY.SYNC").await == Reply::ok() {
+            for (floor, version) in self.floors.iter().zip(committed) {
+                floor.set(floor.get().max(version));
+            }
+            self.read_row(self.world.any_member().name, rand::random_range(0..ITEMS)).await;
+        }
+    }
+
+    pub(super) async fn check_rows(&self) {
+        for machine in self.world.members() {
+            self.sync_and_read(machine.name).await;
+            for row in 0..ITEMS {
+                self.read_row(machine.name, row).await;
+            }
+        }
+    }
+
+    async fn read_row(&self, node: &'static str, row: usize) {
+        let (key, floor, began) = (item(row), self.floors[row].get(), now());
+        let Outcome::Seen(version) = outcome(&self.pool.call(node, &format!("GET {key}")).await) else { return };
+        let database = self.world.database.borrow();
+        let wrong =
+            |why: String| fail(format!("a read of {key} at {node} since {began:.3?} returns {version:?}, {why}"));
+        if version.is_some_and(|xid| !database.has_version(&key, xid)) {
+            wrong("which was never committed".to_owned());
+        }
+        if version < floor {
+            wrong(format!("after a read or a FOREBAY.SYNC has shown {floor:?}"));
+        }
+        if let Some(at) =
+            database.replaced_at(&key, version).filter(|at| database.reachable_since.max(*at) + LIMIT < began)
+        {
+            wrong(format!("which was replaced at {at:.3?}"));
+        }
+        self.floors[row].set(self.floors[row].get().max(version));
+    }
+}

@@ -1,0 +1,48 @@
+//! Each acknowledged write of a group with `write = "behind"` reaches the database, in its order.
+
+use std::time::Duration;
+
+use forebay_redis_tests::cluster::durability;
+use forebay_redis_tests::cluster::history::{Call, Event};
+use tokio::time::sleep;
+
+use super::Clients;
+use super::pool::outcome;
+use crate::faults::Fault;
+use crate::run::fail;
+use crate::system::now;
+
+/// A slot that has moved holds its writes back for 5 s.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The keys in use at one time. Each is given up after three seconds, so that later writes do not
+/// hide a loss.
+const KEYS: u32 = 12;
+const NEXT_KEY: Duration = Duration::from_millis(250);
+
+impl Clients {
+    pub(super) async fn write_behind(&self, node: &'static str) {
+        let (began, value) = (now(), self.next_value());
+        let key = began.div_duration_f64(NEXT_KEY) as u32 + rand::random_range(0..KEYS);
+        let outcome = outcome(&self.pool.call(node, &format!("SET note:{key} {value}")).await);
+        let event = Event { client: 0, key, call: Call::Write(value), outcome, began, ended: now() };
+        self.notes.borrow_mut().events.push(event);
+    }
+
+    /// A write is lost with its journal if its replicas have failed, too.
+    pub(super) async fn check_write_behind(&self, faults: &[Fault]) {
+        if faults.contains(&Fault::LostDisk) && !self.lasts(0) {
+            return;
+        }
+        let (history, end) = (self.notes.take(), now() + PATIENCE);
+        let row = |key| (key, self.world.database.borrow().present(&format!("note:{key}")));
+        while let Some(loss) = durability::losses(&history, &Vec::from_iter(history.keys().into_iter().map(row))).pop()
+        {
+            if now() > end {
+                fail(format!("a pending write has not reached the database: {loss}"));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! A machine with one node, and a supervisor that restarts it.
+//!
+//! turmoil cannot pause a host. So the node has a runtime of its own, which gets a tick after each
+//! of turmoil's unless it is paused.
+
+use std::cell::{Cell, RefCell};
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay::config::{Config, Invocation};
+use forebay::node::Node;
+use forebay::start::app::App;
+use forebay_platform::SimulatedMachine;
+use futures_util::FutureExt;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::{JoinHandle, LocalSet};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::disk::{self, Remains};
+use crate::plan::Plan;
+use crate::system::{self, TICK, now};
+use crate::{database, run, trace};
+
+/// The least time between the end of a process and the start of the next one.
+const RESTART_PAUSE: Duration = Duration::from_millis(20);
+
+pub(crate) struct Machine {
+    pub(crate) name: &'static str,
+    /// `None` for a machine that has not joined yet.
+    pub(crate) starts_at: Cell<Option<Duration>>,
+    pub(crate) paused_until: Cell<Duration>,
+    pub(crate) clock_offset: Cell<i64>,
+    pub(crate) platform: RefCell<SimulatedMachine>,
+    crash: Cell<Option<Remains>>,
+    process: RefCell<Option<Process>>,
+    node: RefCell<Option<Arc<Node>>>,
+}
+
+struct Process {
+    main: JoinHandle<()>,
+    terminating: CancellationToken,
+    /// The time that its runtime has missed during a pause.
+    missed: Duration,
+    local: LocalSet,
+    runtime: Runtime,
+}
+
+impl Machine {
+    pub(crate) fn new(name: &'static str, platform: SimulatedMachine) -> Machine {
+        let (starts_at, paused_until, clock_offset, crash, process, node) = Default::default();
+        Machine { name, platform: platform.into(), starts_at, paused_until, clock_offset, crash, process, node }
+    }
+
+    /// The node, unless it has crashed.
+    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+        self.node.borrow().clone().filter(|_| self.crash.get().is_none())
+    }
+
+    pub(crate) fn crash(&self, remains: Remains, down_for: Duration) {
+        self.crash.set(Some(remains.min(self.crash.get().unwrap_or(remains))));
+        self.starts_at.set(self.starts_at.get().max(Some(now() + RESTART_PAUSE + down_for)));
+        self.paused_until.take();
+    }
+
+    /// Sends SIGTERM.
+    pub(crate) fn terminate(&self) {
+        if let Some(process) = &*self.process.borrow() {
+            process.terminating.cancel();
+        }
+    }
+
+    pub(crate) fn tick(&'static self, plan: &Plan) {
+        trace::enter(self.name);
+        system::set_offset(self.clock_offset.get());
+        forebay_platform::enter(self.platform.borrow().clone());
+        if let Some(remains) = self.crash.take() {
+            disk::crash(Path::new(self.name), remains, || trace::muted(|| self.end()))
+                .expect("the directory is writable");
+        }
+        match &mut *self.process.borrow_mut() {
+            Some(process) if process.main.is_finished() => self.crash(Remains::Written, Duration::ZERO),
+            Some(process) if now() < self.paused_until.get() => process.missed += TICK,
+            Some(process) => process.tick(),
+            place if self.starts_at.get().is_some_and(|at| at <= now()) => place.insert(self.start(plan)).tick(),
+            None => {}
+        }
+    }
+
+    fn start(&'static self, plan: &Plan) -> Process {
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
+        let (local, terminating) = (LocalSet::new(), CancellationToken::new());
+        let main = local.spawn_local(self.serve(config(self.name, plan), terminating.clone()));
+        Process { main, terminating, missed: Duration::ZERO, local, runtime }
+    }
+
+    fn end(&self) {
+        if let Some(Process { local, runtime, .. }) = self.process.take() {
+            let _entered = runtime.enter();
+            drop((local, self.node.take()));
+        }
+    }
+
+    async fn serve(&self, config: Config, terminating: CancellationToken) {
+        let started = App::start(&config, &Handle::current()).await;
+        let app = started.unwrap_or_else(|error| run::fail(format!("{} does not start: {error}", self.name)));
+        self.node.replace(Some(Arc::clone(app.node())));
+        let mut failure = app.node().member().expect("a member").membership.failure();
+        tokio::select! {
+            Ok(reason) = failure.wait_for(Option::is_some) => warn!("the node exits: {:?}", *reason),
+            () = terminating.cancelled() => drop(app.drain(config.grace, std::future::pending().boxed()).await),
+        }
+    }
+}
+
+impl Process {
+    fn tick(&mut self) {
+        let missed = std::mem::take(&mut self.missed);
+        self.local.block_on(&self.runtime, async {
+            if !missed.is_zero() {
+                tokio::time::advance(missed).await;
+            }
+            tokio::time::sleep(TICK).await;
+        });
+    }
+}
+
+fn config(name: &str, plan: &Plan) -> Config {
+    let line = format!(
+        "forebay --advertise {name} --data-dir {name} --threads 1 --http-port off --metrics-port off --direct-port off \
+         --maxmemory 0 --maxclients 900 --enable-debug-command yes {}",
+        plan.flags()
+    );
+    let mut config =
+        Invocation::read(line.split_whitespace().map(OsString::from), &|_| None).expect("valid flags").config;
+    if plan.has_database {
+        database::configure(&mut config, plan);
+    }
+    config
+}

@@ -1,0 +1,76 @@
+//! The settings and the kinds of faults that a seed draws.
+
+use std::time::Duration;
+
+use crate::clients::Request;
+use crate::faults::Fault;
+use crate::system::one_of;
+
+/// The first nodes form the cluster, and one more can join later.
+pub(crate) const NAMES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
+
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) nodes: usize,
+    pub(crate) copies: usize,
+    pub(crate) min_acks: usize,
+    pub(crate) is_together: bool,
+    pub(crate) saves: bool,
+    replica_reads: &'static str,
+    hot_key_reads: u32,
+    pub(crate) has_database: bool,
+    pub(crate) has_read_replica: bool,
+    pub(crate) row_ttl: &'static str,
+    /// True if faults spare other nodes once `--min-acks` allows no further failure.
+    pub(crate) is_careful: bool,
+    pub(crate) faults: Vec<Fault>,
+    /// The longest pause between two faults.
+    pub(crate) pause: Duration,
+    pub(crate) requests: Vec<Request>,
+}
+
+impl Plan {
+    /// Each seed has only some kinds of faults and requests, because the others can hide a bug
+    /// (Groce et al., "Swarm Testing", 2012).
+    pub(crate) fn draw() -> Plan {
+        let (copies, min_acks) = one_of(&[(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 2), (3, 2), (3, 3)]);
+        let has_database = rand::random();
+        let (mut faults, mut requests) = (some_of(&Fault::OF_CLUSTER), some_of(&Request::OF_KEYS));
+        if has_database {
+            faults.extend(some_of(&Fault::OF_DATABASE));
+            requests.extend([Request::Row; 2].into_iter().chain(some_of(&Request::OF_ROWS)));
+        }
+        Plan {
+            nodes: one_of(&[3, 3, 3, 4, 5]),
+            copies,
+            min_acks,
+            is_together: rand::random(),
+            saves: rand::random_bool(0.25),
+            replica_reads: one_of(&["auto", "always", "off"]),
+            hot_key_reads: one_of(&[5, 5, 500]),
+            has_database,
+            has_read_replica: rand::random(),
+            row_ttl: one_of(&["1h", "1h", "100ms"]),
+            is_careful: rand::random(),
+            faults,
+            pause: Duration::from_millis(one_of(&[500, 1500, 3000])),
+            requests,
+        }
+    }
+
+    pub(crate) fn flags(&self) -> String {
+        let Plan { nodes, copies, min_acks, replica_reads, hot_key_reads, .. } = self;
+        let seeds = String::from_iter(NAMES[..*nodes].iter().map(|name| format!("--join {name}:8001 ")));
+        format!(
+            "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
+             --hot-key-reads {hot_key_reads} --placement {} {}",
+            if self.is_together { "together" } else { "spread" },
+            if self.saves { "--save 5s" } else { "" }
+        )
+    }
+}
+
+/// At least one of the choices.
+fn some_of<T: Copy>(choices: &[T]) -> Vec<T> {
+    choices.iter().copied().filter(|_| rand::random_bool(0.3)).chain([one_of(choices)]).collect()
+}

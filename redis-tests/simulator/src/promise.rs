@@ -1,0 +1,100 @@
+//! Decides when the cluster promises to keep each acknowledged write: while fewer than `--min-acks`
+//! nodes have failed since it was last whole. Such a time is an *era*, and has keys of its own.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::{ClusterState, Member, Standing};
+use tracing::info;
+
+use crate::machine::Machine;
+use crate::run::World;
+use crate::system::now;
+
+/// A node that has just lost its lease is declared down within this time.
+const STEADY: Duration = Duration::from_millis(1500);
+
+#[derive(Default)]
+pub(crate) struct Promise {
+    /// The newest state that any node has applied.
+    pub(crate) state: Option<Arc<ClusterState>>,
+    is_settled: bool,
+    /// The machines that have crashed or were declared down since the cluster was whole.
+    pub(crate) failed: BTreeSet<&'static str>,
+    pub(crate) whole_since: Option<Duration>,
+    /// The end of each era, unless it lasts.
+    ends: Vec<Option<Duration>>,
+}
+
+impl Promise {
+    /// Call it after each tick of the nodes, before a client can get their replies.
+    pub(crate) fn observe(&mut self, world: &World) {
+        let machines = world.members();
+        let states = machines.iter().filter_map(|it| Some(Arc::clone(&it.node()?.cluster.as_ref()?.state().borrow())));
+        if let Some(state) = states.max_by_key(|state| state.epoch()).filter(|state| state.epoch() > self.epoch()) {
+            (self.is_settled, self.state) = (state.is_settled(), Some(state));
+            info!("{self}");
+        }
+        let Some(state) = self.state.clone() else { return };
+        let is_whole = self.is_settled && state.members().count() == machines.len();
+        if is_whole && machines.iter().all(|machine| serves(machine, &state)) {
+            self.failed.clear();
+            self.whole_since.get_or_insert_with(now);
+            if self.ends.last() != Some(&None) {
+                self.ends.push(None);
+                info!("era {} begins", self.era());
+            }
+            return;
+        }
+        self.whole_since = None;
+        self.failed.extend(machines.iter().filter(|machine| has_failed(machine, &state)).map(|machine| machine.name));
+        if let Some(end @ None) = self.ends.last_mut().filter(|_| self.failed.len() >= world.plan.min_acks) {
+            *end = Some(now());
+            info!("era {} ends, because {:?} have failed", self.era(), self.failed);
+        }
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.state.as_ref().map_or(0, |state| state.epoch())
+    }
+
+    pub(crate) fn is_steady(&self) -> bool {
+        self.whole_since.is_some_and(|since| now() >= since + STEADY)
+    }
+
+    /// The number of the latest era.
+    pub(crate) fn era(&self) -> u32 {
+        self.ends.len() as u32 - 1
+    }
+
+    pub(crate) fn lasts(&self, era: u32) -> bool {
+        self.ends[era as usize].is_none()
+    }
+}
+
+fn is_running(machine: &Machine, member: &Member) -> bool {
+    machine.node().is_some_and(|node| node.member().is_some_and(|it| it.membership.incarnation() == member.incarnation))
+}
+
+fn has_failed(machine: &Machine, state: &ClusterState) -> bool {
+    let mut own = state.members().filter(|member| member.description.host == machine.name);
+    own.any(|member| matches!(member.standing, Standing::Down | Standing::Lost) || !is_running(machine, member))
+}
+
+fn serves(machine: &Machine, state: &ClusterState) -> bool {
+    machine.paused_until.get() <= now()
+        && machine.node().is_some_and(|node| node.is_taking_part() && !node.gates.is_draining())
+        && !has_failed(machine, state)
+}
+
+impl fmt::Display for Promise {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(state) = &self.state else { return out.write_str("no cluster has formed") };
+        write!(out, "epoch {}, {}", state.epoch(), if self.is_settled { "settled" } else { "slots move" })?;
+        state
+            .members()
+            .try_for_each(|it| write!(out, ", {} #{} {}", it.description.host, it.number, it.standing.as_str()))
+    }
+}

@@ -1,0 +1,118 @@
+//! The connection to the simulator's model of Postgres, `model://HOST:PORT`. The model has a row
+//! for each key, transactions, snapshots and a commit log, but no SQL. Messages are lines of JSON.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use forebay_platform::net::NetStream;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use crate::load::Value;
+use crate::load::results::{Found, Results};
+use crate::session::{MatchedKey, SessionError};
+use crate::snapshot::{Snapshot, Xid};
+use crate::write::plan::{Failure, PreparedWrite};
+use crate::write::{WriteError, Written};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ModelRequest {
+    Load {
+        keys: Vec<String>,
+    },
+    /// One transaction, which ends `within` the time from its arrival. `None` removes a row.
+    Write {
+        rows: Vec<(String, Option<String>)>,
+        within: Duration,
+    },
+    /// Takes over the replication slot, and asks for the commits that this connection has not got.
+    /// `confirmed` counts only if `slot` is still its name.
+    Poll {
+        term: u64,
+        slot: String,
+        confirmed: u64,
+    },
+}
+
+/// The reply to any request. The model refuses a request by closing the connection.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ModelReply {
+    pub snapshot: String,
+    pub values: Vec<Option<String>>,
+    pub slot: String,
+    /// The polled commits, or that of the write.
+    pub commits: Vec<ModelCommit>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ModelCommit {
+    pub position: u64,
+    pub xid: u64,
+    /// `None` after a TRUNCATE.
+    pub keys: Option<Vec<String>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ModelSession {
+    stream: BufReader<NetStream>,
+    /// False if a request was given up before its reply.
+    pub(crate) is_ready: bool,
+}
+
+/// The host and the port in the URL of a model. Always `None` outside of a simulation.
+pub(crate) fn address(url: &str) -> Option<&str> {
+    url.strip_prefix("model://").filter(|_| forebay_platform::is_simulated())
+}
+
+impl ModelSession {
+    pub(crate) async fn connect(address: &str) -> Result<ModelSession, SessionError> {
+        Ok(ModelSession { stream: BufReader::new(NetStream::connect(address).await.map_err(broken)?), is_ready: true })
+    }
+
+    pub(crate) async fn ask(&mut self, request: ModelRequest) -> Result<(ModelReply, Snapshot), SessionError> {
+        let (request, mut line) = (serde_json::to_string(&request).map_err(broken)? + "\n", String::new());
+        self.is_ready = false;
+        self.stream.write_all(request.as_bytes()).await.map_err(broken)?;
+        self.stream.read_line(&mut line).await.map_err(broken)?;
+        let reply: ModelReply = serde_json::from_str(&line).map_err(|_| broken("the connection has ended"))?;
+        let snapshot = reply.snapshot.parse().map_err(broken)?;
+        self.is_ready = true;
+        Ok((reply, snapshot))
+    }
+
+    pub(crate) async fn snapshot(&mut self) -> Result<Snapshot, SessionError> {
+        Ok(self.ask(ModelRequest::Load { keys: Vec::new() }).await?.1)
+    }
+
+    pub(crate) async fn load(&mut self, keys: &[&MatchedKey], results: &mut Results<'_>) -> Result<(), SessionError> {
+        let keys = keys.iter().map(|matched| text(&matched.key)).collect();
+        let (reply, snapshot) = self.ask(ModelRequest::Load { keys }).await?;
+        let snapshot = Some(Arc::new(snapshot));
+        for (result, value) in results.keys.iter_mut().zip(reply.values) {
+            let value = value.map(|text| Value::String(text.into()));
+            *result = Ok(Found { value, snapshot: snapshot.clone(), is_unfit: false });
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn write(
+        &mut self,
+        writes: &[PreparedWrite],
+        until: Instant,
+    ) -> Result<Vec<Result<Written, WriteError>>, Failure> {
+        let rows = writes.iter().map(|write| (text(&write.matched.key), write.value.as_ref().map(text))).collect();
+        let request = ModelRequest::Write { rows, within: until.saturating_duration_since(Instant::now()) };
+        let (reply, snapshot) = self.ask(request).await.map_err(|error| Failure::unknown(error.to_string()))?;
+        let xid = reply.commits.first().map(|commit| Xid(commit.xid));
+        Ok(vec![Ok(Written { xid, snapshot: Some(Arc::new(snapshot)), rows: 1 }); writes.len()])
+    }
+}
+
+fn text(bytes: &Bytes) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn broken(error: impl ToString) -> SessionError {
+    SessionError::Unreachable(error.to_string())
+}
