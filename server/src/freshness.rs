@@ -50,6 +50,7 @@
 
 pub mod audit;
 mod changed;
+pub mod epoch;
 pub mod fill;
 pub mod horizon;
 pub mod meter;

@@ -1,9 +1,13 @@
 //! Answers reads of rows from the primary while their slots wait for a node. Nothing is cached,
 //! because these slots get no invalidations.
+//!
+//! **Invariant.** *No owner has an older value than such a read returns.* The slot is still lost
+//! after the load has ended, so each later owner begins its loads after it.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use forebay_cluster::Topology;
 use forebay_origin::{GroupId, KeyKind, Origin, WriteStrategy};
 use forebay_resp::{Args, Reply};
 use futures_util::future::try_join_all;
@@ -13,6 +17,7 @@ use super::patience::Patience;
 use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
 use crate::error::CommandError;
+use crate::freshness::epoch;
 use crate::writes::scratch;
 
 impl Engine {
@@ -34,7 +39,8 @@ impl Engine {
         let is_for_client = !session.is_internal || session.entry_port == EntryPort::Peer;
         // No node would tell a tracking client about the row's next change.
         let may_load = session.db == 0 && session.tracks.is_none() && is_for_client && self.node.is_in_touch();
-        if !(is_plain_read && may_load && keys.iter().any(|key| topology.is_lost(key.slot()))) {
+        let all_are_lost = |topology: &Topology| keys.iter().all(|key| topology.is_lost(key.slot()));
+        if !(is_plain_read && may_load && !keys.is_empty() && all_are_lost(&topology)) {
             return None;
         }
         if self.node.is_frontend() {
@@ -47,7 +53,11 @@ impl Engine {
         let loads = groups.into_iter().zip(&keys).map(|(group, key)| (group, Bytes::copy_from_slice(key.bytes())));
         let loads: Vec<_> = loads.map(|(group, key)| origin.load_at_primary(group, key)).collect();
         match try_join_all(loads).await {
-            Ok(rows) => Some(scratch::read(&self.node, session, (command, args), keys.iter().zip(&rows), reply)),
+            Ok(rows) => {
+                tokio::time::timeout(origin.load_timeout(), epoch::catch_up(&self.node)).await.ok()?;
+                all_are_lost(&self.node.topology.load())
+                    .then(|| scratch::read(&self.node, session, (command, args), keys.iter().zip(&rows), reply))
+            }
             Err(forebay_origin::LoadError::Replaced) => None,
             Err(error) => Some(Err(CommandError::Origin(error.reply()))),
         }

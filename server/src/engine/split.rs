@@ -1,6 +1,7 @@
 //! Splits a request whose keys have several owners. Each owner runs a part, and the replies are
 //! merged.
 
+use bytes::Buf;
 use forebay_cluster::{NodeNumber, Topology};
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
@@ -77,11 +78,15 @@ impl Engine {
                     }
                 }
             }
-            if failed.is_none()
-                && !left.is_empty()
-                && let Some(done) = Box::pin(self.read_without_owner(session, args, reply, patience)).await
-            {
-                return done;
+            if failed.is_none() && !left.is_empty() {
+                let arguments = OwnerPart { owner: None, keys: left.clone() }.arguments(args, &units);
+                let (rest, mut rows) = (Args::from(&arguments[..]), Reply::new());
+                rows.set_protocol(protocol);
+                if let Some(done) = Box::pin(self.read_without_owner(session, rest, &mut rows, patience)).await {
+                    done?;
+                    merged.add(&left, rows.copy_to_bytes(rows.remaining()))?;
+                    break;
+                }
             }
             if failed.is_none() && !left.is_empty() && !self.wait_for_epoch(until, patience).await {
                 failed = Some(CommandError::Down);

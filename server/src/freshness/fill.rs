@@ -21,7 +21,7 @@ use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, V
 use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis};
 use smallvec::SmallVec;
 
-use super::horizon::longest_lifetime;
+use super::horizon::{LEAST_LIMIT, longest_lifetime};
 use crate::error::CommandError;
 use crate::node::Node;
 
@@ -85,12 +85,14 @@ pub(crate) struct UsedOnce<'k> {
 }
 
 /// The rules for a value that is stored at `now`, or for a missing row if `exists` is false. `took`
-/// is the duration of the load.
+/// is the time since the load began, including its wait for replicas.
 pub(crate) fn rules(node: &Node, rules: &GroupRules, exists: bool, took: Duration, now: UnixMillis) -> Rules {
     let GroupRules { group, definition, .. } = rules;
     let definition = *definition;
     // The row may have changed at the start of the load.
-    let longest = longest_lifetime(node, rules).map(|longest| longest.saturating_sub(took).max(longest / 2));
+    let longest = longest_lifetime(node, rules).map(|longest| {
+        longest.saturating_sub(took).max(longest / 2).min(longest.max(LEAST_LIMIT).saturating_sub(took))
+    });
     let lifetime = |ttl: Duration| {
         let drawn = jittered(ttl.min(longest.unwrap_or(ttl)).as_millis() as f64, group.ttl_jitter);
         longest.map_or(drawn, |longest| drawn.min(longest.as_millis().max(1) as UnixMillis))

@@ -11,6 +11,8 @@
 //!    that would live longer than `--feed-down-ttl`, and gives new ones that lifetime. It needs no other
 //!    node for that.
 //! 4. Requests check the time, too, because they may come before any timer after a pause of the process.
+//! 5. Lifetimes go by the time of day. When it steps back, or at a new owner whose clock is behind,
+//!    entries that would live for longer than `--feed-down-ttl` from now are dropped.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,11 +37,14 @@ pub const QUESTION: [u8; 2] = [SYNC, u8::MAX];
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// With a shorter limit, a feed that keeps up could lapse between two marks.
-const LEAST_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const LEAST_LIMIT: Duration = Duration::from_secs(5);
 
 /// A feed lapses this long before the limit. That covers the leases of other nodes, and the delay of an
 /// asynchronous commit.
 const MARGIN: Duration = Duration::from_secs(1);
+
+/// NTP corrects a smaller error without a step.
+const CLOCK_STEP: Duration = Duration::from_millis(128);
 
 /// The longest wait for the feed leader, and for the primary.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,9 +73,14 @@ pub(super) fn longest_lifetime(node: &Node, rules: &Rules) -> Option<Duration> {
 
 /// True if a loaded entry relies on a feed that does not follow its group.
 pub(super) fn lives_too_long(node: &Node, rules: &Rules, entry: Stamp) -> bool {
-    let lifetime = entry.deadline.zip(entry.filled_at).map(|(deadline, filled_at)| deadline - filled_at);
+    let lifetime = || {
+        entry
+            .deadline
+            .zip(entry.filled_at)
+            .map(|(deadline, filled_at)| deadline - filled_at.min(node.clock.unix_millis()))
+    };
     longest_lifetime(node, rules)
-        .is_some_and(|longest| lifetime.is_none_or(|it| it > longest.as_millis() as UnixMillis))
+        .is_some_and(|longest| lifetime().is_none_or(|it| it > longest.as_millis() as UnixMillis))
 }
 
 /// The answer to [`QUESTION`].
@@ -86,7 +96,25 @@ pub async fn watch(node: Arc<Node>) -> Infallible {
         select_feeds(&node, origin);
         enforce(&node);
     };
-    tokio::join!(repeat(enforcing), repeat(|| ask_leader(&node)), probe_primary(&node, origin)).0
+    tokio::join!(
+        repeat(enforcing),
+        repeat(|| ask_leader(&node)),
+        probe_primary(&node, origin),
+        watch_clock(&node, origin)
+    )
+    .0
+}
+
+async fn watch_clock(node: &Node, origin: &Origin) -> Infallible {
+    let mut ticks = beat::every(INTERVAL);
+    loop {
+        let (before, since) = (node.clock.unix(), Instant::now());
+        ticks.tick().await;
+        let has_stepped_back = before + since.elapsed() > node.clock.unix() + CLOCK_STEP;
+        if has_stepped_back && origin.groups().rules().any(|rules| longest_lifetime(node, rules).is_some()) {
+            revalidate_all(node);
+        }
+    }
 }
 
 async fn repeat<F: Future>(step: impl Fn() -> F) -> Infallible {

@@ -79,6 +79,9 @@ pub async fn sync(node: &Node, scope: Scope, limit: Duration) -> Result<(), Sync
 
 /// Answers another node's request. The answer is empty if the request has another format.
 pub async fn answer(node: &Node, request: &[u8]) -> Vec<u8> {
+    if request == super::epoch::QUESTION {
+        return super::epoch::answer(node).await;
+    }
     let Some(scope) = request.get(1).and_then(|index| SCOPES.get(usize::from(*index))) else { return Vec::new() };
     let outcome = tokio::time::timeout(LONGEST_FOR_PEERS, wait_as_leader(node, *scope)).await;
     serde_json::to_vec(&outcome.unwrap_or(Err(SyncError::NoLeader))).unwrap_or_default()

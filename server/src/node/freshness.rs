@@ -34,6 +34,8 @@ pub struct Freshness {
     pub delays: Delays,
     /// All guards are on, except in tests.
     pub guards: Guards,
+    /// This node has all states of the cluster that were committed before this time.
+    pub caught_up_to: tokio::sync::Mutex<Option<std::time::Instant>>,
     /// Measures whether the cluster serves outdated values.
     pub meter: meter::Meter,
     /// The feeds that this node follows as the feed leader.

@@ -151,7 +151,8 @@ impl Inner {
         let fits = group_now.keying().is_none_or(|it| !it.has_parts()) || self.node.freshness.parts.has_room();
         let has_seen_all =
             self.has_seen_all(&group_now, flight, key.slot(), LoadFacts { loaded, began: answered.began }, fits);
-        let rules = fill::rules(&self.node, &group_now, loaded.value.is_some(), loaded.took, now).kept_if(room && fits);
+        let rules = fill::rules(&self.node, &group_now, loaded.value.is_some(), answered.began.elapsed(), now)
+            .kept_if(room && fits);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let was_missing = keyspace.presence(key) == Presence::Missing;
         let stored = match has_seen_all {
