@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use tracing::{info, warn};
 
 use crate::client::clients::Order;
+use crate::cluster::revoking::revoke;
 use crate::engine::Engine;
 use crate::feed::footprint::remove_at_the_end;
 use crate::front::resp::Threads;
@@ -115,7 +116,12 @@ impl App {
         remove_at_the_end(&node).await;
         if let Some(member) = node.member() {
             // Other nodes may take over the slots as soon as they have the report.
-            member.replication.suspend_all(0..SLOT_COUNT).await;
+            tokio::select! {
+                biased;
+                () = member.replication.suspend_all(0..SLOT_COUNT) => {}
+                // Its task has ended, and no revocation under way would end without it.
+                never = revoke(Arc::clone(&node)) => match never {},
+            }
             // From here on, this node acknowledges no writes to slots of which it has replicas.
             // Without this report, the slots' owners would still wait for its acknowledgements.
             member.membership.report_end().await;
@@ -125,8 +131,8 @@ impl App {
         is_saved
     }
 
-    /// Stops the node as a crash would, for `forebay demo`. It hands nothing over, and the other nodes
-    /// have to notice its silence.
+    /// Stops the node as a crash would, for `forebay demo`. It hands nothing over, and the other
+    /// nodes have to notice its silence.
     pub(crate) async fn crash(mut self) {
         self.closing.cancel();
         self.tasks.shutdown().await;
