@@ -5,18 +5,22 @@
 	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
 	check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
-	proto fuzz bench packages image
+	simulate test-simulator test-guards test-miri proto fuzz bench packages image
 
 help:
-	@echo "Before you merge (.ci/run runs these; ONLY=TEXT selects tests of the first three by name):"
+	@echo "Before you merge (.ci/run runs these; ONLY=TEXT selects tests of the first two and of test-ecosystem by name):"
 	@echo "  make test               run the tests that need only Postgres, and Redis or Valkey"
 	@echo "  make test-cluster       run the tests of clusters, upgrades and memory limits (needs root)"
+	@echo "  make test-simulator     simulate clusters with a few fixed seeds"
 	@echo "  make test-ecosystem     run the tests with a browser, examples, client libraries, PgBouncer and Redis 7.0"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
 	@echo
 	@echo "Long tests (BINARY=FILE replaces the release build, here and in full size):"
 	@echo "  make test-long          run all of the following with a fresh seed, for hours (needs root; SEED=… repeats one)"
+	@echo "  make simulate           simulate clusters under faults with fresh seeds (SEEDS=1000; SEED=… replays one)"
+	@echo "  make test-guards        simulate with each guard switched off, until a seed notices it"
+	@echo "  make test-miri          run the store's unsafe code under Miri (installs a nightly toolchain)"
 	@echo "  make test-seeds         run the property tests and the comparison with redis-server on new cases"
 	@echo "  make test-ignored       run the ignored tests that have no target of their own"
 	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
@@ -69,7 +73,7 @@ test: setup
 # needs no Cargo, whose lock the lints hold in .ci/run.
 QUICK = $(TARGET)/quick
 build-tests: setup
-	cargo build --workspace --bin forebay --test end_to_end --config .config/quick.toml \
+	cargo build --workspace --bin forebay --bin forebay-simulator --test end_to_end --config .config/quick.toml \
 		--config 'build.build-dir="$(TARGET)"' --target-dir "$(QUICK)"
 	$(NEXTEST) list --workspace --list-type binaries-only --message-format json >"$(QUICK)/binaries.json"
 	cargo metadata --format-version 1 --all-features --filter-platform host-tuple >"$(QUICK)/cargo.json"
@@ -99,9 +103,31 @@ test-deploy:
 	deploy/packages/test chart
 	deploy/packages/test licenses
 
+# With all 16,384 slots, because that needs no build of its own.
+test-simulator: build-tests
+	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 6
+	"$(QUICK)/debug/forebay-simulator" --from 7 --seeds 2 --twice
+	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 10 --without drop
+
+SIMULATE = cargo run -p forebay-simulator --profile simulation --features few-slots --
+SEEDS ?= 100
+SEEDS_TO_RUN := $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+simulate:
+	$(SIMULATE) $(SEEDS_TO_RUN) $(if $(WITHOUT),--without $(WITHOUT)) $(OPTIONS)
+
+GUARDS ?= @GUARDS@
+test-guards:
+	for guard in $(GUARDS); do $(SIMULATE) --from 1 --seeds 1000 --without $$guard || exit; done
+
+MIRI_TESTS ?= entry:: keyspace::tests:: locking:: table::bucket:: hash::tests:: sorted_set::tests::
+test-miri:
+	rustup toolchain install nightly --no-self-update --no-update --profile minimal
+	rustup component add --toolchain nightly miri rust-src
+	PROPTEST_CASES=4 MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test -p forebay-store --lib -- $(MIRI_TESTS)
+
 SEED := $(or $(SEED),$(shell date +%s))
 LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
-	test-packages test-kubernetes show-cloudmap fuzz
+	test-packages test-kubernetes show-cloudmap test-guards test-miri fuzz
 test-long:
 	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
 

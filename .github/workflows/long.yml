@@ -21,3 +21,13 @@ jobs:
       - uses: ./.github/actions/toolchain
       # As root, because the tests create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-long
+
+  simulate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/toolchain
+      - run: make simulate SEEDS=3000

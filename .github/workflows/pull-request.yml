@@ -50,4 +50,4 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/toolchain
       # As root, because the tests create network namespaces.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-cluster
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-cluster test-simulator

@@ -39,7 +39,8 @@
 //! 6. *After `FOREBAY.INVALIDATE`, a read replica cannot bring the old value back.* The slot gets a
 //!    floor that only loads from read replicas have to pass, in all groups.
 //! 7. *A change that names a part of a group* is remembered under the part's name ([`parts`]). Keys
-//!    that a reverse query finds are reported with the transaction of their change, like other keys.
+//!    that a reverse query finds are reported with the transaction of their change, like other
+//!    keys.
 //! 8. *A key that changes would name in another spelling is never stored.* Its requests use only a
 //!    load that has begun after them.
 //!

@@ -1,8 +1,8 @@
 //! The views of the console, each for the whole cluster.
 //!
-//! The process that serves a view asks every member one question, and merges their answers. A member
-//! that does not answer in time is listed as *silent*, so a view never hides that it is incomplete.
-//! Answers are JSON with defaults for missing fields, so that releases can add fields.
+//! The process that serves a view asks every member one question, and merges their answers. A
+//! member that does not answer in time is listed as *silent*, so a view never hides that it is
+//! incomplete. Answers are JSON with defaults for missing fields, so that releases can add fields.
 
 mod census;
 pub mod changes;

@@ -4,6 +4,8 @@ use std::process::ExitCode;
 
 use forebay::system::memory::CountingAllocator;
 
+const _: () = assert!(forebay_cluster::SLOT_COUNT == 16384, "the feature `few-slots` is only for the simulator");
+
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 

@@ -56,8 +56,8 @@ pub const MAX_CALL: usize = (1024 + 128) << 20;
 /// as long as the stream is open. A node has two streams for each peer and worker thread.
 pub const MAX_PIECE: usize = 128 << 10;
 
-/// The largest content of a message that a node accepts. A frame of a [`PeerFeed`] must fit into it.
-/// Earlier releases send pieces of this size, so the limit must not be lowered.
+/// The largest content of a message that a node accepts. A frame of a [`PeerFeed`] must fit into
+/// it. Earlier releases send pieces of this size, so the limit must not be lowered.
 pub const MAX_CONTENT: usize = WINDOW as usize;
 
 /// The largest message that is accepted from a peer: the content, and room for the epoch and

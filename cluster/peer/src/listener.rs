@@ -2,7 +2,8 @@
 //! checked ([`Access`]) before its first request is read.
 //!
 //! A connection counts as unknown until its first accepted request. Unknown connections have a
-//! time limit and share a [`ConnectionLimit`], so strangers cannot keep nodes and health checks out.
+//! time limit and share a [`ConnectionLimit`], so strangers cannot keep nodes and health checks
+//! out.
 
 use std::convert::Infallible;
 use std::error::Error;

@@ -1,8 +1,7 @@
 //! The network, the threads and the hash seeds of a node. They come from the operating system,
 //! unless the simulator has [entered](enter) a machine (docs/internals/simulator.md).
 //!
-//! The choice is made when a connection or a thread starts, so requests pay nothing for it, and the
-//! simulator runs the same compiled code as a node.
+//! The choice is made when a connection or a thread starts, so requests pay nothing for it.
 
 #![forbid(unsafe_code)]
 

@@ -2,8 +2,9 @@
 //! key, or of its hash tag, modulo 16384. Cluster-aware clients compute the same function, so a
 //! difference of one bit would send them to the wrong node.
 
-/// Number of slots of a cluster (Redis Cluster specification, "Key distribution model").
-pub const SLOT_COUNT: u16 = 16384;
+/// Number of slots of a cluster (Redis Cluster specification, "Key distribution model"). The
+/// simulator has fewer, because each fault moves most of them.
+pub const SLOT_COUNT: u16 = if cfg!(feature = "few-slots") { 256 } else { 16384 };
 
 /// The generator polynomial of CRC16-XMODEM, x^16 + x^12 + x^5 + 1.
 const POLYNOMIAL: u16 = 0x1021;

@@ -25,8 +25,8 @@ pub(super) struct Summary {
     pub(super) groups: Option<GroupsText>,
     /// True from the moment at which the log was found damaged until the node is a member again.
     pub(super) is_log_lost: bool,
-    /// The users and the functions. They follow the other fields in the file, where earlier versions
-    /// ignore them. `None` if such a version has written the file.
+    /// The users and the functions. They follow the other fields in the file, where earlier
+    /// versions ignore them. `None` if such a version has written the file.
     #[serde(skip)]
     pub(super) versioned: Option<Invalidations>,
 }

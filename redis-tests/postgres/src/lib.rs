@@ -111,6 +111,7 @@ impl TestPostgres {
     /// As [`Self::sql`], but returns an error instead of a panic.
     pub async fn try_sql(&self, database: &str, text: &str) -> Result<String, String> {
         let (port, database, text) = (self.port, database.to_owned(), text.to_owned());
+        #[expect(clippy::disallowed_methods, reason = "no simulation has a real Postgres")]
         let rows = tokio::task::spawn_blocking(move || session::run(port, SUPERUSER, &database, &text));
         rows.await.expect("the session does not panic").map_err(|error| error.to_string())
     }

@@ -16,6 +16,7 @@ pub(crate) fn run(seeds: Range<u64>, options: &Options) -> bool {
     let bar = ProgressBar::new(seeds.end - seeds.start).with_style(style);
     let (first, seeds, (results, reports)) = (seeds.start, Mutex::new(seeds), mpsc::channel());
     let (mut total, mut failed) = (Report::default(), 0);
+    let program = std::env::args().next().unwrap_or_default();
     let next = || seeds.lock().expect("no thread panics").next();
     std::thread::scope(|scope| {
         for results in std::iter::repeat_n(results, std::thread::available_parallelism().map_or(1, usize::from)) {
@@ -30,7 +31,7 @@ pub(crate) fn run(seeds: Range<u64>, options: &Options) -> bool {
             bar.set_message(format!("{} faults", total.faults));
             bar.inc(1);
             let Some(violation) = report.violation else { continue };
-            bar.suspend(|| println!("seed {seed}: {violation}\n  replay: make simulate SEED={seed}{}", guard(options)));
+            bar.suspend(|| println!("seed {seed}: {violation}\n  replay: {program} --seed {seed}{}", guard(options)));
             failed += 1;
             if options.without.is_some() {
                 *seeds.lock().expect("no thread panics") = 0..0;
@@ -57,7 +58,7 @@ pub(crate) fn replay(seed: u64, options: &Options) -> bool {
 }
 
 fn guard(options: &Options) -> String {
-    options.without.as_ref().map(|guard| format!(" WITHOUT={guard}")).unwrap_or_default()
+    options.without.as_ref().map(|guard| format!(" --without {guard}")).unwrap_or_default()
 }
 
 fn check(seed: u64, options: &Options) -> Report {

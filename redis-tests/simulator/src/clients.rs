@@ -74,6 +74,9 @@ impl Clients {
 
     /// Checks the histories and the final values. The cluster must be whole.
     pub(crate) async fn check(&self, faults: &[Fault]) {
+        if self.world.plan.has_database {
+            self.await_feed().await;
+        }
         self.pool.expect_answers();
         self.check_registers().await;
         self.check_transactions();

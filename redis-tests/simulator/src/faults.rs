@@ -1,4 +1,5 @@
-//! Injects faults. They overlap, and half of the changes of the cluster's state attract the next one.
+//! Injects faults. They overlap, and half of the changes of the cluster's state attract the next
+//! one.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ impl Fault {
         use Fault::*;
         [LaggingFeed, LaggingReplica, SlowQueries, DroppedSlot, Truncate, DatabaseCut, ChangedGroups]
     };
-    /// The faults after which the memory of a node can be gone. A drain gives up a node that is down.
+    /// The faults after which the memory of a node can be gone. A drain gives up a node that is
+    /// down.
     pub(crate) const DESTRUCTIVE: [Fault; 5] =
         [Fault::Kill, Fault::PowerLoss, Fault::LostDisk, Fault::Terminate, Fault::Drain];
 }

@@ -34,8 +34,11 @@ impl Promise {
         let machines = world.members();
         let states = machines.iter().filter_map(|it| Some(Arc::clone(&it.node()?.cluster.as_ref()?.state().borrow())));
         if let Some(state) = states.max_by_key(|state| state.epoch()).filter(|state| state.epoch() > self.epoch()) {
+            let before = self.to_string();
             (self.is_settled, self.state) = (state.is_settled(), Some(state));
-            info!("{self}");
+            if self.to_string() != before {
+                info!("epoch {}: {self}", self.epoch());
+            }
         }
         let Some(state) = self.state.clone() else { return };
         let is_whole = self.is_settled && state.members().count() == machines.len();
@@ -92,7 +95,7 @@ fn serves(machine: &Machine, state: &ClusterState) -> bool {
 impl fmt::Display for Promise {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(state) = &self.state else { return out.write_str("no cluster has formed") };
-        write!(out, "epoch {}, {}", state.epoch(), if self.is_settled { "settled" } else { "slots move" })?;
+        out.write_str(if self.is_settled { "settled" } else { "slots move" })?;
         state
             .members()
             .try_for_each(|it| write!(out, ", {} #{} {}", it.description.host, it.number, it.standing.as_str()))

@@ -1,16 +1,17 @@
 //! Limits how old a served value can be.
 //!
-//! **Invariant.** *While the primary answers, no node serves a loaded value more than [`limit`] after a
-//! commit has replaced it.*
+//! **Invariant.** *While the primary answers, no node serves a loaded value more than [`limit`]
+//! after a commit has replaced it.*
 //!
-//! 1. A feed sends a mark after the events of all commits up to a moment. When these have taken effect on
-//!    all nodes, that moment is the feed's *horizon*.
-//! 2. Other nodes ask the feed leader for the horizon's age, and count it from the time of their question.
-//!    So only monotonic clocks matter, and a slow answer errs on the safe side.
-//! 3. When the horizon nears the limit, the feed *lapses* at this node. The node drops the loaded entries
-//!    that would live longer than `--feed-down-ttl`, and gives new ones that lifetime. It needs no other
-//!    node for that.
-//! 4. Requests check the time, too, because they may come before any timer after a pause of the process.
+//! 1. A feed sends a mark after the events of all commits up to a moment. When these have taken
+//!    effect on all nodes, that moment is the feed's *horizon*.
+//! 2. Other nodes ask the feed leader for the horizon's age, and count it from the time of their
+//!    question. So only monotonic clocks matter, and a slow answer errs on the safe side.
+//! 3. When the horizon nears the limit, the feed *lapses* at this node. The node drops the loaded
+//!    entries that would live longer than `--feed-down-ttl`, and gives new ones that lifetime. It
+//!    needs no other node for that.
+//! 4. Requests check the time, too, because they may come before any timer after a pause of the
+//!    process.
 //! 5. Lifetimes go by the time of day. When it steps back, or at a new owner whose clock is behind,
 //!    entries that would live for longer than `--feed-down-ttl` from now are dropped.
 
@@ -39,8 +40,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// With a shorter limit, a feed that keeps up could lapse between two marks.
 pub(super) const LEAST_LIMIT: Duration = Duration::from_secs(5);
 
-/// A feed lapses this long before the limit. That covers the leases of other nodes, and the delay of an
-/// asynchronous commit.
+/// A feed lapses this long before the limit. That covers the leases of other nodes, and the delay
+/// of an asynchronous commit.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// NTP corrects a smaller error without a step.
@@ -159,7 +160,8 @@ async fn probe_primary(node: &Node, origin: &Origin) -> Infallible {
     loop {
         let answered = origin.queries_of_primary();
         ticks.tick().await;
-        // The probes go on until the primary is back, so that the feed has the whole limit to connect.
+        // The probes go on until the primary is back, so that the feed has the whole limit to
+        // connect.
         if is_down || MARKED.into_iter().any(is_at_risk) {
             let accepts = tokio::time::timeout(timeout, origin.primary_answers()).await.unwrap_or(false);
             is_down = !accepts && origin.queries_of_primary() == answered;

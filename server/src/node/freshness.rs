@@ -106,8 +106,8 @@ impl Freshness {
         followed.extend(view.map(|view| (feed, view)));
     }
 
-    /// For each feed, the age of the oldest commit that may not have taken effect. Only the feed leader knows that
-    /// of Kafka.
+    /// For each feed, the age of the oldest commit that may not have taken effect. Only the feed
+    /// leader knows that of Kafka.
     pub fn lags(&self) -> impl Iterator<Item = (Feed, Duration)> {
         let feeds = self.feeds();
         [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter_map(move |feed| {

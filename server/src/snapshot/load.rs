@@ -46,8 +46,8 @@ pub async fn load_alone(node: &Arc<Node>) {
 }
 
 /// Decides about a file that the cluster does not wait for, such as a backup from another cluster.
-/// A node that has no peers loads it, and other nodes keep it aside. Call it before the node's first
-/// roles are set.
+/// A node that has no peers loads it, and other nodes keep it aside. Call it before the node's
+/// first roles are set.
 pub async fn adopt(node: &Arc<Node>, state: &ClusterState, has_no_peers: bool) {
     let (Some(member), Some(head)) = (node.member(), node.snapshots.file.lock().clone()) else { return };
     let is_own = head.cluster == Some(state.cluster());

@@ -135,8 +135,9 @@ pub async fn mark_as_awaited(node: &Node) -> Result<(), String> {
     tokio::time::timeout(MARK_WAIT, marking).await.map_err(|_| "the cluster has no majority".to_owned())?
 }
 
-/// If the shutdown saves, ends this node's service for other nodes, and waits until the replicas have
-/// its last changes. A replica that takes over without them would save a snapshot that counts as newer.
+/// If the shutdown saves, ends this node's service for other nodes, and waits until the replicas
+/// have its last changes. A replica that takes over without them would save a snapshot that counts
+/// as newer.
 pub async fn before_the_end(node: &Node) {
     let Some(member) = node.member().filter(|_| node.snapshots.saves_at_the_end.load(Relaxed)) else { return };
     if let Err(error) = mark_as_awaited(node).await {

@@ -36,7 +36,8 @@ pub fn start(node: &Arc<Node>, tasks: &mut Tasks) -> io::Result<()> {
     } else {
         let (running, stopped) = mpsc::channel();
         let checked = Arc::clone(node);
-        // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another thread.
+        // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another
+        // thread.
         forebay_tasks::thread("housekeeping", move || check_periodically(&checked, &stopped))?;
         tasks.hold(running);
     }

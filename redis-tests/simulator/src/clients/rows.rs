@@ -12,6 +12,13 @@ use crate::database::{ITEMS, LIMIT, item};
 use crate::run::fail;
 use crate::system::{millis, now};
 
+/// A feed that has failed tries again within this time.
+const FEED_PAUSE: Duration = Duration::from_secs(10);
+
+/// A node notices within half a second that its clock has stepped back, and drops the entries. It
+/// ignores the small steps.
+const AFTER_JUMPS: Duration = Duration::from_millis(600);
+
 impl Clients {
     /// The last rows change rarely, so that the next change does not hide a stale value.
     pub(super) async fn use_row(&self, node: &'static str) {
@@ -33,6 +40,13 @@ impl Clients {
         }
     }
 
+    pub(super) async fn await_feed(&self) {
+        let end = now() + FEED_PAUSE;
+        while self.pool.call(self.world.any_member().name, "FOREBAY.SYNC").await != Reply::ok() && now() < end {
+            tokio::time::sleep(millis(50..150)).await;
+        }
+    }
+
     pub(super) async fn check_rows(&self) {
         for machine in self.world.members() {
             self.sync_and_read(machine.name).await;
@@ -46,6 +60,7 @@ impl Clients {
         let (key, floor, began) = (item(row), self.floors[row].get(), now());
         let Outcome::Seen(version) = outcome(&self.pool.call(node, &format!("GET {key}")).await) else { return };
         let database = self.world.database.borrow();
+        let limit = if self.world.clock_jumped_at.get().is_zero() { LIMIT } else { LIMIT + AFTER_JUMPS };
         let wrong =
             |why: String| fail(format!("a read of {key} at {node} since {began:.3?} returns {version:?}, {why}"));
         if version.is_some_and(|xid| !database.has_version(&key, xid)) {
@@ -55,7 +70,7 @@ impl Clients {
             wrong(format!("after a read or a FOREBAY.SYNC has shown {floor:?}"));
         }
         if let Some(at) =
-            database.replaced_at(&key, version).filter(|at| database.reachable_since.max(*at) + LIMIT < began)
+            database.replaced_at(&key, version).filter(|at| database.reachable_since.max(*at) + limit < began)
         {
             wrong(format!("which was replaced at {at:.3?}"));
         }

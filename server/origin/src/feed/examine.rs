@@ -96,7 +96,7 @@ pub(crate) async fn examine(config: &OriginConfig, groups: &[GroupConfig]) -> Re
     let url = config.feed_url();
     let mut examined = Examined { name: config.feed_name.clone(), ..Examined::default() };
     let feeds = [Feed::Wal, Feed::Notify, Feed::Kafka].map(|feed| (feed, is_wanted(groups, feed)));
-    if feeds.iter().all(|(_, wanted)| !wanted) {
+    if feeds.iter().all(|(_, wanted)| !wanted) || crate::model::address(url).is_some() {
         return Ok(examined);
     }
     let asking = async {

@@ -276,7 +276,8 @@ async fn changes_of_partitions_are_reported_as_changes_of_their_table() {
     .await;
     // This partition has its columns in another order.
     shop.sql("ALTER TABLE events ATTACH PARTITION events_high FOR VALUES FROM (100) TO (200)").await;
-    // The catalog check reports a truncated partition as a gap, which could arrive before the change.
+    // The catalog check reports a truncated partition as a gap, which could arrive before the
+    // change.
     let mut feed = shop.follow(FeedConfig { watch_every: TIMEOUT * 10, ..config(1, None) });
     gap(&mut feed).await;
     for (sql, expected) in [
@@ -549,7 +550,7 @@ async fn a_thousand_commits_are_reported() {
     // One `psql` process commits all changes, because starting a process for each commit would
     // disturb the measured delays.
     let url = shop.postgres.url("postgres");
-    let writer = tokio::task::spawn_blocking(move || {
+    let writer = forebay_platform::spawn_blocking(move || {
         let sql = "DO $$ BEGIN FOR i IN 1..1000 LOOP UPDATE products SET sold = NOT sold WHERE id = i; COMMIT; \
                    PERFORM pg_sleep(0.001); END LOOP; END $$";
         std::process::Command::new(program("psql"))

@@ -90,7 +90,7 @@ fn config(pooler: &TestPgBouncer) -> OriginConfig {
 async fn psql(pooler: &TestPgBouncer, sql: &str) -> String {
     let mut psql = std::process::Command::new(forebay_test_postgres::program("psql"));
     psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--dbname", &config(pooler).url, "--command", sql]);
-    let output = tokio::task::spawn_blocking(move || psql.output()).await.unwrap().unwrap();
+    let output = forebay_platform::spawn_blocking(move || psql.output()).await.unwrap().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
 }

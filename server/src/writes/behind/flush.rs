@@ -94,8 +94,8 @@ pub(super) async fn round(node: &Node, due: Vec<Due>, lock_wait: Duration) -> bo
 ///
 /// # Errors
 /// When the record cannot be written now: this node is handing the slot over, has not claimed the
-/// slot's pending writes yet ([`crate::cluster::claims`]), has no valid lease from the cluster's leader, or
-/// does not use the cluster's latest groups yet. Also while the slot is held back.
+/// slot's pending writes yet ([`crate::cluster::claims`]), has no valid lease from the cluster's
+/// leader, or does not use the cluster's latest groups yet. Also while the slot is held back.
 fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
     let store_key = store_key(node, key);
     let mut keyspace = node.store.lock(store_key.slot(), node.clock.unix_millis());
