@@ -29,6 +29,12 @@ impl Drop for Stall {
     }
 }
 
+fn assert_suspended(guest: &mut Guest, reason: &str) {
+    assert_eq!(guest.client.command("FOREBAY.SYNC 0"), Reply::ok());
+    assert_eq!(guest.figure("suspended_groups"), 1, "{reason}");
+    assert!(eventually(TIMEOUT, || guest.node.process().output().contains(reason)), "the log lacks: {reason}");
+}
+
 #[test]
 fn the_meters_show_a_feed_that_reads_nothing() {
     let mut guest = Guest::start(USERS, &names("users", "wal"), &["--feed-down-ttl", "1m"]);
@@ -81,8 +87,7 @@ fn an_unlogged_partition_is_not_followed_by_the_log() {
     let schema = "CREATE TABLE parted (id int PRIMARY KEY, name text) PARTITION BY LIST (id)";
     let mut guest = Guest::start(&format!("{USERS} {schema}"), &(names("users", "wal") + &names("parted", "wal")), &[]);
     guest.database.sql("CREATE UNLOGGED TABLE part PARTITION OF parted DEFAULT");
-    let reply = guest.client.command("FOREBAY.SYNC 0");
-    assert!(reply.to_string().contains("`public.part` is not logged"), "{reply}");
+    assert_suspended(&mut guest, "`public.part` is not logged");
 }
 
 #[test]
@@ -108,8 +113,7 @@ fn only_functions_that_read_no_table_are_trusted() {
         ("schema_to_xml_and_xmlschema", "schema_to_xml_and_xmlschema('public', true, true, '')::text"),
     ] {
         guest.node.apply_groups(&(trusted.clone() + &of("blind", value)));
-        let reply = guest.client.command("FOREBAY.SYNC 0");
-        assert!(reply.to_string().contains(&format!("the function {function}()")), "{value}: {reply}");
+        assert_suspended(&mut guest, &format!("the function {function}()"));
     }
 }
 

@@ -94,15 +94,17 @@ fn suspended(node: &Node) -> BTreeSet<String> {
 }
 
 /// The groups that a feed excludes for errors of their own. A group with `write` is not among them,
-/// because it must keep written values.
+/// because it must keep written values. Neither is a group of `--tables`, which the node
+/// replaces or removes within seconds of a migration.
 pub(crate) fn suspendable(node: &Node, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&node.origin, node.freshness.view_of(feed)) else { return BTreeSet::new() };
     if node.member().is_some_and(|it| require_release(&it.membership.state().borrow(), SETS, "").is_err()) {
         return BTreeSet::new();
     }
     let groups = origin.groups();
-    let is_only_read = |name: &String| groups.iter().any(|it| it.name == *name && it.write == WriteStrategy::None);
-    view.status().broken.into_iter().filter(is_only_read).collect()
+    let may_suspend =
+        |name: &String| groups.iter().any(|it| it.name == *name && it.write == WriteStrategy::None && !it.is_of_table);
+    view.status().broken.into_iter().filter(may_suspend).collect()
 }
 
 /// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The
