@@ -5,11 +5,11 @@ use std::io::{self, IsTerminal};
 
 use tracing::Level;
 use tracing::field::Field;
+use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{Layer, fmt};
 
 use crate::config::{LogConfig, LogFormat};
@@ -18,7 +18,7 @@ use crate::config::{LogConfig, LogFormat};
 ///
 /// # Errors
 /// If the process already has a log.
-pub fn start(config: LogConfig) -> Result<(), TryInitError> {
+pub fn start(config: LogConfig) -> Result<(), SetGlobalDefaultError> {
     // Libraries log only warnings and errors, unless the level is `trace`.
     let others = if config.level == Level::TRACE { Level::TRACE } else { config.level.min(Level::WARN) };
     // The Raft library would warn many times a second about each node that is down, and report an
@@ -34,7 +34,7 @@ pub fn start(config: LogConfig) -> Result<(), TryInitError> {
         LogFormat::Text => lines.with_target(false).fmt_fields(debug_fn(write_field).delimited(" ")).boxed(),
         LogFormat::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
     };
-    tracing_subscriber::registry().with(layer.with_filter(filter)).try_init()
+    set_global_default(tracing_subscriber::registry().with(layer.with_filter(filter)))
 }
 
 /// Writes the message or a field of a text line. All of them pass here, so no key, name or database
