@@ -20,6 +20,9 @@ fn main() {
             ("forebay_cluster::", "super::"),
             ("forebay_store::", "super::"),
             ("in crate::replication", "super"),
+            // loom may put a store between a concurrent exchange and the value that it has read,
+            // which the memory model forbids. It orders a swap correctly.
+            ("self.lease(slot).store(", "self.lease(slot).swap("),
         ],
         (".load(Acquire)", ".load(Relaxed)"),
     );
