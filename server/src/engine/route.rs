@@ -59,7 +59,7 @@ pub(super) fn choose<'t>(
         }
     };
     if !keys.iter().all(is_settled) {
-        return Ok(unsettled());
+        return Ok(split_around_lost_slots(topology, session, command, keys).unwrap_or_else(unsettled));
     }
     let port = if session.is_relayed && command.reads_replicas { EntryPort::Open } else { session.entry_port };
     match (port, forward::owner(topology, keys), command.spec.split) {
@@ -74,6 +74,20 @@ pub(super) fn choose<'t>(
         (EntryPort::Open | EntryPort::Direct, None, _) if topology.is_together() => Ok(unsettled()),
         (EntryPort::Open | EntryPort::Direct, None, _) => Err(cross_slot(topology, keys)),
     }
+}
+
+/// The primary answers the reads of [lost slots](super::lost_slots), and owners answer the others.
+#[cold]
+fn split_around_lost_slots<'t>(
+    topology: &Topology,
+    session: &Session,
+    command: &Command,
+    keys: &[Key<'_>],
+) -> Option<Route<'t>> {
+    let lost = keys.iter().filter(|key| topology.is_lost(key.slot())).count();
+    let is_read = session.entry_port == EntryPort::Open && command.spec.flags.contains(Flags::READONLY);
+    let merge = command.spec.split.filter(|_| is_read && (1..keys.len()).contains(&lost))?;
+    Some(Route::Nowhere(Step::Wait(Wait::Split(merge))))
 }
 
 /// The error for keys of several owners. The command cannot be split, or the client uses the
