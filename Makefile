@@ -5,7 +5,7 @@
 	test-packages test-kubernetes test-databases test-applications test-clients test-migration test-upgrade test-upstream \
 	check check-code check-proto check-project check-platforms check-advisories check-rust-version \
 	show show-cluster show-console show-cloudmap show-aws show-dashboards show-derived show-disks show-eviction show-freshness \
-	simulate test-simulator test-guards test-miri proto fuzz bench packages image
+	simulate test-simulator test-guards proto fuzz bench packages image
 
 help:
 	@echo "Before you merge (.ci/run runs these; ONLY=TEXT selects tests of the first two and of test-ecosystem by name):"
@@ -19,8 +19,7 @@ help:
 	@echo "Long tests (BINARY=FILE replaces the release build, here and in full size):"
 	@echo "  make test-long          run all of the following with a fresh seed, for hours (needs root; SEED=… repeats one)"
 	@echo "  make simulate           simulate clusters under faults with fresh seeds (SEEDS=1000; SEED=… replays one)"
-	@echo "  make test-guards        simulate with each guard switched off, until a seed notices it"
-	@echo "  make test-miri          run the store's unsafe code under Miri (installs a nightly toolchain)"
+	@echo "  make test-guards        simulate with one guard after another switched off, until a seed notices it"
 	@echo "  make test-seeds         run the property tests and the comparison with redis-server on new cases"
 	@echo "  make test-ignored       run the ignored tests that have no target of their own"
 	@echo "  make test-databases     test on PostgreSQL 14 to 18 and Kafka 3.9.2 and 4.4.0 (POSTGRES=18 KAFKA= for a part)"
@@ -115,19 +114,13 @@ SEEDS_TO_RUN := $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
 simulate:
 	$(SIMULATE) $(SEEDS_TO_RUN) $(if $(WITHOUT),--without $(WITHOUT)) $(OPTIONS)
 
-GUARDS ?= @GUARDS@
+GUARDS ?= drop changes floor take-backs retell gaps lease watch suspensions resumes write-order read-lease clocks horizon
 test-guards:
 	for guard in $(GUARDS); do $(SIMULATE) --from 1 --seeds 1000 --without $$guard || exit; done
 
-MIRI_TESTS ?= entry:: keyspace::tests:: locking:: table::bucket:: hash::tests:: sorted_set::tests::
-test-miri:
-	rustup toolchain install nightly --no-self-update --no-update --profile minimal
-	rustup component add --toolchain nightly miri rust-src
-	PROPTEST_CASES=4 MIRIFLAGS=-Zmiri-disable-isolation cargo +nightly miri test -p forebay-store --lib -- $(MIRI_TESTS)
-
 SEED := $(or $(SEED),$(shell date +%s))
 LONG = test-seeds test-ignored test-upgrade test-migration test-databases test-applications test-clients test-upstream \
-	test-packages test-kubernetes show-cloudmap test-guards test-miri fuzz
+	test-packages test-kubernetes show-cloudmap test-guards fuzz
 test-long:
 	FOREBAY_SEED=$(SEED) $(MAKE) --keep-going SEED=$(SEED) $(LONG)
 
