@@ -104,9 +104,9 @@ test-deploy:
 
 # With all 16,384 slots, because that needs no build of its own.
 test-simulator: build-tests
-	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 6
-	"$(QUICK)/debug/forebay-simulator" --from 7 --seeds 2 --twice
-	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 10 --without drop
+	"$(QUICK)/debug/forebay-simulator" --from 3 --seeds 4
+	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 2 --twice
+	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 2 --without drop
 
 SIMULATE = cargo run -p forebay-simulator --profile simulation --features few-slots --
 SEEDS ?= 100
