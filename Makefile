@@ -41,7 +41,7 @@ help:
 	@echo "  make show-derived       compare 10,000 random queries with psql, and count the keys that derived rules remove"
 	@echo "  make show-eviction      compare the hit ratios of one node and three, and run an application at its memory limit"
 	@echo "  make show-console       measure the CPU time of an open console, and take the screenshots of the docs"
-	@echo "  make show-disks         damage each file of a node in each way, for docs/damaged-disks.md (needs root)"
+	@echo "  make show-disks         damage each file of a node in each way (needs root)"
 	@echo "  make show-aws           run the containers of the AWS stack with that stand-in, and replace one"
 	@echo "  make show-dashboards    run the query of each panel against a real cluster and a real Prometheus"
 	@echo

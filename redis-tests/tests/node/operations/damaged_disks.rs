@@ -1,4 +1,4 @@
-//! Each file of a node, damaged in each way. The tests print the table of docs/damaged-disks.md.
+//! Each file of a node, damaged in each way. The tests print a table of the results.
 //!
 //! A node gets its groups by `forebay groups apply`, writes a dead letter, acknowledges writes that
 //! the database does not take, and is killed. Each trial damages a copy of its data directory, and
