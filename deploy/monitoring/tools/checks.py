@@ -113,9 +113,13 @@ def alerts_are_documented() -> Faults:
 
 
 def dashboards_and_metrics_are_documented() -> Faults:
-    text = (ROOT / "docs/monitoring.md").read_text()
-    wanted = [f"| {dashboard.title} |" for dashboard in DASHBOARDS] + [f"`{name}`" for name in sorted(server_metrics())]
-    yield from (f"docs/monitoring.md lacks {name}" for name in wanted if name not in text)
+    pages = {
+        "docs/monitoring.md": [f"| {dashboard.title} |" for dashboard in DASHBOARDS],
+        "docs/metrics.md": [f"`{name}`" for name in sorted(server_metrics())],
+    }
+    for page, wanted in pages.items():
+        text = (ROOT / page).read_text()
+        yield from (f"{page} lacks {name}" for name in wanted if name not in text)
 
 
 def promtool_on(content: Json, *command: str) -> Faults:
