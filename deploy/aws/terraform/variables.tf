@@ -213,7 +213,7 @@ variable "maxmemory_policy" {
 
   validation {
     condition     = can(regex("^(noeviction|allkeys-(lrfu|lru|lfu|random|fifo)|volatile-(lrfu|lru|lfu|random|ttl))?$", var.maxmemory_policy))
-    error_message = "Set maxmemory_policy to a policy of docs/operations.md, such as allkeys-lrfu or noeviction."
+    error_message = "Set maxmemory_policy to a policy of docs/memory.md, such as allkeys-lrfu or noeviction."
   }
 }
 
