@@ -248,10 +248,8 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
     let mut renewed = Vec::new();
     visit_pending(node, slot, |keyspace, name, record| {
         let KeyRecord::Pending { version, changes, entry } = record else { return };
-        if version.epoch >= since {
-            return;
-        }
-        let version = Version { epoch: since, ..version };
+        // A record of this owner is appended again, because it may have got the fields of an offer.
+        let version = Version { epoch: since.max(version.epoch), ..version };
         let encoded = KeyRecord::Pending { version, changes, entry }.encode();
         let key = store_key(node, &name);
         let kept = key.in_database(KEPT);
@@ -265,8 +263,7 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
     let appended = renewed.into_iter().map(|(key, version, encoded)| append(behind, key, version, encoded));
     let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written);
     if !is_in_journal {
-        // The next call skips these records, because they have their new versions already. So all
-        // records of the slot are added to the journal again.
+        // The only member of a cluster may then write the records without a claim.
         if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot) {
             takeover.is_in_journal = false;
         }

@@ -89,7 +89,8 @@ fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, byte
         Some(known) if known.version() > offered.version() => {
             merge_earlier_fields(offered, known).map_or(Ok(TAKEN), Err)
         }
-        _ => Err(offered),
+        Some(known) => Err(merge_earlier_fields(known, offered.clone()).unwrap_or(offered)),
+        None => Err(offered),
     }
 }
 

@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_store::{Expiry, FillOutcome, KEPT, Key};
+use bytes::Bytes;
+use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 use smallvec::SmallVec;
 
 use super::{LINGER, owner_since, put_absent};
@@ -50,30 +51,50 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
     let journal = behind.journal().map_err(|error| refused(&error.to_string()))?;
     // The store will soon have a record, so reads must look for records from now on.
     behind.is_used.store(true, Relaxed);
-    let known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
-    let next = next_record(node, known.as_ref(), change);
-    let weight = next.weight(&change.key);
-    let room = behind.schedule.lock().check_room(&change.key, weight);
+    let mut known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
+    let mut next = next_record(node, known.as_ref(), None, change);
+    let room = behind.schedule.lock().check_room(&change.key, next.weight(&change.key));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
-    let (version, encoded) = (next.version(), next.encode());
-    journal.append(change.key.clone(), version, encoded.clone()).await.map_err(|reason| refused(&reason))?;
+    let mut encoded = next.encode();
+    journal.append(change.key.clone(), next.version(), encoded.clone()).await.map_err(|reason| refused(&reason))?;
 
-    let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-    if !node.roles.get(key.slot()).owns() {
-        // The client gets an error, so the journal must not replay this write.
-        drop(keyspace);
-        journal.confirm(change.key.clone(), version).await;
-        // An earlier write of the key may still be pending. In the journal, the refused write has
-        // replaced its record. The journal needs the record until the database has the earlier
-        // write, so append it again.
-        if let Some(known @ KeyRecord::Pending { .. }) = known {
-            let _kept_by_other_nodes = journal.append(change.key.clone(), known.version(), known.encode()).await;
-        }
-        return Err(CommandError::text("CLUSTERDOWN the key's slot has moved to another node; nothing was changed"));
+    // Claims and offers of journals don't wait for the key's turn. If one has come in between, the
+    // write needs a new record, or it would drop their fields, or lose to their version.
+    loop {
+        known = {
+            let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+            if !node.roles.get(key.slot()).owns() {
+                break;
+            }
+            let pending = record(&mut keyspace, &key).filter(|record| matches!(record, KeyRecord::Pending { .. }));
+            let is_covered = pending.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
+            if is_covered && next.version().epoch >= owner_since(node, key.slot()) {
+                return Ok(store(node, keyspace, change, &next, &encoded));
+            }
+            pending
+        };
+        next = next_record(node, known.as_ref(), Some(next.version()), change);
+        encoded = next.encode();
+        let appended = journal.append(change.key.clone(), next.version(), encoded.clone()).await;
+        appended.map_err(|reason| format!("UNSURE the journal has failed, but may still have the write: {reason}"))?;
     }
+    // The client gets an error, so the journal must not replay this write.
+    journal.confirm(change.key.clone(), next.version()).await;
+    // An earlier write of the key may still be pending. In the journal, the refused write has
+    // replaced its record. The journal needs the record until the database has the earlier
+    // write, so append it again.
+    if let Some(known @ KeyRecord::Pending { .. }) = known {
+        let _kept_by_other_nodes = journal.append(change.key.clone(), known.version(), known.encode()).await;
+    }
+    Err(CommandError::text("CLUSTERDOWN the key's slot has moved to another node; nothing was changed"))
+}
+
+/// Puts a record that the journal has into the cache and the replicas, and plans its flush.
+fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &KeyRecord, encoded: &Bytes) -> Settled {
+    let (behind, key) = (&node.writes.behind, key_of(node, change));
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     keyspace.void_loads(&key);
-    match (&next, is_untouched) {
+    match (next, is_untouched) {
         (KeyRecord::Pending { entry: Some(entry), .. }, true) => {
             let put = keyspace.install(&key, entry);
             debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
@@ -84,7 +105,7 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
         _ => keyspace.discard(&key),
     }
     let kept = key.in_database(KEPT);
-    keyspace.set_string_shared(&kept, &encoded, Expiry::None);
+    keyspace.set_string_shared(&kept, encoded, Expiry::None);
     let rows = u64::from(change.existed);
     let mut settled = Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: false };
     if let Some(member) = node.member() {
@@ -92,22 +113,21 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
         settled.recorded.absorb(&member.replication.record_entry(&mut keyspace, &kept));
         settled.revocations.extend(member.hot.grants.under_way(key.slot(), key.db(), key.bytes()));
     }
-    behind.schedule.lock().add(change.key.clone(), weight, Instant::now() + LINGER);
+    behind.schedule.lock().add(change.key.clone(), next.weight(&change.key), Instant::now() + LINGER);
     drop(keyspace);
     behind.due.notify_one();
-    Ok(settled)
+    settled
 }
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
-/// written.
-fn next_record(node: &Node, known: Option<&KeyRecord>, change: &OriginWrite) -> KeyRecord {
-    let epoch = owner_since(node, forebay_cluster::slot_of(&change.key));
-    let least = Version { epoch, sequence: node.clock.unix_millis() as u64 * 1000 };
-    let version = match known {
-        Some(known) if known.version() >= least => {
-            Version { sequence: known.version().sequence + 1, ..known.version() }
-        }
-        _ => least,
+/// written. It also replaces the write's own earlier `attempt`.
+fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>, change: &OriginWrite) -> KeyRecord {
+    let last = known.map(KeyRecord::version).max(attempt).unwrap_or_default();
+    // The sequence rises across owners, whatever their clocks show, because claims and new clusters
+    // replace the epoch.
+    let version = Version {
+        epoch: owner_since(node, forebay_cluster::slot_of(&change.key)).max(last.epoch),
+        sequence: (node.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
     };
     let before = match known {
         Some(KeyRecord::Pending { changes, .. }) => changes.clone(),
