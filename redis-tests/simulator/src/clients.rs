@@ -49,6 +49,8 @@ pub(crate) struct Clients {
     registers: RefCell<History>,
     transactions: RefCell<Vec<Transaction>>,
     notes: RefCell<History>,
+    /// The acknowledged fields of hashes with write-behind, each with its key.
+    fields: RefCell<Vec<(String, String)>>,
     /// For each row, the oldest version that a new read may return.
     floors: [Cell<Option<u64>>; ITEMS],
 }
@@ -56,9 +58,18 @@ pub(crate) struct Clients {
 impl Clients {
     /// `without` is a guard that each connection switches off.
     pub(crate) async fn start(world: &'static World, without: Option<Guard>) -> &'static Clients {
-        let (tasks, last_value, registers, transactions, notes, floors) = Default::default();
-        let clients =
-            Clients { world, pool: Pool::new(without), tasks, last_value, registers, transactions, notes, floors };
+        let (tasks, last_value, registers, transactions, notes, fields, floors) = Default::default();
+        let clients = Clients {
+            world,
+            pool: Pool::new(without),
+            tasks,
+            last_value,
+            registers,
+            transactions,
+            notes,
+            fields,
+            floors,
+        };
         let clients: &Clients = Box::leak(Box::new(clients));
         clients.write_archive().await;
         clients.tasks.spawn_local(async move {
@@ -88,7 +99,7 @@ impl Clients {
             self.check_rows().await;
             self.check_write_behind(faults).await;
         }
-        self.check_copies();
+        self.check_copies().await;
     }
 
     async fn send(&self, request: Request) {
@@ -101,7 +112,7 @@ impl Clients {
             Request::Collection if rand::random_bool(0.3) => self.change_collection(node).await,
             Request::Row => self.use_row(node).await,
             Request::Sync if rand::random_bool(0.2) => self.sync_and_read(node).await,
-            Request::WriteBehind if rand::random_bool(0.3) => self.write_behind(node).await,
+            Request::WriteBehind if rand::random_bool(0.5) => self.write_behind(node).await,
             _ => {}
         }
     }

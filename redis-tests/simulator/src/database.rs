@@ -26,6 +26,9 @@ const FAST_REPLICA: u16 = 5434;
 /// The rows that the application changes. The value of each is the id of its last transaction.
 pub(crate) const ITEMS: usize = 6;
 
+/// The prefix of hashes. Each version has the changed fields as JSON, and loads find no row.
+pub(crate) const CARD: &str = "card:";
+
 /// `--feed-down-ttl`: the longest time for which a replaced value may be served.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 
@@ -81,6 +84,14 @@ pub(crate) fn groups(Plan { row_ttl, .. }: &Plan, variant: u16) -> String {
         write = "behind"
         save = "INSERT INTO notes VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET v = $2"
         invalidated_by = ["notes(id)"]
+
+        [[group]]
+        name = "card"
+        key = "{CARD}{{id}}"
+        load = "SELECT * FROM cards WHERE id = $1"
+        as = "hash"
+        write = "behind"
+        save = "CALL add_fields($1, $2)"
         "#
     )
 }
@@ -132,6 +143,11 @@ impl Database {
         self.rows.get(key).is_some_and(|versions| versions.iter().any(|(known, _)| *known == xid))
     }
 
+    pub(crate) fn has_field(&self, key: &str, field: &str) -> bool {
+        let (quoted, versions) = (format!("{field:?}"), self.rows.get(key).into_iter().flatten());
+        versions.filter_map(|(_, changed)| changed.as_ref()).any(|changed| changed.contains(&quoted))
+    }
+
     fn commit(&mut self, rows: Vec<(String, Option<String>)>, invisible_for: Duration) -> &mut ModelCommit {
         let (xid, keys) = (self.log.len() as u64 + 1, Some(rows.iter().map(|(key, _)| key.clone()).collect()));
         trace::request(format_args!("COMMIT {xid} {rows:?}, visible in {}ms", invisible_for.as_millis()));
@@ -143,7 +159,7 @@ impl Database {
     }
 
     fn value(&self, key: &str, sees: impl Fn(u64) -> bool) -> Option<String> {
-        self.rows.get(key)?.iter().rfind(|(xid, _)| sees(*xid))?.1.clone()
+        self.rows.get(key).filter(|_| !key.starts_with(CARD))?.iter().rfind(|(xid, _)| sees(*xid))?.1.clone()
     }
 
     fn visible_at(&self, xid: u64) -> Duration {

@@ -16,6 +16,8 @@ pub(crate) struct Plan {
     pub(crate) min_acks: usize,
     pub(crate) is_together: bool,
     pub(crate) saves: bool,
+    /// True if no slot waits for its last copy.
+    pub(crate) gives_up_copies: bool,
     pub(crate) replica_reads: &'static str,
     pub(crate) hot_key_reads: u32,
     pub(crate) has_database: bool,
@@ -52,6 +54,7 @@ impl Plan {
             min_acks,
             is_together: rand::random(),
             saves: rand::random_bool(0.25),
+            gives_up_copies: false,
             replica_reads: one_of(&["auto", "always", "off"]),
             hot_key_reads: one_of(&[5, 5, 500]),
             has_database,
@@ -77,9 +80,10 @@ impl Plan {
         let seeds = String::from_iter(NAMES[..*nodes].iter().map(|name| format!("--join {name}:8001 ")));
         format!(
             "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
-             --hot-key-reads {hot_key_reads} --placement {} {}",
+             --hot-key-reads {hot_key_reads} --placement {} {} {}",
             if self.is_together { "together" } else { "spread" },
-            if self.saves { "--save 5s" } else { "" }
+            if self.saves { "--save 5s" } else { "" },
+            if self.gives_up_copies { "--last-copy-wait 0s" } else { "" }
         )
     }
 }

@@ -35,6 +35,7 @@ impl Promise {
         let states = machines.iter().filter_map(|it| Some(Arc::clone(&it.node()?.cluster.as_ref()?.state().borrow())));
         if let Some(state) = states.max_by_key(|state| state.epoch()).filter(|state| state.epoch() > self.epoch()) {
             let before = self.to_string();
+            self.note_failed_drains(&machines, &state);
             (self.is_settled, self.state) = (state.is_settled(), Some(state));
             if self.to_string() != before {
                 info!("epoch {}: {self}", self.epoch());
@@ -56,6 +57,15 @@ impl Promise {
         if let Some(end @ None) = self.ends.last_mut().filter(|_| self.failed.len() >= world.plan.min_acks) {
             *end = Some(now());
             info!("era {} ends, because {:?} have failed", self.era(), self.failed);
+        }
+    }
+
+    /// A draining member that is declared down becomes drained.
+    fn note_failed_drains(&mut self, machines: &[&Machine], next: &ClusterState) {
+        let draining = self.state.iter().flat_map(|it| it.members()).filter(|it| it.standing == Standing::Draining);
+        for member in draining.filter_map(|it| next.member(it.number)).filter(|it| it.standing == Standing::Drained) {
+            let own = machines.iter().find(|machine| machine.name == member.description.host);
+            self.failed.extend(own.filter(|it| it.node().is_none_or(|node| !node.has_lease())).map(|it| it.name));
         }
     }
 

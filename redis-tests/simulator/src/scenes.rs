@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use forebay_cluster::{SLOT_COUNT, slot_of};
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::clients::{Clients, Request};
@@ -32,6 +33,10 @@ pub(crate) enum Scene {
     Shutdown,
     /// Nodes with pending writes and differing clocks restart, singly and all at once
     Restarts,
+    /// A new owner with an earlier clock claims pending writes beside new ones, and loses its power
+    Claim,
+    /// Successive owners write fields of the same hashes before they get each other's journals
+    Journals,
 }
 
 impl Scene {
@@ -39,7 +44,8 @@ impl Scene {
         let plan = Plan { has_database: true, requests: vec![Request::Row], ..Plan::plain() };
         match self {
             Scene::LateRead => Plan { copies: 1, ..plan },
-            Scene::ClockStep | Scene::SlowReplica => plan,
+            Scene::ClockStep | Scene::SlowReplica | Scene::Claim => plan,
+            Scene::Journals => Plan { gives_up_copies: true, ..plan },
             Scene::ClockLeap => Plan { replica_reads: "always", requests: vec![Request::Register], ..plan },
             Scene::Shutdown => Plan { hot_key_reads: 5, requests: vec![Request::Register], ..Plan::plain() },
             Scene::Restarts => {
@@ -57,6 +63,8 @@ impl Scene {
             Scene::SlowReplica => slow_replica(world, faults).await,
             Scene::Shutdown => shutdown(world, faults).await,
             Scene::Restarts => restarts(world, faults).await,
+            Scene::Claim => claim(world, clients, faults).await,
+            Scene::Journals => journals(world, clients, faults).await,
         }
     }
 }
@@ -141,13 +149,76 @@ async fn restarts(world: &'static World, faults: &mut Faults) {
     }
 }
 
+async fn claim(world: &'static World, clients: &Clients, faults: &mut Faults) {
+    const KEYS: u32 = 30;
+    let [owner, ..] = cast(world);
+    world.set_clock(owner, HOUR_MS);
+    slow_down_disks(world);
+    join_all((0..KEYS).map(|key| clients.write_note(owner.name, key))).await;
+    faults.strike(Fault::Kill, owner, 2 * SECOND);
+    let owner = next_owner(world).await;
+    let write = async |key| {
+        sleep(SECOND / 200 * key).await;
+        clients.write_note(owner.name, key).await;
+    };
+    join_all((0..KEYS).map(write)).await;
+    faults.strike(Fault::Blackout, owner, SECOND / 10);
+}
+
+/// The last owner gets the older journal first. The newer one meets an untouched hash, one with a
+/// pending write, and one with a write under way.
+async fn journals(world: &'static World, clients: &Clients, faults: &mut Faults) {
+    let [untouched, pending, busy] = [0, 1, 2];
+    slow_down_disks(world);
+    let [first, ..] = cast(world);
+    join_all([untouched, pending, busy].map(|key| clients.add_field(first.name, key))).await;
+    faults.strike(Fault::Blackout, first, SECOND / 10);
+    first.starts_at.set(Some(Duration::MAX));
+    let second = next_owner(world).await;
+    join_all([untouched, pending, busy].map(|key| clients.add_field(second.name, key))).await;
+    faults.strike(Fault::Blackout, second, SECOND / 10);
+    first.starts_at.set(Some(now()));
+    second.starts_at.set(Some(Duration::MAX));
+    let last = next_owner(world).await;
+    clients.add_field(last.name, pending).await;
+    second.starts_at.set(Some(now() + SECOND / 2));
+    let write = async |_| {
+        while !world.promise.borrow().is_steady() {
+            clients.add_field(last.name, busy).await;
+        }
+    };
+    tokio::join!(settle(world), join_all((0..2).map(write)));
+    faults.strike(Fault::Blackout, last, SECOND / 10);
+}
+
+fn slow_down_disks(world: &World) {
+    for machine in &world.machines {
+        machine.platform.borrow_mut().disk_latency = SECOND / 30;
+    }
+}
+
+async fn next_owner(world: &World) -> &Machine {
+    let end = now() + 20 * SECOND;
+    loop {
+        if let Some(owner) = world.machines.iter().find(|machine| is_owner(machine)) {
+            return owner;
+        }
+        assert!(now() < end, "no node takes the slots over");
+        sleep(TICK).await;
+    }
+}
+
+fn is_owner(machine: &Machine) -> bool {
+    machine.node().is_some_and(|node| node.roles.get(slot_of(database::item(0).as_bytes())).serves())
+}
+
 /// The three nodes. The first owns all slots, and the second is not the Raft leader.
 fn cast(world: &World) -> [&Machine; 3] {
     let mut machines = [0, 1, 2].map(|index| &world.machines[index]);
     machines.sort_by_key(|machine| {
         let node = machine.node().expect("the cluster is whole");
         let leader = node.member().and_then(|member| member.membership.leader());
-        (!node.roles.get(slot_of(database::item(0).as_bytes())).serves(), leader == node.topology.load().number_here())
+        (!is_owner(machine), leader == node.topology.load().number_here())
     });
     machines
 }

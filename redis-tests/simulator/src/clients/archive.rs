@@ -14,7 +14,7 @@ use crate::trace;
 const KEYS: usize = 64;
 
 /// Healthy replicas get a write within this time.
-const REPLICATED: Duration = Duration::from_millis(50);
+pub(super) const REPLICATED: Duration = Duration::from_millis(50);
 
 impl Clients {
     pub(super) async fn write_archive(&self) {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use forebay::node::roles::Role;
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::DigestLimits;
+use tokio::time::sleep;
 
 use super::Clients;
+use super::archive::REPLICATED;
 use crate::run::fail;
 
 /// Entries that expire within this time are not compared, because the clocks differ by hours.
@@ -31,16 +33,21 @@ impl Clients {
         self.pool.take(node).pipeline(&format!("SELECT 1; {request}; SELECT 0")).await;
     }
 
-    pub(super) fn check_copies(&self) {
+    pub(super) async fn check_copies(&self) {
         let nodes = Vec::from_iter(self.world.members().iter().filter_map(|it| Some((it.name, it.node()?))));
         let now = nodes[0].1.clock.unix_millis();
         let horizon = now + MARGIN.as_millis() as i64;
-        for slot in 0..SLOT_COUNT {
+        let difference = |slot| {
             let holders = nodes.iter().filter(|(_, node)| node.roles.get(slot) != Role::Away);
             let digests: Vec<_> = holders
                 .map(|(name, node)| (name, node.store.lock(slot, now).digest_slot(slot, horizon, DigestLimits::NONE)))
                 .collect();
-            if digests.iter().any(|(_, digest)| *digest != digests[0].1) {
+            Some(digests).filter(|digests| digests.iter().any(|(_, digest)| *digest != digests[0].1))
+        };
+        for slot in (0..SLOT_COUNT).filter(|slot| difference(*slot).is_some()) {
+            // The end of a pending write can still be on its way to the replicas.
+            sleep(REPLICATED).await;
+            if let Some(digests) = difference(slot) {
                 fail(format!("the copies of slot {slot} differ: {digests:?}"));
             }
         }
