@@ -105,10 +105,10 @@ impl FeedLeader {
         let groups = origin.groups();
         let wanted = [Feed::Wal, Feed::Notify, Feed::Kafka].into_iter().filter(|feed| groups.user_of(*feed).is_some());
         for feed in wanted {
+            self.handler.claim().await;
             if self.followed.contains(feed.as_str()) {
                 continue;
             }
-            self.handler.claim().await;
             if self.followed.is_empty() {
                 self.tasks.keep("freshness-meter", self.handler.engine.node(), meter::measure);
                 self.tasks.keep(

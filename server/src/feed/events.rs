@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, StateChange as Agreed};
 use forebay_origin::{
@@ -107,13 +108,18 @@ impl EventHandler {
         }
     }
 
-    /// Announces to the other nodes which node is the feed leader. This is only for information.
+    /// Announces this node as the feed leader, unless the cluster's state names it. Call it
+    /// regularly, because an announcement can fail, and that of a former leader can arrive late.
     pub(super) async fn claim(&self) {
-        if let Some(member) = self.engine.node().member() {
-            let number = *member.membership.number().borrow();
-            if let Err(error) = member.membership.propose(Agreed::SetKeeper { number }).await {
-                warn!("the feed leader cannot be announced to the other nodes: {error}");
-            }
+        let Some(member) = self.engine.node().member() else { return };
+        let number = *member.membership.number().borrow();
+        let state = Arc::clone(&member.membership.state().borrow());
+        let is_up = number.and_then(|number| state.member(number)).is_some_and(|it| it.standing == Standing::Up);
+        if is_up
+            && state.feed_leader() != number
+            && let Err(error) = member.membership.propose(Agreed::SetKeeper { number }).await
+        {
+            warn!("the feed leader cannot be announced to the other nodes: {error}");
         }
     }
 
