@@ -245,10 +245,17 @@ async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
 /// slot over, and writes them to the journal. So they are not obsolete after the slot's cutoff was
 /// raised to `since`. Returns false if the journal could not be written.
 async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
+    let has_offers = node.writes.behind.unclaimed.lock().0.get(&slot).is_some_and(|takeover| takeover.has_offers);
+    if has_offers && !await_earlier_writes(node, slot).await {
+        return false;
+    }
     let mut renewed = Vec::new();
     visit_pending(node, slot, |keyspace, name, record| {
         let KeyRecord::Pending { version, changes, entry } = record else { return };
-        // A record of this owner is appended again, because it may have got the fields of an offer.
+        // A record of this owner is in the journal, but without the fields of later offers.
+        if version.epoch >= since && !has_offers {
+            return;
+        }
         let version = Version { epoch: since.max(version.epoch), ..version };
         let encoded = KeyRecord::Pending { version, changes, entry }.encode();
         let key = store_key(node, &name);
@@ -263,12 +270,26 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
     let appended = renewed.into_iter().map(|(key, version, encoded)| append(behind, key, version, encoded));
     let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written);
     if !is_in_journal {
-        // The only member of a cluster may then write the records without a claim.
+        // The next call skips these records, because they have their new versions already. So all
+        // records of the slot are added to the journal again.
         if let Some(takeover) = behind.unclaimed.lock().0.get_mut(&slot) {
             takeover.is_in_journal = false;
         }
     }
     is_in_journal
+}
+
+/// A write that began before an offer has a higher version in the journal, but lacks the offer's
+/// fields until it ends. Returns false if the claim must be tried again.
+async fn await_earlier_writes(node: &Node, slot: u16) -> bool {
+    let mut keys = Vec::new();
+    visit_pending(node, slot, |_, key, _| keys.push(key));
+    for key in keys {
+        if node.writes.turns.take(&key, WAITING).await.is_none() {
+            return false;
+        }
+    }
+    true
 }
 
 /// Offers the records of this node's journal to the owners of their keys.

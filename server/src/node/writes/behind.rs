@@ -41,6 +41,8 @@ pub(crate) struct Takeover {
     pub(crate) former: Option<u64>,
     /// The slot's pending records are in this node's journal.
     pub(crate) is_in_journal: bool,
+    /// A record was taken from a journal, or has got fields from one.
+    pub(crate) has_offers: bool,
     /// This node no longer waits for the reports of other members.
     pub(crate) may_flush: bool,
 }
@@ -51,7 +53,7 @@ impl Unclaimed {
     }
 
     pub(crate) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
-        self.0.insert(slot, Takeover { since, former, is_in_journal: false, may_flush: false });
+        self.0.insert(slot, Takeover { since, former, is_in_journal: false, has_offers: false, may_flush: false });
     }
 }
 

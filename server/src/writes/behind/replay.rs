@@ -68,6 +68,9 @@ fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -
         Err(next) => next,
     };
     put(node, keyspace, key, &next);
+    if let Some(takeover) = node.writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
+        takeover.has_offers = true;
+    }
     if let Some(member) = node.member() {
         member.replication.record_entry(keyspace, key);
         member.replication.record_entry(keyspace, &key.in_database(KEPT));

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
+use forebay_origin::NewValue;
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 use smallvec::SmallVec;
 
@@ -137,7 +138,13 @@ fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>,
         After::Whole(value) => value.as_ref().map(|value| scratch::encode(value, change.deadline)),
         After::Changed { former } => scratch::with_fields(former, change.change.fields()),
     };
-    KeyRecord::Pending { version, changes: before.and(change.change.clone()), entry }
+    let changes = before.and(change.change.clone());
+    let entry = match &changes.saves {
+        // The command has run on a value without the fields that have arrived since.
+        Some(NewValue::Fields(all)) if attempt.is_some() => entry.and_then(|entry| scratch::with_fields(&entry, all)),
+        _ => entry,
+    };
+    KeyRecord::Pending { version, changes, entry }
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
