@@ -18,7 +18,7 @@ help:
 	@echo
 	@echo "Long tests (BINARY=FILE replaces the release build, here and in full size):"
 	@echo "  make test-long          run all of the following with a fresh seed, for hours (needs root; SEED=… repeats one)"
-	@echo "  make simulate           simulate clusters under faults with fresh seeds (SEEDS=1000; SEED=… replays one)"
+	@echo "  make simulate           simulate clusters under faults with fresh seeds (SEEDS=100; SEED=… replays one)"
 	@echo "  make test-guards        simulate with one guard after another switched off, until a seed notices it"
 	@echo "  make test-miri          run the store's unsafe code under Miri (installs a nightly toolchain)"
 	@echo "  make test-seeds         run the property tests and the comparison with redis-server on new cases"

@@ -52,7 +52,7 @@ pub(crate) fn search(cases: impl Iterator<Item = Case> + Send, mutation: &'stati
     });
     let guard = mutation.guard.as_str();
     let Some((seed, violation)) = found.into_iter().min() else {
-        println!("without {guard}: none of {} runs has noticed it. Try more --seeds", tried.len());
+        println!("without {guard}: not noticed. {} seeds had settings that need it. Try more --seeds", tried.len());
         return false;
     };
     let run = tried.iter().filter(|tried| **tried <= seed).count();
@@ -72,7 +72,7 @@ pub(crate) fn replay(case: Case, shows_requests: bool) -> bool {
         "seed {}: {faults} faults, {glitches} glitches, {requests} answered requests, trace {digest:016x}",
         case.seed
     );
-    println!("{}", violation.as_deref().unwrap_or("no violation"));
+    println!("{}", violation.as_ref().map_or("no violation".to_owned(), |it| format!("VIOLATION: {it}")));
     violation.is_none()
 }
 

@@ -62,6 +62,11 @@ impl Fault {
         use Fault::*;
         [Kill, PowerLoss, LostDisk, Terminate, Drain, Blackout, TerminateAll]
     };
+    /// The faults that have no length.
+    const SUDDEN: [Fault; 7] = {
+        use Fault::*;
+        [Terminate, TerminateAll, ClockJump, Join, Drain, DroppedSlot, ChangedGroups]
+    };
     const GLITCHES: [Fault; 3] = [Fault::Pause, Fault::OneWayCut, Fault::SlowLinks];
 }
 
@@ -108,7 +113,8 @@ impl Faults {
         } else if self.strike_cluster(fault, machine, length).is_none() {
             return;
         }
-        info!("FAULT {fault:?} at {} for {length:?}", machine.name);
+        let lasting = if Fault::SUDDEN.contains(&fault) { String::new() } else { format!(" for {length:?}") };
+        info!("FAULT {fault:?} at {}{lasting}", machine.name);
         REPORT.with_borrow_mut(|report| report.faults += 1);
         self.injected.push(fault);
         self.under_way.spawn_local(sleep(length));
@@ -186,7 +192,11 @@ impl Faults {
                     self.after(begins, move || world.links.borrow_mut().cut(from, to, length - begins));
                 }
             }
-            Fault::OneWayCut => links.cut(name, one_of(&others), length),
+            Fault::OneWayCut => {
+                let other = one_of(&others);
+                trace::request(format_args!("{name} does not reach {other}"));
+                links.cut(name, other, length);
+            }
             Fault::SlowLinks => {
                 for other in others {
                     links.delay(name, other, millis(2..100), length);

@@ -43,7 +43,7 @@ struct Options {
     #[arg(long, conflicts_with_all = ["from", "seeds", "twice", "scenes", "guards"])]
     seed: Option<u64>,
     /// Also print each request, commit, load and glitch
-    #[arg(long, requires = "seed")]
+    #[arg(long, requires = "seed", conflicts_with_all = ["from", "seeds", "twice", "scenes", "guards"])]
     requests: bool,
     /// The first seed [default: a fresh one]
     #[arg(long)]
@@ -60,7 +60,7 @@ struct Options {
     /// Play all scenes with each seed
     #[arg(long, group = "mode")]
     scenes: bool,
-    /// Switch this guard off, and succeed at the first seed that notices it
+    /// Switch this guard off, and search for a seed that notices it. A replay fails if it does
     #[arg(long, group = "mode", value_name = "GUARD")]
     #[arg(value_parser = PossibleValuesParser::new(MUTATIONS.iter().map(|mutation| mutation.guard.as_str())))]
     without: Option<String>,
@@ -76,6 +76,12 @@ fn main() -> ExitCode {
     let options = Options::parse();
     if !cfg!(all(target_os = "linux", target_env = "gnu")) {
         eprintln!("error: the simulator replaces functions of glibc, so it needs Linux");
+        return ExitCode::FAILURE;
+    }
+    if !options.here
+        && let Err(error) = tempfile::tempdir()
+    {
+        eprintln!("error: the nodes need a temporary directory, so check TMPDIR: {error}");
         return ExitCode::FAILURE;
     }
     if passes(&options) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

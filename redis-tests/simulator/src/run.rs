@@ -85,6 +85,7 @@ impl World {
     }
 
     pub(crate) fn set_clock(&self, machine: &Machine, offset_ms: i64) {
+        info!("the clock of {} is off by {offset_ms} ms", machine.name);
         machine.clock_offset.set(offset_ms);
         self.clock_jumped_at.set(now());
     }
@@ -92,8 +93,8 @@ impl World {
 
 /// Runs a seed, prints its [`Report`], and exits.
 pub(crate) fn run(case: Case, shows_requests: bool) -> ! {
-    std::panic::set_hook(Box::new(|panic| fail(panic.to_string())));
     let simulation = move || {
+        std::panic::set_hook(Box::new(|panic| fail(panic.to_string())));
         system::start(case.seed);
         let plan = case.scene.map_or_else(Plan::draw, Scene::plan);
         if case.without.is_some_and(|mutation| !(mutation.matters_in)(&plan)) {

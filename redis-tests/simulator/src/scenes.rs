@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use forebay_cluster::{SLOT_COUNT, slot_of};
+use forebay_cluster::{SLOT_COUNT, StateChange, slot_of};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -12,6 +12,7 @@ use crate::clients::{Clients, Request};
 use crate::database::{self, LIMIT};
 use crate::faults::{Fault, Faults};
 use crate::machine::Machine;
+use crate::operator;
 use crate::plan::Plan;
 use crate::run::{World, settle};
 use crate::system::{TICK, now};
@@ -37,6 +38,8 @@ pub(crate) enum Scene {
     Claim,
     /// Successive owners write fields of the same hashes before they get each other's journals
     Journals,
+    /// The announcement of a former feed leader arrives after that of the present one
+    FormerLeader,
 }
 
 impl Scene {
@@ -44,7 +47,7 @@ impl Scene {
         let plan = Plan { has_database: true, requests: vec![Request::Row], ..Plan::plain() };
         match self {
             Scene::LateRead => Plan { copies: 1, ..plan },
-            Scene::ClockStep | Scene::SlowReplica | Scene::Claim => plan,
+            Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
             Scene::ClockLeap => Plan { replica_reads: "always", requests: vec![Request::Register], ..plan },
             Scene::Shutdown => Plan { hot_key_reads: 5, requests: vec![Request::Register], ..Plan::plain() },
@@ -63,6 +66,7 @@ impl Scene {
             Scene::SlowReplica => slow_replica(world, faults).await,
             Scene::Shutdown => shutdown(world, faults).await,
             Scene::Restarts => restarts(world, faults).await,
+            Scene::FormerLeader => former_leader(world).await,
             Scene::Claim => claim(world, clients, faults).await,
             Scene::Journals => journals(world, clients, faults).await,
         }
@@ -189,6 +193,14 @@ async fn journals(world: &'static World, clients: &Clients, faults: &mut Faults)
     };
     tokio::join!(settle(world), join_all((0..2).map(write)));
     faults.strike(Fault::Blackout, last, SECOND / 10);
+}
+
+async fn former_leader(world: &World) {
+    let number = cast(world)[1].node().and_then(|node| node.topology.load().number_here());
+    let epoch = world.promise.borrow().epoch();
+    operator::propose(world, StateChange::SetKeeper { number }).await;
+    sleep(SECOND / 2).await;
+    assert!(world.promise.borrow().epoch() > epoch, "the announcement has no effect");
 }
 
 fn slow_down_disks(world: &World) {
