@@ -26,7 +26,7 @@ pub(crate) static MUTATIONS: [Mutation; 20] = [
     Mutation::new(Guard::Loads, STALE_ROW, |plan| {
         plan.read_replicas > 1 && !keeps_rows(plan) && has(plan, &[LaggingReplica])
     }),
-    Mutation::new(Guard::Replicas, STALE_ROW, |plan| {
+    Mutation::new(Guard::Replicas, &["a read of item", "a pending write"], |plan| {
         keeps_rows(plan) && plan.min_acks < plan.copies && has(plan, &[GradualIsolation])
     }),
     Mutation::new(Guard::Revocations, STALE_READ, |plan| plan.hot_key_reads < 100),

@@ -28,6 +28,8 @@ pub(crate) enum Scene {
     ClockStep,
     /// A leap of the owner's clock ends a row's entry, but not at the replicas
     ClockLeap,
+    /// A row changes after its entry has expired, and a replica with an earlier clock takes over
+    ClockBehind,
     /// Loads wait for a slow replica while the feed lags
     SlowReplica,
     /// An owner shuts down in a hurry while it revokes the leases of hot keys
@@ -50,6 +52,7 @@ impl Scene {
             Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
             Scene::ClockLeap => Plan { replica_reads: "always", requests: vec![Request::Register], ..plan },
+            Scene::ClockBehind => Plan { row_ttl: "100ms", requests: vec![Request::Register], ..plan },
             Scene::Shutdown => Plan { hot_key_reads: 5, requests: vec![Request::Register], ..Plan::plain() },
             Scene::Restarts => {
                 let requests = vec![Request::Row, Request::Register, Request::Collection, Request::WriteBehind];
@@ -63,6 +66,7 @@ impl Scene {
             Scene::LateRead => late_read(world, faults).await,
             Scene::ClockStep => clock_step(world, faults).await,
             Scene::ClockLeap => clock_leap(world, clients, faults).await,
+            Scene::ClockBehind => clock_behind(world, clients, faults).await,
             Scene::SlowReplica => slow_replica(world, faults).await,
             Scene::Shutdown => shutdown(world, faults).await,
             Scene::Restarts => restarts(world, faults).await,
@@ -111,6 +115,26 @@ async fn clock_leap(world: &'static World, clients: &Clients, faults: &mut Fault
         }
         clients.read_row(one.name, 0).await;
     }
+}
+
+async fn clock_behind(world: &'static World, clients: &Clients, faults: &mut Faults) {
+    let [owner, one, other] = cast(world);
+    for replica in [one, other] {
+        world.set_clock(replica, -HOUR_MS);
+    }
+    world.database.borrow_mut().update(database::item(0), Duration::ZERO);
+    sleep(SECOND).await;
+    clients.read_row(owner.name, 0).await;
+    sleep(SECOND).await;
+    world.database.borrow_mut().update(database::item(0), Duration::ZERO);
+    clients.sync_and_read(owner.name).await;
+    // A next feed leader would report the change again, unless it is confirmed.
+    sleep(2 * SECOND).await;
+    faults.strike(Fault::Terminate, owner, SECOND);
+    while is_owner(owner) {
+        sleep(TICK).await;
+    }
+    clients.read_row(one.name, 0).await;
 }
 
 async fn slow_replica(world: &'static World, faults: &mut Faults) {

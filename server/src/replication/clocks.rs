@@ -22,6 +22,9 @@ use crate::system::log_limit::LogLimit;
 /// Clocks that differ by more than this many milliseconds are reported.
 pub const TOLERATED: UnixMillis = 2_000;
 
+/// A peer's clock counts as behind beyond this many milliseconds. A slow message looks the same.
+const BEHIND: UnixMillis = 250;
+
 /// A peer's time counts for this long, which covers the longest failover.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
@@ -30,6 +33,7 @@ pub struct PeerClocks {
     /// True once all nodes can read [`Record::Clock`].
     pub(crate) are_sent: AtomicBool,
     readings: Mutex<BTreeMap<NodeNumber, Reading>>,
+    is_any_behind: AtomicBool,
     warnings: LogLimit<1>,
 }
 
@@ -56,6 +60,11 @@ impl PeerClocks {
         ahead.map(|(peer, reading)| (*peer, Duration::from_millis(reading.lead as u64))).max_by_key(|(_, lead)| *lead)
     }
 
+    /// True if a replica may keep entries that have expired here, and serve them as the next owner.
+    pub(super) fn is_any_behind(&self) -> bool {
+        self.is_any_behind.load(Relaxed)
+    }
+
     pub(super) fn send(&self, peer: &Peer, now: UnixMillis) {
         if self.are_sent.load(Relaxed) {
             let mut record = Vec::new();
@@ -76,5 +85,6 @@ impl PeerClocks {
         let mut readings = self.readings.lock();
         readings.retain(|_, reading| received - reading.received < REMEMBERED);
         readings.insert(peer, Reading { time, received, lead });
+        self.is_any_behind.store(readings.values().any(|reading| reading.lead < -BEHIND), Relaxed);
     }
 }

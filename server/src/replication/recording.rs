@@ -110,7 +110,7 @@ impl Replication {
     /// Call it under the lock of the key's shard when a row without an entry changes or is loaded.
     pub fn record_missing(&self, key: &Key<'_>) {
         let has_replicas = !self.log(key.slot()).lock().replicas.is_empty();
-        if has_replicas && self.clock_steps.matter() {
+        if has_replicas && (self.clocks.is_any_behind() || self.clock_steps.matter()) {
             self.record_removal(key.slot(), key.db(), key.bytes());
         }
     }
