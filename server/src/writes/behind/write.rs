@@ -59,7 +59,7 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
     let mut encoded = next.encode();
     journal.append(change.key.clone(), next.version(), encoded.clone()).await.map_err(|reason| refused(&reason))?;
 
-    // Claims and offers of journals don't wait for the key's turn. If one has come in between, the
+    // Claims and offers of journals don't hold the key's turn. If one has come in between, the
     // write needs a new record, or it would drop their fields, or lose to their version.
     loop {
         known = {
@@ -124,8 +124,8 @@ fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &K
 /// written. It also replaces the write's own earlier `attempt`.
 fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>, change: &OriginWrite) -> KeyRecord {
     let last = known.map(KeyRecord::version).max(attempt).unwrap_or_default();
-    // The sequence rises across owners, whatever their clocks show, because claims and new clusters
-    // replace the epoch.
+    // Claims and new clusters replace the epoch, so the sequence must rise even if this owner's
+    // clock is behind the former one's.
     let version = Version {
         epoch: owner_since(node, forebay_cluster::slot_of(&change.key)).max(last.epoch),
         sequence: (node.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
