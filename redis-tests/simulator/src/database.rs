@@ -183,7 +183,7 @@ impl Database {
         Snapshot::new(Xid(xmin), Xid(xmax), running).expect("a valid snapshot")
     }
 
-    /// `None` for a feed that has lost its slot.
+    /// `None` for a feed that has lost its slot, and for a late write.
     fn answer(&mut self, request: ModelRequest, port: u16, cursor: &mut Cursor) -> Option<ModelReply> {
         let (mut snapshot, mut reply) = (self.snapshot(port), ModelReply::default());
         match request {
@@ -193,6 +193,7 @@ impl Database {
                     trace::request(format_args!("LOAD at {port} {keys:?} -> {:?}, {snapshot}", reply.values));
                 }
             }
+            ModelRequest::Write { until, .. } if until <= now() => return None,
             ModelRequest::Write { rows, .. } => {
                 reply.commits.push(self.commit(rows, Duration::ZERO).clone());
                 snapshot = snapshot.and(Xid(reply.commits[0].xid));
@@ -210,7 +211,7 @@ impl Database {
                     self.log[std::mem::replace(sent, self.log.len())..].iter().map(|it| it.0.clone()).collect();
             }
         }
-        Some(ModelReply { snapshot: snapshot.to_string(), ..reply })
+        Some(ModelReply { clock: now(), snapshot: snapshot.to_string(), ..reply })
     }
 
     /// The time before a request takes effect, and the time from then until its reply.
@@ -219,7 +220,7 @@ impl Database {
         match request {
             ModelRequest::Load { keys } if keys.is_empty() => [Duration::ZERO; 2],
             ModelRequest::Load { .. } => [Duration::ZERO, work],
-            ModelRequest::Write { within, .. } => [work.min(*within), Duration::ZERO],
+            ModelRequest::Write { .. } => [work, Duration::ZERO],
             ModelRequest::Poll { .. } => [self.feed_stalled_until.saturating_sub(now()), Duration::ZERO],
         }
     }

@@ -10,6 +10,9 @@ use crate::plan::Plan;
 const STALE_ROW: &[&str] = &["a read of item"];
 const STALE_READ: &[&str] = &["a read of item", "not linearizable", "after its expiry"];
 
+/// A replica serves a row that has expired at the owner, and that the owner has loaded again.
+const EXPIRED_ROW: &str = "after a read or a FOREBAY.SYNC has shown";
+
 /// A guard to switch off.
 pub(crate) struct Mutation {
     pub(crate) guard: Guard,
@@ -47,8 +50,8 @@ pub(crate) static MUTATIONS: [Mutation; 20] = [
     Mutation::new(Guard::Revalidations, STALE_ROW, |plan| {
         reads_replicas(plan) && keeps_rows(plan) && has(plan, &[Truncate]) && plan.requests.contains(&Request::Sync)
     }),
-    Mutation::new(Guard::Clocks, &["after its expiry"], expires_at_replicas),
-    Mutation::new(Guard::Lacking, &["its expiry"], expires_at_replicas),
+    Mutation::new(Guard::Clocks, &["after its expiry", EXPIRED_ROW], expires_at_replicas),
+    Mutation::new(Guard::Lacking, &["its expiry", EXPIRED_ROW], expires_at_replicas),
     Mutation::new(Guard::Horizon, &["was replaced at"], |plan| keeps_rows(plan) && has(plan, &[LaggingFeed])),
 ];
 

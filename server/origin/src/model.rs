@@ -21,10 +21,10 @@ pub enum ModelRequest {
     Load {
         keys: Vec<String>,
     },
-    /// One transaction, which ends `within` the time from its arrival. `None` removes a row.
+    /// One transaction, which fails after `until` on the model's clock. `None` removes a row.
     Write {
         rows: Vec<(String, Option<String>)>,
-        within: Duration,
+        until: Duration,
     },
     /// Takes over the replication slot, and asks for the commits that this connection has not got.
     /// `confirmed` counts only if `slot` is still its name.
@@ -38,6 +38,7 @@ pub enum ModelRequest {
 /// The reply to any request. The model refuses a request by closing the connection.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ModelReply {
+    pub clock: Duration,
     pub snapshot: String,
     pub values: Vec<Option<String>>,
     pub slot: String,
@@ -102,8 +103,10 @@ impl ModelSession {
         until: Instant,
     ) -> Result<Vec<Result<Written, WriteError>>, Failure> {
         let rows = writes.iter().map(|write| (text(&write.matched.key), write.value.as_ref().map(text))).collect();
-        let request = ModelRequest::Write { rows, within: until.saturating_duration_since(Instant::now()) };
-        let (reply, snapshot) = self.ask(request).await.map_err(|error| Failure::unknown(error.to_string()))?;
+        let unknown = |error: SessionError| Failure::unknown(error.to_string());
+        let clock = self.ask(ModelRequest::Load { keys: Vec::new() }).await.map_err(unknown)?.0.clock;
+        let request = ModelRequest::Write { rows, until: clock + until.saturating_duration_since(Instant::now()) };
+        let (reply, snapshot) = self.ask(request).await.map_err(unknown)?;
         let xid = reply.commits.first().map(|commit| Xid(commit.xid));
         Ok(vec![Ok(Written { xid, snapshot: Some(Arc::new(snapshot)), rows: 1 }); writes.len()])
     }
