@@ -17,6 +17,7 @@ mod line;
 mod pages;
 mod reading;
 pub mod record;
+pub mod sources;
 
 use std::collections::HashMap;
 use std::io;
@@ -59,6 +60,7 @@ pub struct Journal {
 enum Message {
     Append { key: Bytes, version: Version, record: Bytes, answer: oneshot::Sender<Result<(), Arc<str>>> },
     Confirm { key: Bytes, version: Version },
+    Find { key: Bytes, answer: oneshot::Sender<Option<Bytes>> },
     ListOutside { slots: SlotSet, answer: oneshot::Sender<Vec<(Bytes, Version, Bytes)>> },
     Adopt { answer: oneshot::Sender<Result<(), Arc<str>>> },
 }
@@ -131,6 +133,15 @@ impl Journal {
             // written to the database again, which does no harm.
             let _closed = messages.send(Message::Confirm { key, version }).await;
         }
+    }
+
+    /// The key's record, if it is still needed.
+    pub async fn find(&self, key: Bytes) -> Option<Bytes> {
+        let (answer, found) = oneshot::channel();
+        let messages = self.messages.lock().clone()?;
+        messages.send(Message::Find { key, answer }).await.ok()?;
+        drop(messages);
+        found.await.ok()?
     }
 
     /// The records of all slots but these. Empty if the journal is closed.

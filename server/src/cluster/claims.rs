@@ -41,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange};
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
@@ -225,12 +226,13 @@ async fn add_to_journal(node: &Node) {
 
 async fn add_slot_to_journal(node: &Node, slot: u16, since: u64, at: Instant) {
     let behind = &node.writes.behind;
+    join_all(pending_keys(node, slot).iter().map(|key| replay::take_from_own_journal(node, key))).await;
     let mut found = Vec::new();
     visit_pending(node, slot, |_, key, record| found.push((key, record)));
     let added = found.into_iter().map(|(key, record)| async move {
         let encoded = record.encode();
         let bytes = record.weight(&key);
-        let is_written = append(behind, key.clone(), record.version(), encoded).await;
+        let is_written = append(node, key.clone(), record.version(), encoded).await;
         behind.schedule.lock().add(key, bytes, at);
         is_written
     });
@@ -267,7 +269,7 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
         renewed.push((name, version, encoded));
     });
     let behind = &node.writes.behind;
-    let appended = renewed.into_iter().map(|(key, version, encoded)| append(behind, key, version, encoded));
+    let appended = renewed.into_iter().map(|(key, version, encoded)| append(node, key, version, encoded));
     let is_in_journal = join_all(appended).await.into_iter().all(|is_written| is_written);
     if !is_in_journal {
         // The next call skips these records, because they have their new versions already. So all
@@ -282,14 +284,18 @@ async fn renew_versions(node: &Node, slot: u16, since: u64) -> bool {
 /// A write that began before an offer has a higher version in the journal, but lacks the offer's
 /// fields until it ends. Returns false if the claim must be tried again.
 async fn await_earlier_writes(node: &Node, slot: u16) -> bool {
-    let mut keys = Vec::new();
-    visit_pending(node, slot, |_, key, _| keys.push(key));
-    for key in keys {
+    for key in pending_keys(node, slot) {
         if node.writes.turns.take(&key, WAITING).await.is_none() {
             return false;
         }
     }
     true
+}
+
+fn pending_keys(node: &Node, slot: u16) -> Vec<Bytes> {
+    let mut keys = Vec::new();
+    visit_pending(node, slot, |_, key, _| keys.push(key));
+    keys
 }
 
 /// Offers the records of this node's journal to the owners of their keys.

@@ -152,6 +152,9 @@ impl Pages {
                 Message::Adopt { answer } => {
                     let _gone = answer.send(self.adopt().map_err(|error| Arc::from(error.to_string())));
                 }
+                Message::Find { key, answer } => {
+                    let _gone = answer.send(self.live.get(&key).map(|(_, record)| record.clone()));
+                }
                 Message::ListOutside { slots, answer } => {
                     let _gone = answer.send(self.outside(&slots));
                 }
@@ -201,7 +204,7 @@ impl Pages {
                     line::put(&mut out, APPENDED, key, *version, record);
                 }
                 Message::Confirm { key, version } => line::put(&mut out, CONFIRMED, key, *version, &[]),
-                Message::ListOutside { .. } | Message::Adopt { .. } => {}
+                Message::Find { .. } | Message::ListOutside { .. } | Message::Adopt { .. } => {}
             }
         }
         (out, waits)

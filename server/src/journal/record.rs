@@ -79,11 +79,13 @@ impl Changes {
         }
     }
 
-    /// The changes as writes to the origin, in the order in which they must be made.
+    /// The changes, in the order in which they must be made.
+    pub fn steps(&self) -> impl Iterator<Item = WriteChange> + use<> {
+        self.removes.then_some(WriteChange::Remove).into_iter().chain(self.saves.clone().map(WriteChange::Save))
+    }
+
     pub fn writes(&self, key: &Bytes) -> Vec<Write> {
-        let removes = self.removes.then_some(WriteChange::Remove);
-        let changes = removes.into_iter().chain(self.saves.clone().map(WriteChange::Save));
-        changes.map(|change| Write { key: key.clone(), change }).collect()
+        self.steps().map(|change| Write { key: key.clone(), change }).collect()
     }
 }
 

@@ -24,7 +24,7 @@
 //!    the same lock, the key is removed from the [`schedule`], so that a later write is planned
 //!    again. Journals of former owners may have records that the database received long ago.
 //!    [`claims`] ensures that these are never written again. If a journal has another record than
-//!    the pending one, the later record gets the fields that it lacks. A new owner of a
+//!    the pending one, the two are merged in the order of versions. A new owner of a
 //!    slot writes nothing to the database until the former owner's last statement has surely ended.
 //!    This holds for inherited and for new writes.
 //! 3. *Reads return the pending value.* While a record is pending, its key is not loaded. If the

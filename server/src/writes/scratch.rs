@@ -206,6 +206,15 @@ pub fn with_fields(entry: &[u8], fields: &[ChangedField]) -> Option<Bytes> {
     changed(entry, |keyspace, key| fields::apply(keyspace, key, fields))
 }
 
+/// Returns the same entry with these fields changed, and without any others.
+pub fn with_only_fields(entry: &[u8], fields: &[ChangedField]) -> Option<Bytes> {
+    changed(entry, |keyspace, key| {
+        let before = value(keyspace, key);
+        let removals = fields::contents(before.as_ref()).into_iter().map(|(field, _)| (field.clone(), None));
+        fields::apply(keyspace, key, &Vec::from_iter(removals.chain(fields.iter().cloned())));
+    })
+}
+
 fn changed(entry: &[u8], change: impl FnOnce(&mut Keyspace<'_>, &Key<'_>)) -> Option<Bytes> {
     STORE.with(|store| {
         // The time is 0, so that the entry has not expired.

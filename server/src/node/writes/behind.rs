@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use super::schedule::Schedule;
 use crate::journal::cutoffs::Cutoffs;
 use crate::journal::record::{KeyRecord, Version};
+use crate::journal::sources::Sources;
 use crate::journal::{self, Journal, Live, dead_letters};
 use crate::system::log_limit::LogLimit;
 
@@ -32,7 +33,7 @@ pub(crate) struct Logs {
 #[derive(Default)]
 pub(crate) struct Unclaimed(pub(crate) HashMap<u16, Takeover>);
 
-#[derive(Clone, Copy)]
+#[derive(Default)]
 pub(crate) struct Takeover {
     /// The epoch at which this node took the slot over.
     pub(crate) since: u64,
@@ -45,6 +46,8 @@ pub(crate) struct Takeover {
     pub(crate) has_offers: bool,
     /// This node no longer waits for the reports of other members.
     pub(crate) may_flush: bool,
+    /// For each pending key that has got an offer or a write.
+    pub(crate) sources: HashMap<Bytes, Sources>,
 }
 
 impl Unclaimed {
@@ -53,7 +56,13 @@ impl Unclaimed {
     }
 
     pub(crate) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
-        self.0.insert(slot, Takeover { since, former, is_in_journal: false, has_offers: false, may_flush: false });
+        self.0.insert(slot, Takeover { since, former, ..Takeover::default() });
+    }
+
+    /// The sources of a key whose present record is `known`. `None` once its slot is claimed.
+    pub(crate) fn sources(&mut self, key: &Key<'_>, known: Option<&KeyRecord>) -> Option<&mut Sources> {
+        let sources = self.0.get_mut(&key.slot())?.sources.entry(Bytes::copy_from_slice(key.bytes()));
+        Some(sources.or_insert_with(|| Sources::of(known)))
     }
 }
 

@@ -93,7 +93,7 @@ pub async fn save_all_pending(node: &Node) -> Result<(), String> {
     for slot in 0..SLOT_COUNT {
         visit_pending(node, slot, |_, key, record| pending.push((key, record)));
     }
-    let appending = stream::iter(pending).map(|(key, record)| append(behind, key, record.version(), record.encode()));
+    let appending = stream::iter(pending).map(|(key, record)| append(node, key, record.version(), record.encode()));
     if !appending.buffer_unordered(TOGETHER).all(std::future::ready).await {
         return Err(format!("{} cannot be written", journal::FILE));
     }

@@ -315,6 +315,9 @@ async fn end(node: &Node, item: &Item, written: Option<(&Written, Instant)>) {
 fn settle(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, item: &Item, written: Option<(&Written, Instant)>) {
     let kept = key.in_database(KEPT);
     let done = KeyRecord::Done { version: item.version }.encode();
+    if let Some(takeover) = node.writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
+        takeover.sources.remove(&item.key);
+    }
     let until = keyspace.now() + REMEMBERED;
     keyspace.set_string_shared(&kept, &done, Expiry::At(until));
     keyspace.void_loads(key);

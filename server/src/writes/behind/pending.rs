@@ -8,7 +8,7 @@ use forebay_store::{KEPT, Keyspace, SlotCursor};
 use super::store_key;
 use crate::journal::record::{KeyRecord, Version};
 use crate::node::Node;
-use crate::node::writes::behind::{Behind, record};
+use crate::node::writes::behind::record;
 
 /// Entries of a slot that are read under one lock.
 const STEP: usize = 256;
@@ -20,11 +20,17 @@ pub(crate) fn has_groups(node: &Node) -> bool {
     node.origin.as_ref().is_some_and(|origin| origin.groups().has_write_behind())
 }
 
-pub(crate) async fn append(behind: &Behind, key: Bytes, version: Version, record: Bytes) -> bool {
-    match behind.journal() {
-        Ok(journal) => journal.append(key, version, record).await.is_ok(),
-        Err(_) => false,
+/// Adds a record of the store to the journal. Returns false if that cannot be written.
+pub(crate) async fn append(node: &Node, name: Bytes, version: Version, encoded: Bytes) -> bool {
+    let Ok(journal) = node.writes.behind.journal() else { return false };
+    let is_written = journal.append(name.clone(), version, encoded).await.is_ok();
+    // A flush may have confirmed the record before the journal had it.
+    let key = store_key(node, &name);
+    let known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
+    if let Some(KeyRecord::Done { version }) = known {
+        journal.confirm(name, version).await;
     }
+    is_written
 }
 
 /// Calls `found` for each pending record of the slot, under the lock of its shard.

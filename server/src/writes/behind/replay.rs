@@ -1,7 +1,6 @@
 //! Takes records of pending writes from journals: from this node's own journal after a restart, and
 //! from the journals of other nodes.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -10,8 +9,9 @@ use forebay_origin::NewValue;
 use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
-use super::{LINGER, flush, owner_since};
+use super::{LINGER, flush, owner_since, store_key};
 use crate::journal::record::{Changes, KeyRecord};
+use crate::journal::sources::Sources;
 use crate::node::Node;
 use crate::node::writes::behind::record;
 use crate::writes::scratch;
@@ -62,6 +62,18 @@ pub fn take_from_a_journal(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'
     take(node, keyspace, key, bytes)
 }
 
+/// Takes the record that this node may have left as an earlier owner of the key. Call it before the
+/// first append of the key after a takeover, which replaces that record.
+pub(crate) async fn take_from_own_journal(node: &Node, name: &Bytes) {
+    let Some(journal) = node.writes.behind.journal.lock().clone() else { return };
+    let Some(bytes) = journal.find(name.clone()).await else { return };
+    let key = store_key(node, name);
+    let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+    if node.roles.get(key.slot()).owns() {
+        take(node, &mut keyspace, &key, &bytes);
+    }
+}
+
 fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
     let next = match record_to_store(node, keyspace, key, bytes) {
         Ok(answer) => return answer,
@@ -89,11 +101,18 @@ fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, byte
     match record(keyspace, key) {
         Some(KeyRecord::Done { version }) if version >= offered.version() => Ok(DONE),
         Some(known) if known.version() == offered.version() => Ok(TAKEN),
-        Some(known) if known.version() > offered.version() => {
-            merge_earlier_fields(offered, known).map_or(Ok(TAKEN), Err)
+        Some(known @ KeyRecord::Pending { .. }) => {
+            // An owner's record contains its earlier ones.
+            if known.version() > offered.version() && offered.version().epoch >= owner_since(node, key.slot()) {
+                return Ok(TAKEN);
+            }
+            let merged = match node.writes.behind.unclaimed.lock().sources(key, Some(&known)) {
+                Some(sources) => merge(sources, &known, offered),
+                None => merge(&mut Sources::of(Some(&known)), &known, offered),
+            };
+            merged.map_or(Ok(TAKEN), Err)
         }
-        Some(known) => Err(merge_earlier_fields(known, offered.clone()).unwrap_or(offered)),
-        None => Err(offered),
+        Some(KeyRecord::Done { .. }) | None => Err(offered),
     }
 }
 
@@ -111,27 +130,30 @@ fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRecord
     behind.due.notify_one();
 }
 
-/// Adds fields of an earlier record to a later one, if the later one does not set them. `None` if
-/// there are no such fields, or if one of the two records is more than a change of some fields.
-fn merge_earlier_fields(earlier: KeyRecord, later: KeyRecord) -> Option<KeyRecord> {
-    let (KeyRecord::Pending { changes: first, .. }, KeyRecord::Pending { version, changes: second, entry }) =
-        (earlier, later)
-    else {
-        return None;
+/// Merges two pending records. `None` if `offered` adds nothing.
+fn merge(sources: &mut Sources, known: &KeyRecord, offered: KeyRecord) -> Option<KeyRecord> {
+    let KeyRecord::Pending { version, changes, entry } = offered else { return None };
+    let KeyRecord::Pending { changes: known_changes, entry: known_entry, .. } = known else { return None };
+    sources.add_offer(version, changes);
+    let changes = sources.merged();
+    let (earlier, later) = match version > known.version() {
+        true => (known_entry.clone(), entry),
+        false if changes == *known_changes => return None,
+        false => (entry, known_entry.clone()),
     };
-    let (Some(NewValue::Fields(first)), Some(NewValue::Fields(second)), false) =
-        (first.saves, second.saves, first.removes || second.removes)
-    else {
-        return None;
-    };
-    let known: HashSet<&Bytes> = second.iter().map(|(field, _)| field).collect();
-    let more: Vec<_> = first.iter().filter(|(field, _)| !known.contains(field)).cloned().collect();
-    if more.is_empty() {
-        return None;
+    // The later record may have removed the last field that its owner knew.
+    let earlier = earlier.filter(|_| matches!(changes.saves, Some(NewValue::Fields(_))));
+    let entry = entry_after(later.or(earlier), &changes);
+    Some(KeyRecord::Pending { version: version.max(known.version()), changes, entry })
+}
+
+/// Corrects the entry of one owner by the merged changes of all owners.
+pub(super) fn entry_after(entry: Option<Bytes>, changes: &Changes) -> Option<Bytes> {
+    match changes.saves.as_ref()? {
+        NewValue::Fields(fields) if changes.removes => scratch::with_only_fields(&entry?, fields),
+        NewValue::Fields(fields) => scratch::with_fields(&entry?, fields),
+        NewValue::Whole(_) => entry,
     }
-    let entry = entry.and_then(|entry| scratch::with_fields(&entry, &more));
-    let saves = Some(NewValue::Fields(more.into_iter().chain(second.iter().cloned()).collect()));
-    Some(KeyRecord::Pending { version, changes: Changes { removes: false, saves }, entry })
 }
 
 #[cfg(test)]
@@ -157,9 +179,8 @@ mod tests {
     /// `first` are the fields of the earlier record, `second` those of the later one, whose entry
     /// has the value `later`. `merged` is the value with all fields.
     fn assert_merged(first: &[ChangedField], second: &[ChangedField], later: &Value, merged: &Value) {
-        let earlier = pending(1, first, later);
-        let both =
-            merge_earlier_fields(earlier, pending(2, second, later)).expect("the earlier record has other fields");
+        let known = pending(2, second, later);
+        let both = merge(&mut Sources::of(Some(&known)), &known, pending(1, first, later)).expect("more fields");
         let all = [&first[..1], second].concat();
         let (
             KeyRecord::Pending { changes, entry, .. },
@@ -180,6 +201,14 @@ mod tests {
         let hash = |a: &'static str| Value::Hash(vec![("a".into(), a.into()), ("b".into(), "2".into())]);
         let (first, second) = ([field("a", "1"), field("b", "1")], [field("b", "2")]);
         assert_merged(&first, &second, &hash("of the database"), &hash("1"));
+    }
+
+    #[test]
+    fn an_earlier_removal_leaves_only_the_later_fields() {
+        let both = Value::Hash(vec![("a".into(), "of the database".into()), ("b".into(), "2".into())]);
+        let changes = Changes { removes: true, saves: Some(NewValue::Fields(vec![field("b", "2")])) };
+        let entry = entry_after(Some(scratch::encode(&both, None)), &changes).expect("a field is left");
+        assert_eq!(entry[7..], scratch::encode(&Value::Hash(vec![("b".into(), "2".into())]), None)[7..]);
     }
 
     #[test]

@@ -4,11 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_origin::NewValue;
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 use smallvec::SmallVec;
 
-use super::{LINGER, owner_since, put_absent};
+use super::{LINGER, owner_since, put_absent, replay};
 use crate::error::CommandError;
 use crate::journal::record::{Changes, KeyRecord, Version};
 use crate::node::Node;
@@ -52,8 +51,12 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
     let journal = behind.journal().map_err(|error| refused(&error.to_string()))?;
     // The store will soon have a record, so reads must look for records from now on.
     behind.is_used.store(true, Relaxed);
+    let is_unclaimed = behind.unclaimed.lock().0.contains_key(&key.slot());
+    if is_unclaimed {
+        replay::take_from_own_journal(node, &change.key).await;
+    }
     let mut known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
-    let mut next = next_record(node, known.as_ref(), None, change);
+    let mut next = next_record(node, known.as_ref(), is_unclaimed.then(Version::default), change);
     let room = behind.schedule.lock().check_room(&change.key, next.weight(&change.key));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
     let mut encoded = next.encode();
@@ -61,6 +64,7 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
 
     // Claims and offers of journals don't hold the key's turn. If one has come in between, the
     // write needs a new record, or it would drop their fields, or lose to their version.
+    let mut appended = Ok(());
     loop {
         known = {
             let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
@@ -70,14 +74,18 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
             let pending = record(&mut keyspace, &key).filter(|record| matches!(record, KeyRecord::Pending { .. }));
             let is_covered = pending.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
             if is_covered && next.version().epoch >= owner_since(node, key.slot()) {
-                return Ok(store(node, keyspace, change, &next, &encoded));
+                // After a failure, the journal still has the first attempt, which only a flush removes.
+                let settled = store(node, keyspace, change, &next, &encoded);
+                appended.map_err(|reason| {
+                    format!("UNSURE the journal has failed, but may still have the write: {reason}")
+                })?;
+                return Ok(settled);
             }
             pending
         };
         next = next_record(node, known.as_ref(), Some(next.version()), change);
         encoded = next.encode();
-        let appended = journal.append(change.key.clone(), next.version(), encoded.clone()).await;
-        appended.map_err(|reason| format!("UNSURE the journal has failed, but may still have the write: {reason}"))?;
+        appended = journal.append(change.key.clone(), next.version(), encoded.clone()).await;
     }
     // The client gets an error, so the journal must not replay this write.
     journal.confirm(change.key.clone(), next.version()).await;
@@ -93,6 +101,13 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
 /// Puts a record that the journal has into the cache and the replicas, and plans its flush.
 fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &KeyRecord, encoded: &Bytes) -> Settled {
     let (behind, key) = (&node.writes.behind, key_of(node, change));
+    let mut unclaimed = behind.unclaimed.lock();
+    if unclaimed.0.contains_key(&key.slot())
+        && let Some(sources) = unclaimed.sources(&key, record(&mut keyspace, &key).as_ref())
+    {
+        sources.add_write(next.version(), change.change.clone());
+    }
+    drop(unclaimed);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     keyspace.void_loads(&key);
     match (next, is_untouched) {
@@ -121,7 +136,7 @@ fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &K
 }
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
-/// written. It also replaces the write's own earlier `attempt`.
+/// written. `attempt` is a further version to replace, and is set if offers may have arrived.
 fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>, change: &OriginWrite) -> KeyRecord {
     let last = known.map(KeyRecord::version).max(attempt).unwrap_or_default();
     // Claims and new clusters replace the epoch, so the sequence must rise even if this owner's
@@ -139,11 +154,8 @@ fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>,
         After::Changed { former } => scratch::with_fields(former, change.change.fields()),
     };
     let changes = before.and(change.change.clone());
-    let entry = match &changes.saves {
-        // The command has run on a value without the fields that have arrived since.
-        Some(NewValue::Fields(all)) if attempt.is_some() => entry.and_then(|entry| scratch::with_fields(&entry, all)),
-        _ => entry,
-    };
+    // The command has run on a value without the changes that have arrived since.
+    let entry = if attempt.is_some() { replay::entry_after(entry, &changes) } else { entry };
     KeyRecord::Pending { version, changes, entry }
 }
 
