@@ -26,4 +26,4 @@ pub(crate) use database::{Database, Purpose, classified};
 pub(crate) use login::Login;
 pub(crate) use reported::Reported;
 pub(crate) use url::without_password;
-pub(crate) use wire::{Wire, broken, texts};
+pub(crate) use wire::{Wire, texts};

@@ -68,7 +68,7 @@ pub use config::FeedConfig;
 pub use footprint::{FootprintError, Leftover};
 pub use handle::{ChangeFeed, FeedView};
 pub use identity::ReplicaIdentity;
-pub use kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken};
+pub use kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 pub use lookup::{Lookup, Lookups, MAX_KEYS_OF_LOOKUP};
 pub use status::{FeedCounts, FeedState, FeedStatus};
 pub use visibility::{Seen, Visibility};

@@ -38,6 +38,7 @@ mod logging;
 pub mod model;
 mod origin;
 mod postgres;
+mod sasl;
 mod session;
 mod snapshot;
 mod sql;
@@ -61,7 +62,7 @@ pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, is_wi
 pub use feed::{
     Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
     FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,
-    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken, Leftover,
+    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken, Leftover,
     ListedSlot, Lookup, Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION,
     ReplicaIdentity, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
 };
@@ -81,6 +82,7 @@ pub use load::request::Recipient;
 pub use load::{LoadError, Loaded, TargetId, Value};
 pub use logging::text::shown_key;
 pub use origin::{CacheOnlyGroup, Origin, SecondLook};
+pub use sasl::SaslMechanism;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use sqlite::embedded::{EmbeddedDatabase, EmbeddedError};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, TargetRole, TargetStatus};

@@ -9,7 +9,7 @@ use forebay_cluster::NodeId;
 use forebay_cluster::discovery::Discovery;
 use forebay_cluster::state::{MAX_WEIGHT, Placement};
 use forebay_origin::{
-    KafkaMechanism, KafkaTls, KafkaToken, Reads, ReplicaIdentity, TableSelection, is_feed_name, parse_duration,
+    KafkaTls, KafkaToken, Reads, ReplicaIdentity, SaslMechanism, TableSelection, is_feed_name, parse_duration,
 };
 use forebay_store::EvictionPolicy;
 
@@ -87,7 +87,7 @@ pub(super) fn broker_tls(text: &str) -> Result<KafkaTls, Complaint> {
 }
 
 /// A SASL mechanism for passwords, or `None` for the mechanism for tokens.
-pub(super) fn mechanism(text: &str) -> Result<Option<KafkaMechanism>, Complaint> {
+pub(super) fn mechanism(text: &str) -> Result<Option<SaslMechanism>, Complaint> {
     if text.eq_ignore_ascii_case(KafkaToken::MECHANISM) {
         return Ok(None);
     }

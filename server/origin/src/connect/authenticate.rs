@@ -2,18 +2,24 @@
 //!
 //! <https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-START-UP>
 
-use md5::{Digest, Md5};
-use pgwire_replication::auth::ScramClient;
-use pgwire_replication::protocol::framing::write_password_message;
-use pgwire_replication::protocol::messages::auth;
-use pgwire_replication::protocol::parse_auth_request;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::message::frontend;
 
 use super::parameters::{Host, Parameters};
-use super::wire::{Wire, broken};
+use super::wire::Wire;
+use crate::sasl::{Sasl, SaslMechanism};
 use crate::session::SessionError;
 
 /// SQLSTATE "invalid authorization specification".
 pub(super) const NOT_AUTHORIZED: &str = "28000";
+
+/// The kinds of the message `Authentication`.
+const OK: i32 = 0;
+const CLEARTEXT: i32 = 3;
+const MD5: i32 = 5;
+const SASL: i32 = 10;
+const SASL_CONTINUE: i32 = 11;
+const SASL_FINAL: i32 = 12;
 
 /// Answers one message `Authentication` of the server.
 pub(super) async fn answer(
@@ -27,47 +33,42 @@ pub(super) async fn answer(
         let (user, database) = (parameters.user.clone(), parameters.database.clone());
         blocking(move || source.find(&host, &user, &database))
     };
-    let proof = match parse_auth_request(request).map_err(broken)? {
-        (auth::OK, _) => return Ok(()),
-        (auth::SASL, _) => return by_scram(wire, password().await?).await,
-        (auth::CLEARTEXT_PASSWORD, _) => password().await?,
-        (auth::MD5_PASSWORD, salt) => {
-            let stored = md5_of(&password().await?, parameters.user.as_bytes());
-            format!("md5{}", md5_of(&stored, salt))
-        }
+    let proof = match split(request) {
+        (OK, _) => return Ok(()),
+        (SASL, _) => return by_scram(wire, &password().await?).await,
+        (CLEARTEXT, _) => password().await?,
+        (MD5, &[a, b, c, d]) => md5_hash(parameters.user.as_bytes(), password().await?.as_bytes(), [a, b, c, d]),
         (method, _) => return Err(unknown_method(method)),
     };
-    write_password_message(&mut wire.socket, &[proof.as_bytes(), b"\0"].concat()).await.map_err(broken)
+    wire.send(|out| frontend::password_message(proof.as_bytes(), out)).await
 }
 
-fn md5_of(text: &str, salt: &[u8]) -> String {
-    format!("{:032x}", u128::from_be_bytes(Md5::new().chain_update(text).chain_update(salt).finalize().into()))
+/// The kind of a request, and its data.
+fn split(request: &[u8]) -> (i32, &[u8]) {
+    request.split_first_chunk().map_or((-1, request), |(kind, data)| (i32::from_be_bytes(*kind), data))
 }
 
-/// RFC 5802, where the server also proves that it knows the password.
-async fn by_scram(wire: &mut Wire, password: String) -> Result<(), SessionError> {
-    // Postgres takes the user from the startup message.
-    let client = ScramClient::new("");
-    let mut first = b"SCRAM-SHA-256\0".to_vec();
-    first.extend_from_slice(&(client.client_first.len() as u32).to_be_bytes());
-    first.extend_from_slice(client.client_first.as_bytes());
-    write_password_message(&mut wire.socket, &first).await.map_err(broken)?;
-    let server_first = sasl(wire, auth::SASL_CONTINUE).await?;
-    // Postgres uses a password as it is if SASLprep prohibits one of its characters.
-    let password = stringprep::saslprep(&password).map_or_else(|_| password.clone(), String::from);
-    let (last, signed, salted) =
-        blocking(move || client.client_final(&password, &server_first).map_err(broken)).await?;
-    write_password_message(&mut wire.socket, last.as_bytes()).await.map_err(broken)?;
-    let server_last = sasl(wire, auth::SASL_FINAL).await?;
-    ScramClient::verify_server_final(&server_last, &salted, &signed).map_err(broken)
+async fn by_scram(wire: &mut Wire, password: &str) -> Result<(), SessionError> {
+    // Postgres takes the user from the startup message. It uses a password as it is if SASLprep
+    // prohibits one of its characters.
+    let mut sasl =
+        Sasl::new(SaslMechanism::ScramSha256, "", &stringprep::saslprep(password).unwrap_or(password.into()));
+    let step = |sasl: &mut Sasl, message: &[u8]| {
+        sasl.step(message).map(Option::unwrap_or_default).map_err(SessionError::Unreachable)
+    };
+    let first = step(&mut sasl, &[])?;
+    wire.send(|out| frontend::sasl_initial_response("SCRAM-SHA-256", &first, out)).await?;
+    let challenge = receive(wire, SASL_CONTINUE).await?;
+    let (last, mut sasl) = blocking(move || Ok((step(&mut sasl, &challenge)?, sasl))).await?;
+    wire.send(|out| frontend::sasl_response(&last, out)).await?;
+    step(&mut sasl, &receive(wire, SASL_FINAL).await?).map(drop)
 }
 
-async fn sasl(wire: &mut Wire, expected: i32) -> Result<String, SessionError> {
+async fn receive(wire: &mut Wire, expected: i32) -> Result<Vec<u8>, SessionError> {
     let message = wire.message().await?;
-    let (method, data) = parse_auth_request(&message.payload).map_err(broken)?;
-    match message.tag == b'R' && method == expected {
-        true => Ok(String::from_utf8_lossy(data).into_owned()),
-        false => Err(SessionError::Unreachable("the server does not follow SCRAM-SHA-256".to_owned())),
+    match split(&message.payload) {
+        (kind, data) if message.tag == b'R' && kind == expected => Ok(data.to_vec()),
+        _ => Err(SessionError::Unreachable("the server does not follow SCRAM-SHA-256".to_owned())),
     }
 }
 

@@ -3,7 +3,7 @@
 //! The startup message has only the parameters that psql sends for the same URL. So poolers accept
 //! it, and the settings of the database and of the role apply, such as the time zone.
 
-use pgwire_replication::protocol::framing::write_startup_message;
+use postgres_protocol::message::frontend;
 use sqlx::postgres::{PgConnection, PgListener};
 
 use super::authenticate::{self, NOT_AUTHORIZED};
@@ -12,12 +12,9 @@ use super::encryption::Tls;
 use super::parameters::{Host, Parameters};
 use super::relay;
 use super::url::without_password_in;
-use super::wire::{DialError, Wire, broken};
+use super::wire::{DialError, Wire};
 use crate::session::SessionError;
 use crate::sql::quoting::{literal, quoted_name};
-
-/// Version 3.0 of Postgres' protocol.
-const PROTOCOL: i32 = 3 << 16;
 
 /// The first query of each session. It changes nothing, because a pooler may share the session.
 const FIRST_QUERY: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), \
@@ -167,7 +164,7 @@ async fn start(
     parameters: &Parameters,
     purpose: &Purpose<'_>,
 ) -> Result<Option<i32>, SessionError> {
-    write_startup_message(&mut wire.socket, PROTOCOL, &startup(parameters, purpose)).await.map_err(broken)?;
+    wire.send(|out| frontend::startup_message(startup(parameters, purpose), out)).await?;
     let mut announced = None;
     loop {
         let message = wire.message().await?;

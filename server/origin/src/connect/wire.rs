@@ -5,11 +5,9 @@ use std::os::fd::OwnedFd;
 
 use bytes::{Buf, Bytes, BytesMut};
 use fallible_iterator::FallibleIterator;
-use pgwire_replication::PgWireError;
-use pgwire_replication::protocol::BackendMessage;
-use pgwire_replication::protocol::framing::{write_query, write_ssl_request};
 use postgres_protocol::message::backend::{DataRowBody, Header, Message};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::encryption::{Encryption, Tls};
@@ -48,6 +46,11 @@ pub(crate) struct Wire {
     largest_message: usize,
 }
 
+pub(crate) struct BackendMessage {
+    pub(crate) tag: u8,
+    pub(crate) payload: Bytes,
+}
+
 /// The error of [`Wire::dial`].
 pub(super) enum DialError {
     /// The server cannot be reached.
@@ -64,7 +67,9 @@ impl Wire {
         if tls == Tls::Off || host.socket().is_some() {
             return Ok(Wire::new(stream, false));
         }
-        write_ssl_request(&mut stream).await.map_err(|error| DialError::Socket(broken(error)))?;
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        stream.write_all(&request).await.map_err(failed)?;
         let refused = |problem: &str| Err(DialError::Socket(SessionError::Unreachable(problem.to_owned())));
         match stream.read_u8().await.map_err(failed)? {
             b'S' => match tls::handshake(stream, &host.name, encryption.verify, &encryption.files).await {
@@ -90,6 +95,16 @@ impl Wire {
     /// The socket, and the bytes that were read from it and belong to no returned message.
     pub(super) fn into_parts(self) -> (Box<dyn Socket>, BytesMut) {
         (self.socket, self.input)
+    }
+
+    pub(crate) async fn send(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+    ) -> Result<(), SessionError> {
+        let mut message = BytesMut::new();
+        encode(&mut message).map_err(unreachable)?;
+        self.socket.write_all(&message).await.map_err(unreachable)?;
+        self.socket.flush().await.map_err(unreachable)
     }
 
     /// The next message, or the error that the server reports. Dropping the future loses nothing.
@@ -127,7 +142,7 @@ impl Wire {
     /// Runs SQL, and returns the columns of the last row as text. NULL becomes an empty text. After
     /// an error, the socket must not be used again.
     pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
-        write_query(&mut self.socket, sql).await.map_err(broken)?;
+        self.send(|out| frontend::query(sql, out)).await?;
         let mut row = Vec::new();
         loop {
             match self.reply().await.map_err(unreachable)? {
@@ -210,13 +225,4 @@ fn not_postgres() -> io::Error {
 
 fn unreachable(error: io::Error) -> SessionError {
     SessionError::Unreachable(error.to_string())
-}
-
-/// The error of a socket, or of a message that cannot be read.
-pub(crate) fn broken(error: PgWireError) -> SessionError {
-    SessionError::Unreachable(match error {
-        PgWireError::Io(io) if io.kind() == io::ErrorKind::UnexpectedEof => CLOSED.to_owned(),
-        PgWireError::Io(io) => io.to_string(),
-        other => other.to_string(),
-    })
 }

@@ -29,12 +29,11 @@ mod publications;
 mod records;
 mod requests;
 mod row;
-mod sasl;
 mod token;
 mod tombstones;
 mod wire;
 
-pub use config::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaMechanism, KafkaPassword, KafkaTls, KafkaToken};
+pub use config::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 
 pub(super) use check::{check_tables, check_topics};
 pub(crate) use offsets::TopicMemory;

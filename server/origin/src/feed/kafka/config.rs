@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::config::fault::Fault;
+use crate::sasl::SaslMechanism;
 
 /// The topics that report changes, and the settings of the connections to their brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub enum KafkaLogin {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KafkaPassword {
     /// The mechanism by which the broker checks the password.
-    pub mechanism: KafkaMechanism,
+    pub mechanism: SaslMechanism,
     /// The user's name.
     pub user: String,
     /// The password.
@@ -69,17 +70,6 @@ pub enum KafkaToken {
     File(PathBuf),
     /// A shell command that prints the token.
     Command(String),
-}
-
-/// A SASL mechanism for passwords.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KafkaMechanism {
-    /// The password as plain text.
-    Plain,
-    /// SCRAM with SHA-256.
-    ScramSha256,
-    /// SCRAM with SHA-512.
-    ScramSha512,
 }
 
 impl Default for KafkaConfig {
@@ -122,20 +112,20 @@ impl KafkaToken {
     pub const MECHANISM: &str = "OAUTHBEARER";
 }
 
-impl KafkaMechanism {
-    const ALL: [KafkaMechanism; 3] = [KafkaMechanism::Plain, KafkaMechanism::ScramSha256, KafkaMechanism::ScramSha512];
+impl SaslMechanism {
+    const ALL: [SaslMechanism; 3] = [SaslMechanism::Plain, SaslMechanism::ScramSha256, SaslMechanism::ScramSha512];
 
     /// The name in the SASL protocol.
     pub fn as_str(self) -> &'static str {
         match self {
-            KafkaMechanism::Plain => "PLAIN",
-            KafkaMechanism::ScramSha256 => "SCRAM-SHA-256",
-            KafkaMechanism::ScramSha512 => "SCRAM-SHA-512",
+            SaslMechanism::Plain => "PLAIN",
+            SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
+            SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
         }
     }
 }
 
-impl FromStr for KafkaMechanism {
+impl FromStr for SaslMechanism {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {

@@ -3,18 +3,19 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use pgwire_replication::protocol::framing::{write_copy_data, write_query};
-use pgwire_replication::protocol::{ReplicationCopyData, parse_copy_data, unix_to_pg_timestamp};
-use tokio::io::AsyncWriteExt;
+use postgres_protocol::message::frontend;
 
-use crate::connect::{Wire, broken};
+use crate::connect::Wire;
 use crate::feed::address::Address;
 use crate::feed::change::FeedPosition;
 use crate::session::SessionError;
 use crate::sql::quoting::{quoted_name, replication_literal};
 
-/// The message that ends a session.
-const TERMINATE: &[u8] = b"X\0\0\0\x04";
+/// Postgres counts microseconds since the year 2000, which is this Unix time.
+const POSTGRES_EPOCH: i64 = 946_684_800_000_000;
+
+/// The bytes of the tag, two positions and a time, which precede each message of the plugin.
+const DATA_HEAD: usize = 25;
 
 /// A connection that carries a stream of changes.
 pub(super) struct ReplicationSession {
@@ -53,7 +54,7 @@ impl ReplicationSession {
         let command = format!(
             "START_REPLICATION SLOT \"{slot}\" LOGICAL {from} (proto_version '1', publication_names {publication})"
         );
-        write_query(&mut self.wire.socket, &command).await.map_err(broken)?;
+        self.wire.send(|out| frontend::query(&command, out)).await?;
         while self.wire.message().await?.tag != b'W' {}
         Ok(())
     }
@@ -66,9 +67,11 @@ impl ReplicationSession {
     /// Ends the session, and waits until the server has closed the connection. By then, the server
     /// has released the slot.
     pub(super) async fn close(&mut self) -> Result<(), SessionError> {
-        let failed = |error: std::io::Error| SessionError::Unreachable(error.to_string());
-        self.wire.socket.write_all(TERMINATE).await.map_err(failed)?;
-        self.wire.socket.flush().await.map_err(failed)?;
+        let terminate = |out: &mut _| {
+            frontend::terminate(out);
+            Ok(())
+        };
+        self.wire.send(terminate).await?;
         while self.wire.message().await.is_ok() {}
         Ok(())
     }
@@ -79,13 +82,8 @@ impl ReplicationSession {
             let message = self.wire.message().await?;
             match message.tag {
                 b'd' => {
-                    return Ok(match parse_copy_data(message.payload).map_err(broken)? {
-                        ReplicationCopyData::XLogData { data, .. } => Received::Message(data),
-                        ReplicationCopyData::KeepAlive { wal_end, reply_requested, .. } => Received::Keepalive {
-                            until: FeedPosition::new(wal_end.as_u64()),
-                            wants_reply: reply_requested,
-                        },
-                    });
+                    return element(&message.payload)
+                        .ok_or_else(|| SessionError::Unreachable("the stream has an unknown message".to_owned()));
                 }
                 b'C' => return Ok(Received::Shutdown),
                 b'c' => return Err(SessionError::Unreachable("the server has ended the stream".to_owned())),
@@ -104,11 +102,22 @@ impl ReplicationSession {
         wants_reply: bool,
     ) -> Result<(), SessionError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
-        let now = unix_to_pg_timestamp(i64::try_from(now).unwrap_or(i64::MAX));
+        let now = i64::try_from(now).unwrap_or(i64::MAX) - POSTGRES_EPOCH;
         // The message "standby status update": the written, flushed and applied positions.
         let confirmed = confirmed.unwrap_or_default().at().to_be_bytes();
         let parts: [&[u8]; 6] =
             [b"r", &received.at().to_be_bytes(), &confirmed, &confirmed, &now.to_be_bytes(), &[u8::from(wants_reply)]];
-        write_copy_data(&mut self.wire.socket, &parts.concat()).await.map_err(broken)
+        self.wire.send(|out| frontend::CopyData::new(&parts.concat()[..]).map(|data| data.write(out))).await
+    }
+}
+
+fn element(data: &Bytes) -> Option<Received> {
+    match &data[..] {
+        [b'w', ..] if data.len() >= DATA_HEAD => Some(Received::Message(data.slice(DATA_HEAD..))),
+        [b'k', position_and_time @ .., wants_reply] => Some(Received::Keepalive {
+            until: FeedPosition::new(u64::from_be_bytes(*position_and_time.first_chunk()?)),
+            wants_reply: *wants_reply != 0,
+        }),
+        _ => None,
     }
 }

@@ -6,7 +6,7 @@ use super::Broker;
 use crate::config::fault::Fault;
 use crate::feed::kafka::config::{KafkaLogin, KafkaPassword, KafkaToken};
 use crate::feed::kafka::requests::{SaslAuthenticate, SaslHandshake, UNEXPECTED_SASL, UNSUPPORTED_MECHANISM, in_words};
-use crate::feed::kafka::sasl::Sasl;
+use crate::sasl::Sasl;
 
 /// The largest number of messages in a SASL exchange. The supported mechanisms need fewer.
 const MAX_STEPS: usize = 8;
@@ -54,7 +54,7 @@ impl Broker {
     }
 
     async fn prove(&mut self, password: &KafkaPassword) -> Result<(), Fault> {
-        let (mut sasl, mut message) = (Sasl::new(password), Vec::new());
+        let (mut sasl, mut message) = (Sasl::new(password.mechanism, &password.user, &password.password), Vec::new());
         let failed = |broker: &Broker, problem: &str| {
             let problem = format!("the authentication of \"{}\" failed: {problem}", password.user);
             broker.fault("feed-user", &problem, "check --feed-user, FOREBAY_FEED_PASSWORD and --feed-sasl")

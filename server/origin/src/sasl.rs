@@ -1,5 +1,6 @@
 //! SASL authentication: PLAIN (RFC 4616), and SCRAM (RFC 5802) with SHA-256 or SHA-512, where the
-//! broker also proves that it knows the password.
+//! server also proves that it knows the password. Kafka and Postgres both use it, because
+//! postgres-protocol refuses more than 100,000 iterations.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,14 +8,25 @@ use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256, Sha512};
 
-use super::config::{KafkaMechanism, KafkaPassword};
-
 /// The largest number of iterations that a server may request, because each costs time.
-const MAX_ROUNDS: u32 = 1 << 20;
+const MAX_ROUNDS: u32 = 1 << 24;
+
+/// A SASL mechanism for passwords.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SaslMechanism {
+    /// The password as plain text.
+    Plain,
+    /// SCRAM with SHA-256.
+    ScramSha256,
+    /// SCRAM with SHA-512.
+    ScramSha512,
+}
 
 /// The state of a SASL exchange.
-pub(super) struct Sasl<'l> {
-    login: &'l KafkaPassword,
+pub(crate) struct Sasl {
+    mechanism: SaslMechanism,
+    user: String,
+    password: String,
     nonce: String,
     state: State,
 }
@@ -24,37 +36,37 @@ enum State {
     Begun,
     /// SCRAM's first message was sent.
     First,
-    /// SCRAM's last message was sent. The broker must respond with this signature.
+    /// SCRAM's last message was sent. The server must respond with this signature.
     Last(Vec<u8>),
     Done,
 }
 
-impl<'l> Sasl<'l> {
-    pub(super) fn new(login: &'l KafkaPassword) -> Self {
+impl Sasl {
+    pub(crate) fn new(mechanism: SaslMechanism, user: &str, password: &str) -> Self {
         let nonce = BASE64.encode(rand::random::<[u8; 18]>());
-        Sasl { login, nonce, state: State::Begun }
+        Sasl { mechanism, user: user.to_owned(), password: password.to_owned(), nonce, state: State::Begun }
     }
 
-    /// The next message, in response to the broker's `message`. `None` at the end.
+    /// The next message, in response to the server's `message`. `None` at the end.
     ///
     /// # Errors
-    /// When the broker violates the protocol or does not know the password.
-    pub(super) fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
-        let KafkaPassword { mechanism, user, password } = self.login;
+    /// When the server violates the protocol or does not know the password.
+    pub(crate) fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let (mechanism, user, password) = (self.mechanism, &self.user, &self.password);
         match (std::mem::replace(&mut self.state, State::Done), mechanism) {
-            (State::Begun, KafkaMechanism::Plain) => Ok(Some(format!("\0{user}\0{password}").into_bytes())),
+            (State::Begun, SaslMechanism::Plain) => Ok(Some(format!("\0{user}\0{password}").into_bytes())),
             (State::Begun, _) => {
                 self.state = State::First;
                 Ok(Some(format!("n,,{}", self.first_bare()).into_bytes()))
             }
-            (State::First, KafkaMechanism::ScramSha256) => self.finish::<Sha256, Hmac<Sha256>>(message).map(Some),
+            (State::First, SaslMechanism::ScramSha256) => self.finish::<Sha256, Hmac<Sha256>>(message).map(Some),
             (State::First, _) => self.finish::<Sha512, Hmac<Sha512>>(message).map(Some),
             (State::Last(expected), _) => {
                 let shown = String::from_utf8_lossy(message);
                 let shown = attribute(&shown, 'v').and_then(|text| BASE64.decode(text).ok());
                 match shown == Some(expected) {
                     true => Ok(None),
-                    false => Err("the broker has not proved that it knows the user's password".to_owned()),
+                    false => Err("the server has not proved that it knows the user's password".to_owned()),
                 }
             }
             (State::Done, _) => Ok(None),
@@ -62,13 +74,13 @@ impl<'l> Sasl<'l> {
     }
 
     fn first_bare(&self) -> String {
-        format!("n={},r={}", self.login.user.replace('=', "=3D").replace(',', "=2C"), self.nonce)
+        format!("n={},r={}", self.user.replace('=', "=3D").replace(',', "=2C"), self.nonce)
     }
 
     fn finish<H: Digest, M: Mac + KeyInit>(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
-        let message = std::str::from_utf8(message).map_err(|_| "the broker does not follow SCRAM".to_owned())?;
-        let server_first = ServerFirst::read(message, &self.nonce).ok_or("the broker does not follow SCRAM")?;
-        let salted = pbkdf2::<M>(self.login.password.as_bytes(), &server_first.salt, server_first.rounds);
+        let message = std::str::from_utf8(message).map_err(|_| "the server does not follow SCRAM".to_owned())?;
+        let server_first = ServerFirst::read(message, &self.nonce).ok_or("the server does not follow SCRAM")?;
+        let salted = pbkdf2::<M>(self.password.as_bytes(), &server_first.salt, server_first.rounds);
         let client_key = sign::<M>(&salted, &[b"Client Key"]);
         let without_proof = format!("c=biws,r={}", server_first.nonce);
         let all = format!("{},{message},{without_proof}", self.first_bare());
@@ -79,7 +91,7 @@ impl<'l> Sasl<'l> {
     }
 }
 
-/// The broker's first message.
+/// The server's first message.
 struct ServerFirst<'t> {
     nonce: &'t str,
     salt: Vec<u8>,
@@ -122,15 +134,11 @@ fn sign<M: Mac + KeyInit>(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn login(mechanism: KafkaMechanism) -> KafkaPassword {
-        KafkaPassword { mechanism, user: "user".into(), password: "pencil".into() }
-    }
-
     #[test]
     fn scram_matches_the_example_of_its_specification() {
         // The example of RFC 7677, section 3.
-        let login = login(KafkaMechanism::ScramSha256);
-        let mut sasl = Sasl { nonce: "rOprNGfwEbeRWgbNEkqO".into(), ..Sasl::new(&login) };
+        let mechanism = SaslMechanism::ScramSha256;
+        let mut sasl = Sasl { nonce: "rOprNGfwEbeRWgbNEkqO".into(), ..Sasl::new(mechanism, "user", "pencil") };
         assert_eq!(sasl.step(b"").unwrap().unwrap(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let message = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
@@ -139,21 +147,20 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_without_the_password_is_refused() {
-        for mechanism in [KafkaMechanism::ScramSha256, KafkaMechanism::ScramSha512] {
-            let login = login(mechanism);
-            let mut sasl = Sasl::new(&login);
+    fn a_server_without_the_password_is_refused() {
+        for mechanism in [SaslMechanism::ScramSha256, SaslMechanism::ScramSha512] {
+            let mut sasl = Sasl::new(mechanism, "user", "pencil");
             sasl.step(b"").unwrap();
             sasl.step(format!("r={}x,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=1", sasl.nonce).as_bytes()).unwrap();
             assert!(sasl.step(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").is_err());
             for message in ["", "r=other,s=W22Z,i=1", "r=,s=,i=", "i=4000000000"] {
-                let mut sasl = Sasl::new(&login);
+                let mut sasl = Sasl::new(mechanism, "user", "pencil");
                 sasl.step(b"").unwrap();
                 assert!(sasl.step(message.as_bytes()).is_err(), "{message}");
             }
         }
-        let login = login(KafkaMechanism::Plain);
-        let mut plain = Sasl::new(&login);
+        let mechanism = SaslMechanism::Plain;
+        let mut plain = Sasl::new(mechanism, "user", "pencil");
         assert_eq!(plain.step(b""), Ok(Some(b"\0user\0pencil".to_vec())));
         assert_eq!(plain.step(b""), Ok(None));
     }
