@@ -178,13 +178,13 @@ KEYS ?= 200000
 test-migration: setup build-release
 	FOREBAY_FILLING=$(KEYS) $(call IN_FULL_SIZE,migration)
 
-# The commits of all releases, and of format 0.3. A test that needs another release is skipped.
+# The commits of all releases, and of format 0.3. Before 0.4.1, only the data is tested.
 FROM ?= cf5729d e5533a2d $(RELEASES)
 test-upgrade: setup build-release
 	for commit in $(FROM); do \
 		old=$$(redis-tests/scripts/old-release $$commit) || exit; \
 		case $$("$$old" --version) in \
-			*" 0."[123].*) skipped='test(tables_stay_fresh)' ;; \
+			*" 0."[123].*) skipped='(not test(data_of_an_earlier_release))' ;; \
 			*" 0.4."*) skipped='none()' ;; \
 			*) skipped='test(earlier_releases_are_refused)' ;; \
 		esac; \

@@ -73,7 +73,7 @@ pub use self::lease::Lease;
 pub use self::origin::{OriginCheck, OriginComparison};
 pub use self::proposing::ProposeError;
 pub use self::recovery::{SAVED_GROUPS, Succession};
-pub use self::service::{MembershipHandler, Status, has_member_without_proofs};
+pub use self::service::{MembershipHandler, Status};
 pub use self::simulated::SimulatedLeader;
 pub use self::summary::id_of_log;
 pub use self::timing::{NODE_TIMEOUT, Timing};

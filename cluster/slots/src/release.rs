@@ -10,8 +10,7 @@ pub struct Release {
 }
 
 impl Release {
-    /// The oldest release of Forebay. Its nodes can be in one cluster with nodes of the current
-    /// release.
+    /// The oldest release of Forebay. Its data opens, so a stored state can list members of it.
     pub const OLDEST: Release = Release::new(0, 1);
 
     pub const fn new(major: u32, minor: u32) -> Release {

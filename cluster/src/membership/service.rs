@@ -140,7 +140,7 @@ impl MembershipHandler {
 
     /// Refuses a caller that has proved neither the cluster's secret nor the clients' password.
     fn check_password(&self, credentials: &Credentials) -> Result<(), tonic::Status> {
-        match credentials.may_administer() || has_member_without_proofs(&self.node.state()) {
+        match credentials.may_administer()  {
             true => Ok(()),
             false => Err(tonic::Status::unauthenticated(
                 "this needs the node's password: set FOREBAY_REQUIREPASS to it, or give all nodes the same FOREBAY_CLUSTER_SECRET",
@@ -153,13 +153,6 @@ impl MembershipHandler {
     }
 }
 
-/// True if a running member is of a version that cannot prove a password. Its clients' requests
-/// must go on working during an upgrade, so the password is not asked for meanwhile.
-pub fn has_member_without_proofs(state: &ClusterState) -> bool {
-    let is_older = |version: &str| Release::of(version) < Release::new(0, 4) || version == "0.4.0";
-    let is_running = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost);
-    state.members().filter(is_running).any(|member| is_older(&member.description.version))
-}
 
 /// True for the changes that only an operator asks for. Nodes need the others to keep the cluster
 /// running, even if their passwords differ.

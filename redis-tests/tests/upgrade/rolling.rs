@@ -18,12 +18,6 @@ use forebay_redis_tests::sizes;
 /// The number of keys that are written before the upgrade, and must survive it and the downgrade.
 const KEPT: u32 = 2_000;
 
-/// The first release with lists, sets, sorted sets and transactions.
-const FIRST_WITH_COLLECTIONS: (u32, u32) = (0, 3);
-
-/// The first release with `--placement together`.
-const FIRST_WITH_PLACEMENTS: (u32, u32) = (0, 4);
-
 /// The first release with scripts, streams and pub/sub.
 const FIRST_WITH_SCRIPTS: (u32, u32) = (0, 6);
 
@@ -57,10 +51,8 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
             cluster.await_settled();
             load.await_right(sizes::answers() / 2, TIMEOUT);
             println!("{direction} of {}: {}", cluster.nodes[node], watch.interval());
-            if old_release() >= FIRST_WITH_COLLECTIONS {
-                rounds += 1;
-                change_collections(&cluster.nodes[node], rounds);
-            }
+            rounds += 1;
+            change_collections(&cluster.nodes[node], rounds);
         }
         assert_kept(&cluster.nodes[0]);
     }
@@ -88,10 +80,6 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let has_old_version = format!("has version {old}.");
     let refused = finish(&mut cluster, 0).expect_err("node 3 is of the earlier release");
     assert!(refused.contains(&has_old_version) && refused.contains("hint:"), "{refused}");
-    if old_release() < FIRST_WITH_PLACEMENTS {
-        let refused = cluster.forebay(0, &["cluster", "placement", "together"]).expect_err("node 3 lacks it");
-        assert!(refused.contains(&has_old_version), "{refused}");
-    }
     let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
     assert!(refused.words().contains("needs version 0.5 or later on all nodes"), "{refused}");
     for command in [
@@ -108,12 +96,6 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     assert_eq!(cluster.nodes[0].connect().command("CONFIG SET notify-keyspace-events ''"), Reply::ok());
     assert_eq!(cluster.nodes[0].connect().command("FUNCTION FLUSH"), Reply::ok());
     cluster.nodes[0].connect().subscribed("SUBSCRIBE __redis__:invalidate");
-    if old_release() < FIRST_WITH_COLLECTIONS {
-        for command in ["RPUSH new a", "SADD new a", "ZADD new 1 a", "MULTI"] {
-            let refused = cluster.nodes[0].connect().command(command);
-            assert!(refused.is_error("ERR") && refused.to_string().contains(&has_old_version), "{command}: {refused}");
-        }
-    }
     replace(&mut cluster.nodes[2], &forebay_binary());
     cluster.await_settled();
     let needed = std::fs::read_to_string(cluster.nodes[0].data().join("release"));
@@ -186,7 +168,6 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
 #[test]
 #[ignore = "long: run it by make test-upgrade"]
 fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
-    assert!(old_release() >= FIRST_WITH_PLACEMENTS, "the test needs release 0.4 or later: make test-upgrade skips it");
     let database = Database::start(
         "CREATE ROLE app LOGIN REPLICATION; GRANT ALL ON DATABASE postgres TO app; GRANT ALL ON SCHEMA public TO app; \
          SET ROLE app; CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE counters (id int PRIMARY KEY, count int); \

@@ -1,4 +1,4 @@
-//! A cluster of a version without the cluster's secret is upgraded node by node.
+//! A cluster without the cluster's secret is upgraded node by node.
 
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};

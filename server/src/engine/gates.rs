@@ -4,7 +4,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_cluster::membership::has_member_without_proofs;
 use forebay_origin::Value;
 use forebay_resp::Args;
 
@@ -118,7 +117,7 @@ pub(super) fn may_store(node: &Node, value: Option<&Value>) -> bool {
 #[cold]
 fn check_session(node: &Node, session: &Session, command: &Command) -> Result<(), CommandError> {
     if session.entry_port == EntryPort::Peer && !session.authenticated {
-        return check_unproven_peer(node, command);
+        return check_unproven_peer(command);
     }
     if !session.authenticated && !command.spec.flags.contains(Flags::NO_AUTH) && node.users.needs_password() {
         return Err(CommandError::NoAuth);
@@ -132,11 +131,9 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
 /// A node or frontend that has proved neither the cluster's secret nor this node's password may
 /// forward requests for keys. It may neither flush nor call administrative commands, such as
 /// CONFIG.
-fn check_unproven_peer(node: &Node, command: &Command) -> Result<(), CommandError> {
+fn check_unproven_peer(command: &Command) -> Result<(), CommandError> {
     let spec = command.spec;
-    let is_upgrading =
-        || node.member().is_some_and(|member| has_member_without_proofs(&member.membership.state().borrow()));
-    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases() && !is_upgrading() {
+    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases()  {
         false => Ok(()),
         true => Err(CommandError::text(
             "NOPERM a node demands its password for this command, but other nodes may have run it: give all nodes and \

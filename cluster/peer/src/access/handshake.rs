@@ -13,9 +13,6 @@
 //! does not name the node that was dialled. So a stranger at a dialled address can relay the
 //! exchange to a real node, and use that connection. Only certificates prevent this.
 //! The caller proves first, so that the node sends no proof to a caller without the secret.
-//!
-//! A node before version 0.4.1 ends the connection after step 1, because that is not HTTP/2. The
-//! caller then connects again without the exchange, unless it requires the secret.
 
 use std::io;
 use std::time::Duration;
@@ -84,16 +81,14 @@ pub(crate) async fn connect(address: &str, access: &Access, within: Duration) ->
     }
     // Two round trips, and the time until the node accepts the connection.
     match in_time(3 * within, prove(&mut stream, access, password.as_deref())).await? {
-        Some(true) => Ok(stream),
-        _ if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
-        Some(false) => Ok(stream),
-        None => in_time(within, open(address)).await,
+        false if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
+        _ => Ok(stream),
     }
 }
 
-/// True if the node proves the secret, too. `None` if it does not know the exchange.
-async fn prove(stream: &mut NetStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<Option<bool>> {
-    let Some(challenge) = ask_for_challenge(stream).await? else { return Ok(None) };
+/// True if the node proves the secret, too.
+async fn prove(stream: &mut NetStream, access: &Access, password: Option<&Vec<u8>>) -> io::Result<bool> {
+    let challenge = ask_for_challenge(stream, access).await?;
     let [secret, other] = both(access.secrets.as_ref());
     let proofs = [
         challenge.prove(Purpose::SecretOfCaller, secret),
@@ -102,7 +97,7 @@ async fn prove(stream: &mut NetStream, access: &Access, password: Option<&Vec<u8
     ];
     stream.write_all(proofs.as_flattened()).await?;
     let answer = read(stream).await?;
-    Ok(Some([secret, other].into_iter().flatten().any(|key| challenge.is(&answer, Purpose::SecretOfNode, key))))
+    Ok([secret, other].into_iter().flatten().any(|key| challenge.is(&answer, Purpose::SecretOfNode, key)))
 }
 
 pub(crate) async fn in_time<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -116,13 +111,13 @@ async fn open(address: &str) -> io::Result<NetStream> {
     Ok(stream)
 }
 
-/// `None` if the other end does not know the exchange.
-async fn ask_for_challenge(stream: &mut NetStream) -> io::Result<Option<Challenge>> {
+async fn ask_for_challenge(stream: &mut NetStream, access: &Access) -> io::Result<Challenge> {
     let own: Random = rand::random();
     stream.write_all(&[&GREETING[..], &own].concat()).await?;
     match read(stream).await {
-        Ok(greeting) if greeting == *GREETING => Ok(Some(Challenge([own, read(stream).await?]))),
-        Ok(_) | Err(_) => Ok(None),
+        Ok(greeting) if greeting == *GREETING => Ok(Challenge([own, read(stream).await?])),
+        _ if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
+        _ => Err(io::Error::other("the other end does not answer as a node of version 0.4.1 or later")),
     }
 }
 

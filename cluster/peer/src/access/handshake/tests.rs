@@ -101,9 +101,9 @@ async fn a_recorded_proof_is_refused_on_another_connection() {
 }
 
 #[tokio::test]
-async fn a_node_without_the_exchange_is_dialled_again_unless_the_secret_is_required() {
+async fn a_node_without_the_exchange_is_refused() {
     let (listener, address) = port().await;
     let _closes_all = tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    assert!(connect(&address, &access("a"), DEADLINE).await.is_ok());
+    assert!(connect(&address, &access("a"), DEADLINE).await.is_err());
     assert!(connect(&address, &access("a !"), DEADLINE).await.is_err());
 }
