@@ -45,7 +45,6 @@ mod users;
 mod wait;
 mod writing;
 
-pub use merge::{bulks, number, take_reply};
 
 use std::sync::Arc;
 

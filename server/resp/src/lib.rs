@@ -5,6 +5,7 @@
 //!   [`Args`] is the view of them. The same view exists for slices from other sources (HTTP, peers,
 //!   tests).
 //! - [`Reply`] collects the replies, in [`Protocol::Resp2`] or [`Protocol::Resp3`].
+//! - [`ReplyHead`] reads replies.
 //!
 //! This crate knows no commands, and reads and writes no sockets. A connection allocates memory for
 //! its first requests, and later only for larger ones. Requests are flat (an array of bulk strings,
@@ -23,6 +24,7 @@ mod head;
 mod inline;
 mod number;
 mod output;
+mod read;
 mod reply;
 mod withhold;
 
@@ -32,4 +34,5 @@ pub use double::{DOUBLE_TEXT_MAX, FormattedDouble, format_double};
 pub use error::ProtocolError;
 pub use frame::Frame;
 pub use output::{LINK_MIN, Mark};
+pub use read::{ReplyHead, bulks, take_number, take_reply};
 pub use reply::{Protocol, Reply};

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-use crate::Reply;
+use crate::{Reply, ReplyHead};
 
 impl Reply {
     /// Replaces each reply by this error, and returns the number of replies. Messages that answer
@@ -28,32 +28,17 @@ impl Reply {
 fn take_value(from: &mut impl Buf, taken: &mut dyn FnMut(&[u8])) {
     let mut values = 1;
     while values > 0 && from.has_remaining() {
-        let (kind, number) = take_line(from, taken);
-        values += match kind {
-            b'*' | b'~' | b'>' => number,
-            b'%' => 2 * number,
-            // Attributes precede the value that they belong to.
-            b'|' => 2 * number + 1,
-            _ => 0,
-        };
-        values -= 1;
-        if let (b'$' | b'!' | b'=', 0..) = (kind, number) {
-            take_bytes(from, number as usize + b"\r\n".len(), taken);
+        let mut line = Vec::new();
+        while from.has_remaining() && !line.ends_with(b"\r\n") {
+            line.push(from.get_u8());
+        }
+        taken(&line);
+        let Some(head) = ReplyHead::of(&line) else { return };
+        values = values - 1 + head.elements();
+        if let Some(length) = head.string_length() {
+            take_bytes(from, length + b"\r\n".len(), taken);
         }
     }
-}
-
-/// Removes a line. Returns its first byte, and the number behind it. The number is 0 if there is
-/// none or if it stands for an absent array.
-fn take_line(from: &mut impl Buf, taken: &mut dyn FnMut(&[u8])) -> (u8, i64) {
-    let mut line = Vec::new();
-    while from.has_remaining() && !line.ends_with(b"\r\n") {
-        line.push(from.get_u8());
-    }
-    taken(&line);
-    let (kind, digits) = line.split_first().unwrap_or((&b'+', b""));
-    let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.trim_end().parse().ok()).unwrap_or(0);
-    (*kind, if *kind == b'*' { number.max(0) } else { number })
 }
 
 fn take_bytes(from: &mut impl Buf, count: usize, taken: &mut dyn FnMut(&[u8])) {

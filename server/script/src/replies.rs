@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use forebay_resp::{Protocol, Reply};
+use forebay_resp::{Protocol, Reply, ReplyHead};
 use mlua::{Lua, LuaString, Table, Value};
 
 use crate::context::Context;
@@ -137,13 +137,12 @@ fn one_line(text: &LuaString) -> String {
 
 /// Takes a command's reply from the start of `bytes`. The server has written it, so it is complete.
 pub(crate) fn read(lua: &Lua, bytes: &mut &[u8]) -> mlua::Result<Value> {
-    let end = bytes.iter().position(|byte| *byte == b'\r').filter(|end| *end > 0).ok_or_else(malformed)?;
-    let (kind, line) = (bytes[0], &take(bytes, end)?[1..]);
+    let (ReplyHead { kind, text: line }, content) = ReplyHead::take(bytes).ok_or_else(malformed)?;
     let wrapped = |name, value| lua.create_table_from([(name, value)]).map(Value::Table);
     let string = |text| lua.create_string(text).map(Value::String);
     match (kind, line) {
         (b'$' | b'*', b"-1") => Ok(Value::Boolean(false)),
-        (b'$', _) => string(take(bytes, parse(line)?)?),
+        (b'$', _) => string(content.unwrap_or_default()),
         (b':', _) => Ok(Value::Number(parse::<i64>(line)? as f64)),
         (b'+', _) => wrapped("ok", string(line)?),
         (b'-', _) => wrapped("err", string(line)?),
@@ -158,7 +157,7 @@ pub(crate) fn read(lua: &Lua, bytes: &mut &[u8]) -> mlua::Result<Value> {
         (b',', _) => wrapped("double", Value::Number(parse(line)?)),
         (b'(', _) => wrapped("big_number", string(line)?),
         (b'=', _) => {
-            let (format, text) = take(bytes, parse(line)?)?.split_at_checked(4).ok_or_else(malformed)?;
+            let (format, text) = content.unwrap_or_default().split_at_checked(4).ok_or_else(malformed)?;
             let parts = lua.create_table_from([("format", string(&format[..3])?), ("string", string(text)?)])?;
             wrapped("verbatim_string", Value::Table(parts))
         }
@@ -176,11 +175,6 @@ pub(crate) fn read(lua: &Lua, bytes: &mut &[u8]) -> mlua::Result<Value> {
         }
         _ => Err(malformed()),
     }
-}
-
-/// Takes `len` bytes and a line end.
-fn take<'b>(bytes: &mut &'b [u8], len: usize) -> mlua::Result<&'b [u8]> {
-    Ok(&bytes.split_off(..len + 2).ok_or_else(malformed)?[..len])
 }
 
 fn parse<T: std::str::FromStr>(digits: &[u8]) -> mlua::Result<T> {

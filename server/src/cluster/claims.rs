@@ -41,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use forebay_resp::{take_number};
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange};
@@ -368,5 +369,5 @@ impl Offers {
 /// Sends a record to the owner of its key, and returns the reply.
 async fn offer(engine: &Engine, client: &Arc<Client>, key: &[u8], record: &[u8]) -> Result<i64, String> {
     let mut reply = engine.run_internal(client, &[b"FOREBAY.PENDING", key, record]).await?;
-    crate::engine::number(&mut reply, b':').ok_or_else(|| "the reply is not a number".to_owned())
+    take_number(&mut reply, b':').ok_or_else(|| "the reply is not a number".to_owned())
 }

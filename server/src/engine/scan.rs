@@ -15,11 +15,11 @@
 
 use bytes::{Buf, Bytes};
 use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode as Member, slot_of};
-use forebay_resp::{Args, Reply};
+use forebay_resp::{Args, Reply, take_number};
 use forebay_store::CURSOR_BITS;
 
 use super::everywhere::{Parts, may_own};
-use super::merge::{number, unexpected_reply};
+use super::merge::unexpected_reply;
 use super::patience::Patience;
 use super::{Engine, forward};
 use crate::client::session::Session;
@@ -127,10 +127,10 @@ impl Listing {
     fn read(mut content: Bytes) -> Result<Listing, CommandError> {
         forward::error_in(&content)?;
         let read = (|| {
-            let fields = number(&mut content, b'*').filter(|fields| *fields == 5);
-            let mut integer = || number(&mut content, b':');
+            let fields = take_number(&mut content, b'*').filter(|fields| *fields == 5);
+            let mut integer = || take_number(&mut content, b':');
             let (epoch, slot, position, process) = (integer()?, integer()?, integer()?, integer()?);
-            let count = number(&mut content, b'*')?;
+            let count = take_number(&mut content, b'*')?;
             let end = Cursor {
                 slot: u16::try_from(slot).ok()?,
                 position: u64::try_from(position).ok()?,
@@ -147,7 +147,7 @@ impl Listing {
         let mut rest = self.keys.clone();
         for at in 0..self.count {
             let length = self.keys.len() - rest.len();
-            let key = number(&mut rest, b'$').and_then(|key| usize::try_from(key).ok());
+            let key = take_number(&mut rest, b'$').and_then(|key| usize::try_from(key).ok());
             let key = key
                 .filter(|key| key.checked_add(2).is_some_and(|end| end <= rest.len()))
                 .ok_or_else(unexpected_reply)?;

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use forebay_resp::{take_number};
 use bytes::Bytes;
 use forebay_resp::{Protocol, Reply};
 use forebay_script::{Script, Sha};
@@ -15,7 +16,6 @@ use futures_util::future::join_all;
 use super::Engine;
 use super::everywhere::may_own;
 use super::forward::{self, ForwardOutcome, PackedRequests};
-use super::merge::number;
 use super::patience::Patience;
 use crate::client::scripting::{LibraryEdit, MissingScript, ScriptKind, ScriptTask};
 use crate::client::session::Session;
@@ -111,7 +111,7 @@ impl Engine {
         }
         let replies = self.ask_other_nodes(session, &[b"get", name.to_string().as_bytes()]).await;
         let compile = |mut reply: Bytes| {
-            let len = usize::try_from(number(&mut reply, b'$')?).ok()?;
+            let len = usize::try_from(take_number(&mut reply, b'$')?).ok()?;
             Script::compile(reply.get(..len)?).ok()
         };
         let Some(script) = replies.into_iter().find_map(compile) else { return false };

@@ -11,6 +11,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use forebay_resp::{take_number, take_reply};
 use bytes::{Buf, Bytes};
 use forebay_cluster::state::Incarnation;
 use forebay_cluster::{Topology, slot_of};
@@ -18,7 +19,7 @@ use forebay_resp::{Args, Reply};
 
 use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
-use super::merge::{number, take_reply, unexpected_reply};
+use super::merge::{unexpected_reply};
 use super::patience::Patience;
 use super::{Engine, Request, Step, Wait, gates, route};
 use crate::call::command::Command;
@@ -200,7 +201,7 @@ impl Engine {
             return Some(Err(of_exec(error)));
         }
         let mut rest = content.clone();
-        let _count = number(&mut rest, b'*');
+        let _count = take_number(&mut rest, b'*');
         let (arguments, replies) = (transaction.arguments(), std::iter::from_fn(|| take_reply(&mut rest)));
         self.count_together(session, &QueuedCommand::all_in(&arguments), replies, 0);
         forward::conclude(reply, content);
@@ -265,7 +266,7 @@ impl Engine {
         for key in args.skip(1).iter() {
             let request = [&b"forebay.version"[..], key];
             let mut content = self.run_screened(session, &request, reply, &screening).await?;
-            let version = (number(&mut content, b'$') == Some(8)).then(|| content.first_chunk()).flatten();
+            let version = (take_number(&mut content, b'$') == Some(8)).then(|| content.first_chunk()).flatten();
             let version = u64::from_le_bytes(*version.ok_or_else(unexpected_reply)?);
             let watched = WatchedKey { db: session.db, key: key.to_vec(), version };
             session.transaction.get_or_insert_default().watched.push(watched);
@@ -423,7 +424,7 @@ impl Engine {
         check_slots(&self.node.topology.load(), packed.keys())?;
         let began = self.node.clock.instant();
         let mut content = self.run_screened(session, &packed.args(), reply, screening).await?;
-        match number(&mut content, b'*') {
+        match take_number(&mut content, b'*') {
             Some(count) if count == commands.len() as i64 => {
                 let parts: Option<Vec<Bytes>> = (0..count).map(|_| take_reply(&mut content)).collect();
                 let parts = parts.ok_or_else(unexpected_reply)?;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
+use forebay_resp::{take_number};
 use bytes::Buf;
 use forebay_resp::{Args, Reply};
 use tracing::{info, warn};
 
 use super::Engine;
-use super::merge::{number, unexpected_reply};
+use super::merge::{unexpected_reply};
 use super::patience::Patience;
 use crate::call::UsersEdit;
 use crate::client::clients::{Client, Order};
@@ -192,7 +193,7 @@ impl Engine {
         let (version, mut answer) = (next.version.to_string(), Reply::new());
         let request = ["forebay.users", &version, &text].map(str::as_bytes);
         self.ask_a_member(session, Args::from(&request), &mut answer, patience).await?;
-        let epoch = number(&mut answer.copy_to_bytes(answer.len()), b':').ok_or_else(unexpected_reply)? as u64;
+        let epoch = take_number(&mut answer.copy_to_bytes(answer.len()), b':').ok_or_else(unexpected_reply)? as u64;
         while self.node.topology.load().epoch() < epoch {
             let unsure = |_| CommandError::text("UNSURE the users have changed, but this frontend lacks the change");
             self.wait_for_epoch_or_fail(epoch, patience).await.map_err(unsure)?;

@@ -2,12 +2,11 @@
 
 use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
-use forebay_resp::{Args, Protocol};
+use forebay_resp::{Args, Protocol, take_number};
 
 use super::Engine;
 use super::everywhere::may_own;
 use super::forward::{self, ForwardOutcome};
-use super::merge::number;
 use crate::call::ReplicaWait;
 use crate::client::session::{EntryPort, Session};
 
@@ -82,7 +81,9 @@ impl Engine {
 /// Another node's answer. `None` if it did not answer with a number.
 async fn count_elsewhere(call: PeerCall) -> Option<usize> {
     match forward::take(&mut call.await.ok()?)? {
-        ForwardOutcome::Replied(mut content) => number(&mut content, b':').and_then(|held| usize::try_from(held).ok()),
+        ForwardOutcome::Replied(mut content) => {
+            take_number(&mut content, b':').and_then(|held| usize::try_from(held).ok())
+        }
         ForwardOutcome::Again { .. } | ForwardOutcome::Uncertain | ForwardOutcome::Refused(_) => None,
     }
 }

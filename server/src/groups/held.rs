@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use forebay_resp::{bulks, take_number, take_reply};
 use bytes::Bytes;
 use forebay_cluster::membership::groups::HELD_TABLE;
 use forebay_cluster::state::{ClusterState, StateChange};
@@ -13,7 +14,7 @@ use tracing::error;
 
 use super::follow::replace;
 use crate::client::clients::Client;
-use crate::engine::{Engine, bulks, number, take_reply};
+use crate::engine::{Engine};
 use crate::node::Node;
 use crate::node::groups::Sources;
 
@@ -72,9 +73,9 @@ fn glob(groups: &[&GroupConfig]) -> Vec<u8> {
 }
 
 fn read_page(mut page: Bytes) -> Option<(Bytes, Vec<Bytes>)> {
-    number(&mut page, b'*')?;
+    take_number(&mut page, b'*')?;
     let mut cursor = take_reply(&mut page)?;
-    let length = usize::try_from(number(&mut cursor, b'$')?).ok()?;
+    let length = usize::try_from(take_number(&mut cursor, b'$')?).ok()?;
     Some((cursor.split_to(length), bulks(page)?))
 }
 

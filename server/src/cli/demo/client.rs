@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use forebay_resp::ReplyHead;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -47,11 +48,12 @@ impl Client {
         self.stream.write_all(format!("*{}\r\n{}", args.len(), bulks.concat()).as_bytes()).await?;
         let mut head = String::new();
         self.stream.read_line(&mut head).await?;
-        match head.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)? {
-            ("-", error) => Ok(Err(error.to_owned())),
-            ("$", "-1") => Ok(Ok("(nil)".to_owned())),
-            ("$", length) => self.bulk(length.parse().map_err(io::Error::other)?).await.map(Ok),
-            (_, line) => Ok(Ok(line.to_owned())),
+        let head = ReplyHead::of(head.as_bytes()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        match (head.kind, head.string_length()) {
+            (_, Some(length)) => self.bulk(length).await.map(Ok),
+            (b'$', _) => Ok(Ok("(nil)".to_owned())),
+            (b'-', _) => Ok(Err(String::from_utf8_lossy(head.text).into_owned())),
+            _ => Ok(Ok(String::from_utf8_lossy(head.text).into_owned())),
         }
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use forebay_store::parse_integer;
+use forebay_resp::ReplyHead;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
@@ -182,8 +182,8 @@ fn read_response(input: &mut impl BufRead, levels_left: usize, elements_left: &m
     if input.take(LONGEST_LINE).read_until(b'\n', &mut line)? == 0 {
         return Err(ErrorKind::UnexpectedEof.into());
     }
-    let (kind, text) = line.strip_suffix(b"\r\n").and_then(<[u8]>::split_first).ok_or_else(malformed)?;
-    Ok(match (kind, parse_integer(text)) {
+    let head @ ReplyHead { kind, text } = ReplyHead::of(&line).ok_or_else(malformed)?;
+    Ok(match (kind, head.number()) {
         (b'+', _) => Response::Bytes(text.to_vec()),
         (b'-', _) => Response::Error(String::from_utf8_lossy(text).replace(char::is_control, " ")),
         (b':', Some(number)) => Response::Integer(number),

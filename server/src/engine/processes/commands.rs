@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use forebay_resp::{Args, Reply};
+use forebay_resp::{Args, Reply, take_number};
 
 use super::wire::{Findings, Question};
 use crate::call::spec::{Flags, Run};
@@ -11,7 +11,7 @@ use crate::call::{Call, Flow};
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
 use crate::command::client::NO_SUCH_CLIENT;
-use crate::engine::{Engine, Step, number};
+use crate::engine::{Engine, Step};
 use crate::error::CommandError;
 
 impl Engine {
@@ -62,9 +62,10 @@ impl Engine {
 fn merge(mut parts: Vec<Bytes>, reply: &mut Reply) -> Result<(), CommandError> {
     match parts.first().and_then(|part| part.first()) {
         None => return Err(CommandError::text(NO_SUCH_CLIENT)),
-        Some(b':') => reply.integer(parts.iter_mut().filter_map(|part| number(part, b':')).sum()),
+        Some(b':') => reply.integer(parts.iter_mut().filter_map(|part| take_number(part, b':')).sum()),
         Some(b'$') => {
-            let texts = parts.iter_mut().filter_map(|part| number(part, b'$').and_then(|_| part.strip_suffix(b"\r\n")));
+            let texts =
+                parts.iter_mut().filter_map(|part| take_number(part, b'$').and_then(|_| part.strip_suffix(b"\r\n")));
             reply.verbatim("txt", &texts.collect::<Vec<_>>().concat());
         }
         Some(_) => reply.ok(),

@@ -7,13 +7,13 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Lookup, Seen, Xid, is_plain_part};
+use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 
 use super::{EventHandler, until_done};
-use crate::engine::{bulks, number};
 use crate::freshness::parts::{self, Listed};
 use crate::freshness::sync::SYNC_SINCE;
 use crate::guards::Guard;
@@ -178,7 +178,7 @@ impl EventHandler {
         for some in keys.chunks(KEYS_OF_REQUEST) {
             let head = ["FOREBAY.CHANGED", &commit.xid, &commit.at];
             let mut reply = self.deliver(|| self.run_for_served(&head, some)).await;
-            commit.applied.lock().add_keys(some, number(&mut reply, b':').unwrap_or_default() as u64);
+            commit.applied.lock().add_keys(some, take_number(&mut reply, b':').unwrap_or_default() as u64);
         }
     }
 

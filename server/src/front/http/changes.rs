@@ -13,6 +13,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use forebay_cluster::peer::Busy;
+use forebay_resp::bulks;
 use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
@@ -20,7 +21,7 @@ use super::api::{MAX_RUNNING, decoded_parameter, permit, text};
 use super::serve::Connection;
 use crate::client::channels::ChannelKind;
 use crate::client::clients::{Client, Order};
-use crate::engine::{ACKNOWLEDGE, Engine, bulks};
+use crate::engine::{ACKNOWLEDGE, Engine};
 use crate::node::Node;
 use crate::pubsub::changes::{CHANGED, RELOAD};
 use crate::pubsub::{check_releases, subscriptions_known};

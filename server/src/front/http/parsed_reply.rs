@@ -1,7 +1,7 @@
 //! Parses the kinds of replies that the commands of the HTTP API return.
 
 use bytes::{Buf, Bytes};
-use forebay_resp::Reply;
+use forebay_resp::{Reply, ReplyHead};
 use serde::ser::{Serialize, Serializer};
 
 use crate::json_text::JsonText;
@@ -39,43 +39,24 @@ impl ParsedReply {
     }
 
     fn parse(bytes: &mut Bytes) -> Option<ParsedReply> {
-        let line = line(bytes)?;
-        let rest = line.slice(1..);
-        Some(match line[0] {
-            b'+' => ParsedReply::Status(rest),
-            b'-' => ParsedReply::Error(String::from_utf8_lossy(&rest).into_owned()),
-            b':' => ParsedReply::Integer(number(&rest)?),
-            b'$' => bulk(number(&rest)?, bytes)?,
-            b'*' => array(number(&rest)?, bytes)?,
-            _ => ParsedReply::Other,
+        let all = bytes.clone();
+ let mut rest = &all[..];
+ let (head, string) = ReplyHead::take(&mut rest)?;
+ bytes.advance(all.len() - rest.len());
+ Some(match head.kind {
+ b'+' => ParsedReply::Status(all.slice_ref(head.text)),
+ b'-' => ParsedReply::Error(String::from_utf8_lossy(head.text).into_owned()),
+ b':' => ParsedReply::Integer(head.number()?),
+ b'$' if head.number()? < 0 => ParsedReply::Null,
+ b'$' => ParsedReply::Value(all.slice_ref(string?)),
+ b'*' => array(head.number()?, bytes)?,
+ _ => ParsedReply::Other,
         })
     }
 }
 
-/// Takes one line of at least one byte, and the line end.
-fn line(bytes: &mut Bytes) -> Option<Bytes> {
-    let end = bytes.windows(2).position(|window| window == b"\r\n").filter(|end| *end > 0)?;
-    let line = bytes.split_to(end);
-    bytes.advance(2);
-    Some(line)
-}
 
-fn number(digits: &[u8]) -> Option<i64> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
-}
 
-/// Takes a bulk string and its line end.
-fn bulk(length: i64, bytes: &mut Bytes) -> Option<ParsedReply> {
-    let Ok(length) = usize::try_from(length) else {
-        return Some(ParsedReply::Null);
-    };
-    if bytes.len() < length + 2 {
-        return None;
-    }
-    let value = bytes.split_to(length);
-    bytes.advance(2);
-    Some(ParsedReply::Value(value))
-}
 
 fn array(length: i64, bytes: &mut Bytes) -> Option<ParsedReply> {
     let mut values = Vec::new();
@@ -135,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_hash_is_a_json_object_in_the_order_of_its_fields() {
-        let items = ["b", "1", "a", "say \"hi\""].map(Bytes::from_static_str);
+        let items = ["b", "1", "a", "say \"hi\""].map(Bytes::from);
         assert_eq!(serde_json::to_string(&Fields(&items)).expect("json"), r#"{"b":"1","a":"say \"hi\""}"#);
     }
 
@@ -146,13 +127,5 @@ mod tests {
         assert_eq!(serde_json::to_string(&Fields(&items)).expect("json"), json);
     }
 
-    trait FromStaticStr {
-        fn from_static_str(text: &'static str) -> Bytes;
-    }
 
-    impl FromStaticStr for Bytes {
-        fn from_static_str(text: &'static str) -> Bytes {
-            Bytes::from_static(text.as_bytes())
-        }
-    }
 }
