@@ -27,7 +27,7 @@
 //!    changes, so it gives the slot a floor. Therefore remembered changes need not move with slots.
 //! 3. *Changes that the feed has missed invalidate whole groups.* After a gap in the feed, or when
 //!    a change concerns a whole group, the cluster agrees on a new generation of the group
-//!    (`StateChange::CallIn`). Each node first gives every slot a floor, because a replica of the
+//!    (`StateChange::Record`). Each node first gives every slot a floor, because a replica of the
 //!    database may not have the missed changes yet. Then it uses the new generation: all earlier
 //!    entries of the group are dropped before they are used ([`crate::groups`]).
 //! 4. *A change without a transaction id* makes the loads of its key that are under way invalid, as

@@ -32,7 +32,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use forebay_cluster::ClusterState;
 use forebay_cluster::peer::Answer;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{StateChange, Subject};
 use tracing::info;
 
 use crate::client::channels::wire::{self, Ask, ListenerRequest, SourceAnswer};
@@ -42,9 +42,6 @@ use crate::member::level::{MESSAGING, require_release};
 use crate::node::Node;
 
 pub use listen::{listen, subscriptions_known};
-
-/// The name under which the cluster's state has the classes that `CONFIG SET` has chosen.
-const AGREED_CLASSES: &str = "setting/notify-keyspace-events";
 
 /// Answers the request of a listener.
 pub async fn answer(node: &Node, request: Bytes, answer: Answer) {
@@ -100,12 +97,12 @@ pub fn clear_up(node: &Node) {
 
 /// The change that makes all nodes publish these classes of keyspace events.
 pub fn agree_on(classes: Classes) -> StateChange {
-    StateChange::CallIn { groups: Vec::new(), memories: vec![(AGREED_CLASSES.to_owned(), classes.to_string())] }
+    StateChange::record([Subject::KeyspaceEvents.fact(classes.to_string())])
 }
 
 /// Uses the classes that the cluster has agreed on, if there are any.
 pub fn follow(node: &Node, state: &ClusterState) {
-    let agreed = state.invalidations().checkpoint(AGREED_CLASSES).and_then(Classes::parse);
+    let agreed = state.facts().get(Subject::KeyspaceEvents).and_then(Classes::parse);
     if let Some(classes) = agreed.filter(|classes| *classes != node.channels.classes()) {
         info!(%classes, "CONFIG SET has chosen the cluster's notify-keyspace-events, which overrides the flag");
         node.channels.set_classes(classes);

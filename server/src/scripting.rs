@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use forebay_cluster::ClusterState;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{StateChange, Subject};
 use forebay_script::{Library, LibraryFunction, ScriptError, ScriptFlags, Vm};
 use prost::Message;
 use tracing::error;
@@ -29,9 +29,6 @@ use tracing::error;
 use crate::error::CommandError;
 use crate::node::Node;
 use crate::node::scripts::libraries::Libraries;
-
-/// The name of the libraries in the cluster's state.
-const AGREED: &str = "functions";
 
 /// The bounds of [`memory_limit`], in bytes.
 const LEAST_MEMORY: u64 = 16 << 20;
@@ -89,13 +86,13 @@ pub fn memory_limit(node: &Node) -> usize {
 /// The change that replaces the version before `libraries`. The cluster refuses it if it has
 /// another.
 pub fn agree_on(libraries: &Libraries) -> StateChange {
-    StateChange::replace_versioned(AGREED, libraries.version, &encode(libraries))
+    StateChange::replace_versioned(Subject::Functions, libraries.version, &encode(libraries))
 }
 
 /// The change that gives a cluster the libraries of a snapshot, unless it has ever had any.
 pub fn agree_on_first(state: &ClusterState, encoded: &str) -> Option<StateChange> {
-    let is_first = state.invalidations().versioned(AGREED).0 == 0 && !encoded.is_empty();
-    is_first.then(|| StateChange::replace_versioned(AGREED, 1, encoded))
+    let is_first = state.facts().versioned(Subject::Functions).0 == 0 && !encoded.is_empty();
+    is_first.then(|| StateChange::replace_versioned(Subject::Functions, 1, encoded))
 }
 
 /// The libraries as a text for the cluster's state and for snapshots.
@@ -106,7 +103,7 @@ pub fn encode(libraries: &Libraries) -> String {
 
 /// Uses the libraries that the cluster has agreed on.
 pub fn follow(node: &Node, state: &ClusterState) {
-    let (version, text) = state.invalidations().versioned(AGREED);
+    let (version, text) = state.facts().versioned(Subject::Functions);
     take(node, version, text);
 }
 

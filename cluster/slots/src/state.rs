@@ -12,8 +12,8 @@
 
 mod apply;
 mod change;
+mod facts;
 mod fixed_point;
-mod invalidations;
 mod kept_copies;
 mod level;
 mod moves;
@@ -23,6 +23,7 @@ mod settle;
 mod shared;
 mod slot_set;
 mod snapshots;
+mod subject;
 mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,12 +41,13 @@ use fixed_point::FixedPoint;
 
 pub use apply::{MAX_MEMBERS, MAX_WEIGHT, SUPPORTED_MEMBERS};
 pub use change::{Applied, Refusal, StateChange};
-pub use invalidations::Invalidations;
+pub use facts::Facts;
 pub use kept_copies::{KeptCopy, Losses};
 pub use placement::Placement;
 pub use settings::SETTINGS_SINCE;
 pub use slot_set::SlotSet;
 pub use snapshots::SnapshotMark;
+pub use subject::{Fact, Subject};
 
 /// Identifies the cluster. It is drawn at random when the cluster is formed, so that nodes can
 /// recognize nodes of another cluster. Shown as 32 hexadecimal digits.
@@ -172,7 +174,7 @@ pub struct ClusterState {
     reports: Arc<BTreeMap<u16, Vec<(NodeNumber, Position)>>>,
     groups: Option<GroupsText>,
     #[serde(with = "shared")]
-    invalidations: Arc<Invalidations>,
+    facts: Arc<Facts>,
     feed_leader: Option<NodeNumber>,
     #[serde(skip)]
     fixed_point: FixedPoint,
@@ -192,7 +194,7 @@ impl ClusterState {
             target: Arc::new(SlotTable::vacant()),
             reports: Arc::default(),
             groups: None,
-            invalidations: Arc::default(),
+            facts: Arc::default(),
             feed_leader: None,
             fixed_point: FixedPoint::default(),
         }
@@ -305,9 +307,8 @@ impl ClusterState {
         self.groups.as_ref()
     }
 
-    /// How often each group was invalidated, and the checkpoints of the change feeds.
-    pub fn invalidations(&self) -> &Invalidations {
-        &self.invalidations
+    pub fn facts(&self) -> &Facts {
+        &self.facts
     }
 
     /// The feed leader: the node that reads the change feeds of the database.

@@ -8,10 +8,6 @@ use std::ops::Range;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-/// The prefix of the checkpoints of tables that are held back. The group's name follows. Each has a
-/// key that the group would delete, or is empty after `forebay groups release`.
-pub const HELD_TABLE: &str = "held table/";
-
 /// Groups to be applied to the cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ApplyGroups {

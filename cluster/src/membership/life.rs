@@ -191,20 +191,19 @@ impl LocalNode {
         Ok(())
     }
 
-    /// Applies the groups and users of a lost log again, and the checkpoints of a former cluster. This
+    /// Applies the groups and users of a lost log again, and the facts of a former cluster. This
     /// comes before the node joins and gets slots. Otherwise pending writes without a group would become
     /// dead letters, and clients would need no login.
     async fn restore(&self, raft_node: &RaftNode) {
         let groups = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref());
         let groups = groups.map(|groups| StateChange::SetGroups { text: groups.text.clone(), over: Some(0) });
         // One change for each, because a change holds only a few.
-        let checkpoints = match (&self.succession, self.lost_log.as_ref().and_then(|lost| lost.versioned.as_ref())) {
-            (Some(succession), _) => succession.checkpoints.clone(),
+        let facts = match (&self.succession, self.lost_log.as_ref().and_then(|lost| lost.versioned.as_ref())) {
+            (Some(succession), _) => succession.facts.clone(),
             (None, versioned) => versioned.map(|it| it.for_successor().collect()).unwrap_or_default(),
         };
-        let checkpoints =
-            checkpoints.into_iter().map(|one| StateChange::CallIn { groups: Vec::new(), memories: vec![one] });
-        for change in groups.into_iter().chain(checkpoints) {
+        let facts = facts.into_iter().map(|one| StateChange::record([one]));
+        for change in groups.into_iter().chain(facts) {
             let command = Command::Change { id: rand::random(), change };
             while !matches!(
                 self.write(raft_node, command.clone(), self.timing.proposal).await,

@@ -28,7 +28,7 @@ use tracing::{error, warn};
 use super::disk::{self, Contents, Disk, DiskError};
 use super::summary::Summary;
 use crate::files::{self, Watermark};
-use crate::state::{ClusterId, ClusterState};
+use crate::state::{ClusterId, ClusterState, Fact};
 use crate::topology::NodeId;
 
 /// The groups of a lost log are saved as `raft.redb.groups-TIME`.
@@ -39,8 +39,8 @@ pub const SAVED_GROUPS: &str = "groups";
 pub struct Succession {
     /// The new cluster gets the groups, the placement and the number of copies of this state.
     pub former: Arc<ClusterState>,
-    /// The checkpoints to keep, so that the change feeds go on with their replication slots.
-    pub checkpoints: Vec<(String, String)>,
+    /// The facts to keep, so that the change feeds go on with their replication slots.
+    pub facts: Vec<Fact>,
 }
 
 impl Succession {

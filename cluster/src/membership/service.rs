@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use super::forming::Greeting;
-use super::groups::{ApplyGroups, GroupsHandler, HELD_TABLE, VerifyGroups, WarmGroup};
+use super::groups::{ApplyGroups, GroupsHandler, VerifyGroups, WarmGroup};
 use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Client, Proposal, ProposeError};
 use super::raft::number_of;
@@ -23,7 +23,7 @@ use super::wire::{self, MAX_MESSAGE};
 use crate::peer::Credentials;
 use crate::release::Release;
 use crate::slots::NodeNumber;
-use crate::state::{ClusterId, ClusterState, Member, Standing, StateChange};
+use crate::state::{ClusterId, ClusterState, StateChange, Subject};
 
 /// The membership service of the peer port.
 #[derive(Clone)]
@@ -140,7 +140,7 @@ impl MembershipHandler {
 
     /// Refuses a caller that has proved neither the cluster's secret nor the clients' password.
     fn check_password(&self, credentials: &Credentials) -> Result<(), tonic::Status> {
-        match credentials.may_administer()  {
+        match credentials.may_administer() {
             true => Ok(()),
             false => Err(tonic::Status::unauthenticated(
                 "this needs the node's password: set FOREBAY_REQUIREPASS to it, or give all nodes the same FOREBAY_CLUSTER_SECRET",
@@ -153,15 +153,14 @@ impl MembershipHandler {
     }
 }
 
-
 /// True for the changes that only an operator asks for. Nodes need the others to keep the cluster
 /// running, even if their passwords differ.
 fn is_of_an_operator(change: &StateChange) -> bool {
     match change {
         StateChange::Drain { .. } | StateChange::Undrain { .. } | StateChange::Remove { .. } => true,
         StateChange::Rebalance | StateChange::SetGroups { .. } => true,
-        StateChange::CallIn { memories, .. }
-            if memories.iter().any(|(name, key)| name.starts_with(HELD_TABLE) && key.is_empty()) =>
+        StateChange::Record { facts, .. }
+            if facts.iter().any(|fact| fact.is_about(Subject::HeldTable) && fact.text.is_empty()) =>
         {
             true
         }

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::disk::{self, seal, unseal};
 use crate::files;
-use crate::state::{ClusterId, ClusterState, GroupsText, Invalidations};
+use crate::state::{ClusterId, ClusterState, Facts, GroupsText};
 use crate::topology::NodeId;
 
 /// The content of the file.
@@ -28,7 +28,7 @@ pub(super) struct Summary {
     /// The users and the functions. They follow the other fields in the file, where earlier
     /// versions ignore them. `None` if such a version has written the file.
     #[serde(skip)]
-    pub(super) versioned: Option<Invalidations>,
+    pub(super) versioned: Option<Facts>,
 }
 
 impl Summary {
@@ -36,7 +36,7 @@ impl Summary {
     /// not wait for them.
     pub(super) fn abandoned(id: &NodeId, state: &ClusterState) -> Summary {
         let (cluster, epoch, groups) = (state.cluster(), state.epoch(), state.groups().cloned());
-        let versioned = Some(state.invalidations().only_versioned());
+        let versioned = Some(state.facts().only_versioned());
         Summary { id: id.clone(), cluster, epoch, others: Vec::new(), groups, is_log_lost: true, versioned }
     }
 
@@ -72,7 +72,7 @@ impl Summary {
         let Some(versioned) = &self.versioned else { return state.epoch() >= self.epoch };
         state.epoch() > self.epoch
             && (self.is_log_lost
-                || !versioned.all_versioned().eq(state.invalidations().all_versioned())
+                || !versioned.all_versioned().eq(state.facts().all_versioned())
                 || version(self.groups.as_ref()) != version(state.groups())
                 || self.others != others(state, &self.id))
     }
@@ -103,7 +103,7 @@ impl SummaryWriter {
             others: others(state, &self.id),
             groups: state.groups().cloned(),
             is_log_lost: false,
-            versioned: Some(state.invalidations().only_versioned()),
+            versioned: Some(state.facts().only_versioned()),
         };
         self.written = Some(summary.clone());
         let directory = self.directory.clone();

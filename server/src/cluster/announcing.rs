@@ -97,6 +97,6 @@ async fn unfollow_lacked_groups(node: &Node, here: &LocalMember, state: &Cluster
     let former = std::mem::replace(&mut *node.groups.lacked_by_leader.lock(), lacked.clone());
     let groups: Vec<String> = lacked.symmetric_difference(&former).cloned().collect();
     if !groups.is_empty() {
-        here.membership.see_through(StateChange::CallIn { groups, memories: Vec::new() }).await;
+        here.membership.see_through(StateChange::invalidate(groups)).await;
     }
 }

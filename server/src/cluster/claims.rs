@@ -41,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use forebay_cluster::state::Subject;
 use forebay_resp::{take_number};
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
@@ -199,7 +200,7 @@ fn claimable(node: &Node, state: &ClusterState, members: &Members, cutoffs: &Cut
 /// Stores the report in the state of the cluster. Returns true if that was done.
 async fn propose(membership: &Membership, here: NodeNumber, report: &JournalReport) -> bool {
     let change =
-        StateChange::CallIn { groups: Vec::new(), memories: vec![(JournalReport::name(here), report.to_text())] };
+        StateChange::record([Subject::JournalReport.fact_about(here, report.to_text())]);
     match membership.propose(change).await {
         Ok(Applied::Done { .. }) => true,
         Ok(other) => {

@@ -99,6 +99,6 @@ fn note(here: &LocalMember, difference: &str) {
 async fn remove_wrong_rows(node: &Node, here: &LocalMember) {
     let Some(origin) = &node.origin else { return };
     let groups = origin.groups().iter().map(|group| group.name.clone()).collect();
-    here.membership.see_through(StateChange::CallIn { groups, memories: Vec::new() }).await;
+    here.membership.see_through(StateChange::invalidate(groups)).await;
     info!("this node no longer finds a member with another database, so all rows are loaded again");
 }

@@ -40,8 +40,8 @@ impl Survivor {
     }
 
     pub fn succession(&self) -> Succession {
-        let kept = self.state.invalidations().for_successor().filter(|(name, _)| !behind::is_journal_report(name));
-        Succession { former: Arc::clone(&self.state), checkpoints: kept.collect() }
+        let kept = self.state.facts().for_successor();
+        Succession { former: Arc::clone(&self.state), facts: kept.collect() }
     }
 
     /// Moves the run-time settings and the entries of all complete slots to `heir`, which must not

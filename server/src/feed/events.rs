@@ -8,13 +8,14 @@ mod rosters;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::{Applied, StateChange as Agreed};
+use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
 use forebay_origin::{
     Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Unfollowed, Visibility, Xid,
 };
@@ -128,7 +129,7 @@ impl EventHandler {
         match self.engine.node().member() {
             Some(member) => {
                 let state = Arc::clone(&member.membership.state().borrow());
-                state.invalidations().checkpoint(feed.as_str()).and_then(FeedMemory::from_text)
+                state.facts().about(Subject::Checkpoint, feed.as_str()).and_then(FeedMemory::from_text)
             }
             None => self.memories.lock().iter().find(|(known, _)| *known == feed).map(|(_, memory)| memory.clone()),
         }
@@ -304,14 +305,14 @@ impl EventHandler {
 
     async fn agree(&self, membership: &Membership, batch: ToInvalidate) {
         let groups: Vec<String> = batch.groups.into_iter().collect();
-        let memories = batch.memories.iter().map(|(feed, memory)| (feed.as_str().to_owned(), memory.to_text()));
-        let rules = batch.derived.iter().map(|(feed, groups)| derived::checkpoint(*feed, groups));
-        let memories: Vec<_> =
-            memories.chain(batch.unfollowed.iter().flat_map(unfollowed::checkpoints)).chain(rules).collect();
+        let memories =
+            batch.memories.iter().map(|(feed, memory)| Subject::Checkpoint.fact_about(feed.as_str(), memory.to_text()));
+        let rules = batch.derived.iter().map(|(feed, groups)| derived::fact(*feed, groups));
+        let facts: Vec<_> = memories.chain(batch.unfollowed.iter().flat_map(unfollowed::facts)).chain(rules).collect();
         let concerns_entries = !groups.is_empty();
         let epoch = until_done(|| async {
-            let memories = memories.iter().cloned().chain(self.room_for(membership, &groups)).collect();
-            match membership.propose(Agreed::CallIn { groups: groups.clone(), memories }).await {
+            let facts = facts.iter().cloned().chain(self.room_for(membership, &groups)).collect();
+            match membership.propose(Agreed::Record { invalidated: groups.clone(), facts }).await {
                 Ok(Applied::Done { epoch } | Applied::Joined { epoch, .. }) => Ok(epoch),
                 Ok(Applied::Unchanged) => Ok(membership.state().borrow().epoch()),
                 Ok(Applied::Refused(refusal)) => Err(refusal.to_string()),
@@ -325,13 +326,13 @@ impl EventHandler {
     }
 
     /// The cluster counts the invalidations of a limited number of groups, and the groups of
-    /// `--tables` come and go. Returns the checkpoint that removes the counters of former groups,
+    /// `--tables` come and go. Returns the fact that removes the counters of former groups,
     /// if necessary.
-    fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<(String, String)> {
+    fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<Fact> {
         let state = Arc::clone(&membership.state().borrow());
         let served = self.engine.node().origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();
         let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
-        state.invalidations().room_for(groups, |group| names.contains(group))
+        state.facts().room_for(groups, |group| names.contains(group))
     }
 
     /// A former feed leader may have died before all members had applied its last invalidation.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{StateChange, Subject};
 use forebay_origin::{Feed, FeedMemory, Origin};
 use tracing::warn;
 
@@ -74,7 +74,7 @@ fn is_alone(node: &Node) -> bool {
 /// replication slot, and warn of missed changes.
 async fn forget_checkpoints(node: &Node) {
     let Some(member) = node.member() else { return };
-    let memories = [Feed::Wal, Feed::Notify].map(|feed| (feed.as_str().to_owned(), String::new())).to_vec();
-    let forgetting = member.membership.propose(StateChange::CallIn { groups: Vec::new(), memories });
+    let facts = [Feed::Wal, Feed::Notify].map(|feed| Subject::Checkpoint.fact_about(feed.as_str(), ""));
+    let forgetting = member.membership.propose(StateChange::record(facts));
     let _late = tokio::time::timeout(LIMIT, forgetting).await;
 }

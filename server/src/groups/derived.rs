@@ -1,26 +1,21 @@
 //! The cluster's agreement on the rules that the feeds have derived ([`Derived`]).
 //!
-//! The rules are stored beside the feeds' checkpoints. If a group's keying changes, the same entry of
+//! The rules are stored beside the feeds' facts. If a group's keying changes, the same entry of
 //! the Raft log invalidates the group, and each node applies the rules first. So every entry of the
 //! group's new generation is stored under the new keying.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use forebay_cluster::state::ClusterState;
+use forebay_cluster::state::{ClusterState, Fact, Subject};
 use forebay_origin::{Derived, DerivedGroups, Feed};
 
-/// The most bytes of the rules in words. A checkpoint has at most 1 MiB.
+/// The most bytes of the rules in words. A fact has at most 1 MiB.
 const MAX_WORDS: usize = 400 << 10;
-
-/// The name under which the cluster stores the rules of a feed.
-fn name(feed: Feed) -> String {
-    format!("rules of {}", feed.as_str())
-}
 
 /// The rules of a feed in a state of the cluster, as text.
 pub fn agreed(state: &ClusterState, feed: Feed) -> &str {
-    state.invalidations().checkpoint(&name(feed)).unwrap_or_default()
+    state.facts().about(Subject::Rules, feed.as_str()).unwrap_or_default()
 }
 
 /// Reads a result of [`agreed`].
@@ -29,13 +24,13 @@ pub fn read(text: &str) -> DerivedGroups {
     groups.into_iter().map(|(group, derived)| (group, Arc::new(derived))).collect()
 }
 
-/// The name and the text by which the cluster stores these rules.
-pub(crate) fn checkpoint(feed: Feed, groups: &DerivedGroups) -> (String, String) {
+/// The fact by which the cluster stores these rules.
+pub(crate) fn fact(feed: Feed, groups: &DerivedGroups) -> Fact {
     let groups: BTreeMap<&String, &Derived> = groups.iter().map(|(group, derived)| (group, &**derived)).collect();
-    (name(feed), serde_json::to_string(&groups).unwrap_or_default())
+    Subject::Rules.fact_about(feed.as_str(), serde_json::to_string(&groups).unwrap_or_default())
 }
 
-/// The rules without the words of the last groups, if there are too many for a checkpoint.
+/// The rules without the words of the last groups, if there are too many for a fact.
 pub(crate) fn fitting(mut groups: Arc<DerivedGroups>) -> Arc<DerivedGroups> {
     let mut bytes = 0;
     for derived in Arc::make_mut(&mut groups).values_mut() {

@@ -104,7 +104,7 @@ impl Follower {
                 origin.set_derived(feed, derived::read(agreed)).await;
             }
         }
-        let generations = state.invalidations().generations().map(|(group, times)| (group.to_owned(), times as u16));
+        let generations = state.facts().generations().map(|(group, times)| (group.to_owned(), times as u16));
         let generations: HashMap<String, u16> = generations.collect();
         let newly_invalidated = self.node.groups.invalidated.newly_invalidated(&generations);
         invalidate(&self.node, origin, generations, newly_invalidated).await;

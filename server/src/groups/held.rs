@@ -5,22 +5,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use forebay_resp::{bulks, take_number, take_reply};
 use bytes::Bytes;
-use forebay_cluster::membership::groups::HELD_TABLE;
-use forebay_cluster::state::{ClusterState, StateChange};
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_origin::{GroupConfig, shown_key};
+use forebay_resp::{bulks, take_number, take_reply};
 use tracing::error;
 
 use super::follow::replace;
 use crate::client::clients::Client;
-use crate::engine::{Engine};
+use crate::engine::Engine;
 use crate::node::Node;
 use crate::node::groups::Sources;
 
 /// The held groups, each with one of the keys.
 pub fn agreed(state: &ClusterState) -> BTreeMap<String, String> {
-    let held = state.invalidations().with_prefix(HELD_TABLE).filter(|(_, key)| !key.is_empty());
+    let held = state.facts().items(Subject::HeldTable).filter(|(_, key)| !key.is_empty());
     held.map(|(group, key)| (group.to_owned(), key.to_owned())).collect()
 }
 
@@ -29,7 +28,7 @@ pub fn release(group: &str) -> StateChange {
 }
 
 fn mark(group: &str, key: &str) -> StateChange {
-    StateChange::CallIn { groups: Vec::new(), memories: vec![(format!("{HELD_TABLE}{group}"), key.to_owned())] }
+    StateChange::record([Subject::HeldTable.fact_about(group, key)])
 }
 
 /// Searches all nodes for keys of the `new` groups, and holds back the groups that have any.

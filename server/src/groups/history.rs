@@ -6,13 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use forebay_cluster::state::{ClusterState, StateChange};
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_origin::GroupConfig;
 use serde::{Deserialize, Serialize};
 
 use super::sets::{GroupSets, Sets};
-
-const CHECKPOINT: &str = "history of groups";
 
 const MAX_VERSIONS: usize = 20;
 
@@ -40,7 +38,7 @@ pub struct KeptVersion {
 impl History {
     /// The history up to the present version.
     pub fn of(state: &ClusterState) -> History {
-        let stored = state.invalidations().checkpoint(CHECKPOINT).and_then(|text| serde_json::from_str(text).ok());
+        let stored = state.facts().get(Subject::GroupHistory).and_then(|text| serde_json::from_str(text).ok());
         let (mut history, Some(agreed)): (History, _) = (stored.unwrap_or_default(), state.groups()) else {
             return History::default();
         };
@@ -85,7 +83,7 @@ impl History {
         loop {
             let text = serde_json::to_string(&self).unwrap_or_default();
             if self.versions.len() <= MAX_VERSIONS && text.len() <= MAX_BYTES {
-                return StateChange::CallIn { groups: Vec::new(), memories: vec![(CHECKPOINT.to_owned(), text)] };
+                return StateChange::record([Subject::GroupHistory.fact(text)]);
             }
             self.versions.pop_first();
             let used = BTreeSet::from_iter(self.versions.values().flat_map(|version| &version.groups));

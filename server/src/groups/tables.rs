@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use crc::{CRC_64_XZ, Crc};
-use forebay_cluster::state::{ClusterState, StateChange};
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfig, Origin, Reads, ServedTables};
 use tracing::{info, warn};
 
@@ -20,9 +20,6 @@ use super::follow::replace;
 use crate::engine::Engine;
 use crate::node::Node;
 use crate::node::groups::Sources;
-
-/// The name under which the cluster stores the announcement, beside the feeds' checkpoints.
-const CHECKPOINT: &str = "tables";
 
 const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 
@@ -35,7 +32,7 @@ const PAUSE_PER_CHECK: u32 = 20;
 
 /// The announcement in a state of the cluster.
 pub(super) fn agreed(state: &ClusterState) -> &str {
-    state.invalidations().checkpoint(CHECKPOINT).unwrap_or_default()
+    state.facts().get(Subject::Tables).unwrap_or_default()
 }
 
 /// Announces each change of the tables, as long as this node is the feed leader.
@@ -83,8 +80,7 @@ fn end_of_log(node: &Node) -> Option<FeedPosition> {
 async fn announce(node: &Node) -> bool {
     let (Some(member), text) = (node.member(), announcement(node).await) else { return true };
     let is_known = text == agreed(&member.membership.state().borrow());
-    let memories = [(CHECKPOINT.to_owned(), text)].into_iter().collect();
-    is_known || member.membership.propose(StateChange::CallIn { groups: Vec::new(), memories }).await.is_ok()
+    is_known || member.membership.propose(StateChange::record([Subject::Tables.fact(text)])).await.is_ok()
 }
 
 /// The hashes of this node's groups of tables. The text is never empty, which stands for no

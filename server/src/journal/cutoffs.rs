@@ -7,22 +7,21 @@
 //! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters. A
 //! cutoff says nothing about records of another cluster (`writes/behind/adoption.rs`).
 //!
-//! The cluster stores the checkpoints of the change feeds, each under a name ([`Invalidations`]).
+//! The cluster stores the checkpoints of the change feeds, each under a name ([`Facts`]).
 //! Each node stores its [`JournalReport`] among them, under a name of its own. Nodes of release 0.1
 //! ignore these names.
 //!
-//! [`Invalidations`]: forebay_cluster::state::Invalidations
+//! [`Facts`]: forebay_cluster::state::Facts
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use forebay_cluster::state::Subject;
 use forebay_cluster::state::{ClusterState, SlotSet};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 
 use super::record::Version;
 
-/// The name of a node's report is this prefix, followed by the node's number.
-pub(crate) const PREFIX: &str = "journal/";
 
 /// A node's report to the cluster about pending writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,9 +42,6 @@ pub(crate) struct Cutoffs {
 }
 
 impl JournalReport {
-    pub(crate) fn name(number: NodeNumber) -> String {
-        format!("{PREFIX}{number}")
-    }
 
     /// For example `12 7:0-99,200 9:300`: the epoch of `offered`, then the claimed slots by epoch.
     pub(crate) fn to_text(&self) -> String {
@@ -86,8 +82,8 @@ impl JournalReport {
 
 impl Cutoffs {
     pub(crate) fn of(state: &ClusterState) -> Cutoffs {
-        let reports = state.invalidations().checkpoints().filter_map(|(name, text)| {
-            let number = name.strip_prefix(PREFIX)?.parse().ok()?;
+        let reports = state.facts().items(Subject::JournalReport).filter_map(|(name, text)| {
+            let number = name.parse().ok()?;
             Some((NodeNumber(number), JournalReport::from_text(text)?))
         });
         Cutoffs::new(reports.collect())

@@ -66,7 +66,7 @@ use crate::journal::record::KeyRecord;
 use crate::node::Node;
 use crate::replication::Duty;
 
-pub use adoption::{CLUSTER_SUFFIX, adopt, is_journal_report, save_all_pending};
+pub use adoption::{CLUSTER_SUFFIX, adopt, save_all_pending};
 pub use lanes::{flush_before_the_end, start};
 pub use replay::{inherit, put_back, take_from_a_journal};
 pub use write::write;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{
-    Applied, ClusterState, Description, FixedPoint, GroupsText, Incarnation, Member, Placement, Position, Refusal,
-    Slot, SlotSet, Standing, StateChange, snapshots,
+    Applied, ClusterState, Description, Fact, FixedPoint, GroupsText, Incarnation, Member, Placement, Position,
+    Refusal, Slot, SlotSet, Standing, StateChange, Subject,
 };
 use crate::assignment::{AssignableNode, assign, assign_together};
 use crate::slot::SLOT_COUNT;
@@ -71,7 +71,7 @@ impl ClusterState {
             }
             StateChange::Rebalance => Ok(self.rebalance()),
             StateChange::SetGroups { text, over } => self.set_groups(text, over),
-            StateChange::CallIn { groups, memories } => self.invalidate(groups, memories),
+            StateChange::Record { invalidated, facts } => self.record(invalidated, facts),
             StateChange::SetKeeper { number } => self.set_feed_leader(number),
             StateChange::GiveUp { number, incarnation } => self.give_up(number, incarnation),
             StateChange::Describe { number, incarnation, settings, groups } => {
@@ -357,12 +357,12 @@ impl ClusterState {
         Ok(true)
     }
 
-    fn invalidate(&mut self, groups: Vec<String>, memories: Vec<(String, String)>) -> Effect {
-        if groups.is_empty() && memories.is_empty() {
+    fn record(&mut self, groups: Vec<String>, facts: Vec<Fact>) -> Effect {
+        if groups.is_empty() && facts.is_empty() {
             return Ok(false);
         }
-        let marks_snapshots = memories.iter().any(|(name, _)| name.starts_with(snapshots::PREFIX));
-        Arc::make_mut(&mut self.invalidations).add(groups, memories)?;
+        let marks_snapshots = facts.iter().any(|fact| fact.is_about(Subject::SnapshotMark));
+        Arc::make_mut(&mut self.facts).add(groups, facts)?;
         if marks_snapshots {
             self.settle();
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Description, Incarnation, Position, SlotSet};
+use super::{Description, Fact, Incarnation, Position, SlotSet};
 use crate::slots::NodeNumber;
 
 /// A change of the cluster state.
@@ -42,9 +42,8 @@ pub enum StateChange {
     /// Replaces the groups, which define the keys that are loaded from the database. `over` is the
     /// version to replace (0: no groups were applied yet); `None` replaces any version.
     SetGroups { text: String, over: Option<u64> },
-    /// Invalidates everything that was loaded for these groups, and stores texts by name. The texts
-    /// are checkpoints of change feeds, and the nodes' reports on their journals of pending writes.
-    CallIn { groups: Vec<String>, memories: Vec<(String, String)> },
+    /// Invalidates everything that was loaded for these groups, and stores the facts.
+    Record { invalidated: Vec<String>, facts: Vec<Fact> },
     /// Names another feed leader, the node that reads the change feeds.
     SetKeeper { number: Option<NodeNumber> },
     /// No slot waits any longer for the memory of this member, which is down. It needs the level 0.11.

@@ -10,20 +10,15 @@
 //! 4. The whole copy ends when its process is known to have ended, or when it is given up: after a
 //!    time limit, or by an operator.
 //!
-//! The copies are checkpoints, which only clusters at the level 0.11 store.
+//! The copies are facts, which only clusters at the level 0.11 store.
 
 use std::sync::Arc;
 
-use super::{ClusterState, Member, Slot, SlotSet};
+use super::{ClusterState, Member, Slot, SlotSet, Subject};
 use crate::release::Release;
 use crate::slots::NodeNumber;
 
 const SINCE: Release = Release::new(0, 11);
-
-/// The prefix of the stored names. The member's number and the copy's epoch follow.
-pub(super) const PREFIX: &str = "kept/";
-
-const LOSSES: &str = "kept/losses";
 
 /// The slots of which a member had all data when it was declared down.
 #[derive(Clone, Debug)]
@@ -71,7 +66,7 @@ impl ClusterState {
     }
 
     pub fn losses(&self) -> Losses {
-        let mut numbers = self.invalidations.checkpoint(LOSSES).unwrap_or_default().split(' ').flat_map(str::parse);
+        let mut numbers = self.facts.get(Subject::Losses).unwrap_or_default().split(' ').flat_map(str::parse);
         let [total, last, epoch] = std::array::from_fn(|_| numbers.next().unwrap_or_default());
         Losses { total, last, epoch }
     }
@@ -80,7 +75,7 @@ impl ClusterState {
     pub(super) fn count_loss(&mut self, slots: u64) {
         if slots > 0 && self.members.len() > 1 && self.level() >= SINCE {
             let text = format!("{} {slots} {}", self.losses().total + slots, self.epoch);
-            Arc::make_mut(&mut self.invalidations).insert(LOSSES.to_owned(), text);
+            Arc::make_mut(&mut self.facts).insert(Subject::Losses.fact(text));
         }
     }
 
@@ -95,10 +90,10 @@ impl ClusterState {
 
     /// Returns true if the member had a copy.
     pub(super) fn forget_copies(&mut self, number: NodeNumber) -> bool {
-        let prefix = format!("{PREFIX}{number}/");
-        let has_copy = self.invalidations.with_prefix(&prefix).next().is_some();
+        let prefix = Subject::KeptCopy.name(format_args!("{number}/"));
+        let has_copy = self.facts.with_prefix(&prefix).next().is_some();
         if has_copy {
-            Arc::make_mut(&mut self.invalidations).remove_with_prefix(&prefix);
+            Arc::make_mut(&mut self.facts).remove_with_prefix(&prefix);
         }
         has_copy
     }
@@ -112,7 +107,7 @@ impl ClusterState {
     }
 
     fn copies_of(&self, is_wanted: impl Fn(&Member) -> bool) -> impl Iterator<Item = KeptCopy> {
-        self.invalidations.with_prefix(PREFIX).filter_map(move |(name, slots)| {
+        self.facts.items(Subject::KeptCopy).filter_map(move |(name, slots)| {
             let (number, epoch) = name.split_once('/')?;
             let member = self.member(NodeNumber(number.parse().ok()?)).filter(|member| is_wanted(member))?;
             let (has_returned, member) = (member.may_store_slots(), member.number);
@@ -121,8 +116,12 @@ impl ClusterState {
     }
 
     fn store_copy(&mut self, KeptCopy { member, epoch, slots, .. }: &KeptCopy) {
-        let (name, stored) = (format!("{PREFIX}{member}/{epoch}"), Arc::make_mut(&mut self.invalidations));
-        if slots.is_empty() { stored.remove(&name) } else { stored.insert(name, slots.to_text()) }
+        let (name, stored) = (format!("{member}/{epoch}"), Arc::make_mut(&mut self.facts));
+        if slots.is_empty() {
+            stored.remove(Subject::KeptCopy, name)
+        } else {
+            stored.insert(Subject::KeptCopy.fact_about(name, slots.to_text()))
+        }
     }
 }
 

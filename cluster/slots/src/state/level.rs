@@ -7,9 +7,8 @@
 //! slots, and commands that replicas run again.
 //!
 //! An operator or the first use of a new feature raises the level by [`StateChange::raise_level`]. Nodes
-//! before version 0.3 cannot decode a new kind of change. So the level is raised by the change that
-//! stores the checkpoints of change feeds ([`StateChange::CallIn`]). It stores an empty checkpoint with
-//! the name `level/RELEASE`, which nodes before version 0.3 store and never read.
+//! before version 0.3 cannot decode a new kind of change. So the level is raised by a fact
+//! ([`Subject::Level`]), which they store and never read.
 //!
 //! **Invariant.** *The level never falls, and every member can read its formats.*
 //!
@@ -22,19 +21,13 @@
 //! Nodes before version 0.3 do not have rule 3. While such a node is a member, the level is below
 //! 0.3, and no format depends on a level below that.
 
-use super::{ClusterState, Description, Member, Refusal, StateChange};
+use super::{ClusterState, Description, Member, Refusal, StateChange, Subject};
 use crate::release::Release;
-
-/// The prefix of the stored names.
-const PREFIX: &str = "level/";
-
-/// The name of the checkpoint for [`ClusterState::formed_by`].
-const FORMED_BY: &str = "formed by";
 
 impl ClusterState {
     /// The newest release whose formats the cluster uses.
     pub fn level(&self) -> Release {
-        let stored = self.invalidations.checkpoints().filter_map(|(name, _)| name.strip_prefix(PREFIX));
+        let stored = self.facts.items(Subject::Level).map(|(release, _)| release);
         let wanted = stored.map(Release::of).max().unwrap_or(Release::OLDEST);
         self.oldest_member().map_or(wanted, |oldest| wanted.min(oldest.release()))
     }
@@ -42,7 +35,7 @@ impl ClusterState {
     /// The release that has formed the cluster. `None` if that was before version 0.10, or if the cluster
     /// has lost its log since. A default that changes applies only to newer clusters.
     pub fn formed_by(&self) -> Option<Release> {
-        self.invalidations.checkpoint(FORMED_BY).map(Release::of)
+        self.facts.get(Subject::FormedBy).map(Release::of)
     }
 
     /// The member with the oldest release. Members that are down count, because they may return.
@@ -63,23 +56,18 @@ impl ClusterState {
     }
 }
 
-/// The checkpoint by which the level rises to `release`.
-pub(super) fn checkpoint(release: Release) -> (String, String) {
-    (format!("{PREFIX}{release}"), String::new())
-}
-
 impl StateChange {
     /// Lets a change of [`StateChange::begin`] also store [`ClusterState::formed_by`].
     pub fn formed_by(mut self, release: Release) -> StateChange {
-        if let StateChange::CallIn { memories, .. } = &mut self {
-            memories.push((FORMED_BY.to_owned(), release.to_string()));
+        if let StateChange::Record { facts, .. } = &mut self {
+            facts.push(Subject::FormedBy.fact(release.to_string()));
         }
         self
     }
 
     /// Lets the cluster use the formats of `release`, as soon as all members can read them.
     pub fn raise_level(release: Release) -> StateChange {
-        StateChange::CallIn { groups: Vec::new(), memories: vec![checkpoint(release)] }
+        StateChange::record([Subject::Level.fact_about(release, "")])
     }
 }
 

@@ -1,10 +1,10 @@
 //! How the slots are placed: spread over all nodes, or together on one owner.
 //!
-//! As with the feature level ([`super::level`]), the cluster stores the choice as a checkpoint of a
-//! change feed, because nodes before release 0.4 can read that. It has an effect only from feature
+//! As with the feature level ([`super::level`]), the cluster stores the choice as a
+//! fact, because nodes before release 0.4 can read that. It has an effect only from feature
 //! level 0.4 on, because all nodes must compute the same planned placement.
 
-use super::{ClusterState, StateChange, level};
+use super::{ClusterState, StateChange, Subject};
 use crate::release::Release;
 
 /// How the slots are placed.
@@ -17,9 +17,6 @@ pub enum Placement {
     /// command or transaction, as with a single Redis server.
     Together,
 }
-
-/// The name of the checkpoint.
-const NAME: &str = "placement";
 
 impl Placement {
     /// The first release that can place slots together.
@@ -39,14 +36,10 @@ impl Placement {
     }
 }
 
-fn checkpoint(placement: Placement) -> (String, String) {
-    (NAME.to_owned(), placement.as_str().to_owned())
-}
-
 impl ClusterState {
     /// How the slots are placed, or will be as soon as the present moves have ended.
     pub fn placement(&self) -> Placement {
-        let stored = self.invalidations.checkpoint(NAME).and_then(Placement::of).unwrap_or_default();
+        let stored = self.facts.get(Subject::Placement).and_then(Placement::of).unwrap_or_default();
         if stored != Placement::Spread && self.level() >= Placement::SINCE { stored } else { Placement::Spread }
     }
 }
@@ -54,18 +47,19 @@ impl ClusterState {
 impl StateChange {
     /// Places the slots in this way from now on.
     pub fn place(placement: Placement) -> StateChange {
-        StateChange::CallIn { groups: Vec::new(), memories: vec![checkpoint(placement)] }
+        StateChange::record([Subject::Placement.fact(placement.as_str())])
     }
 
     /// True if this change sets the placement.
     pub fn is_placement(&self) -> bool {
-        matches!(self, StateChange::CallIn { memories, .. } if memories.iter().any(|(name, _)| name == NAME))
+        matches!(self, StateChange::Record { facts, .. } if facts.iter().any(|fact| fact.is_about(Subject::Placement)))
     }
 
     /// The first change of a new cluster: it may use the formats of `release`.
     pub fn begin(release: Release, placement: Placement) -> StateChange {
         let is_default = placement == Placement::default();
-        let memories = std::iter::once(level::checkpoint(release)).chain((!is_default).then(|| checkpoint(placement)));
-        StateChange::CallIn { groups: Vec::new(), memories: memories.collect() }
+        let facts = std::iter::once(Subject::Level.fact_about(release, ""))
+            .chain((!is_default).then(|| Subject::Placement.fact(placement.as_str())));
+        StateChange::record(facts)
     }
 }

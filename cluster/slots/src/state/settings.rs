@@ -1,30 +1,25 @@
 //! The settings that each member announces, so that the others can compare and respect them. They
-//! are checkpoints.
+//! are facts.
 
 use std::sync::Arc;
 
-use super::invalidations::MAX_CHECKPOINT;
-use super::{ClusterState, Refusal};
+use super::facts::MAX_FACT;
+use super::{ClusterState, Refusal, Subject};
 use crate::release::Release;
 use crate::slots::NodeNumber;
 
 /// The level from which members announce their settings.
 pub const SETTINGS_SINCE: Release = Release::new(0, 11);
 
-/// The prefix of the stored names. The member's number and the setting's name follow.
-pub(super) const PREFIX: &str = "settings/";
-
-const GROUPS: &str = "settings/groups";
-
 impl ClusterState {
     /// The value that a member has announced last.
     pub fn setting(&self, number: NodeNumber, name: &str) -> Option<&str> {
-        self.invalidations.checkpoint(&format!("{PREFIX}{number}/{name}"))
+        self.facts.about(Subject::Setting, format_args!("{number}/{name}"))
     }
 
     /// The groups file that a member has shared last. [`Self::groups`] take precedence.
     pub fn groups_file(&self) -> Option<&str> {
-        self.invalidations.checkpoint(GROUPS)
+        self.facts.get(Subject::GroupsFile)
     }
 
     /// Returns true if anything has changed.
@@ -34,20 +29,22 @@ impl ClusterState {
         settings: Vec<(String, String)>,
         groups: Option<String>,
     ) -> Result<bool, Refusal> {
-        let named = settings.into_iter().map(|(name, value)| (format!("{PREFIX}{number}/{name}"), value));
-        let mut changed: Vec<_> = named.chain(groups.map(|text| (GROUPS.to_owned(), text))).collect();
-        changed.retain(|(name, value)| self.invalidations.checkpoint(name) != Some(value));
-        if changed.iter().any(|(_, value)| value.len() > MAX_CHECKPOINT) {
-            return Err(Refusal::Other(format!("a setting has at most {MAX_CHECKPOINT} bytes")));
+        let named = settings
+            .into_iter()
+            .map(|(name, value)| Subject::Setting.fact_about(format_args!("{number}/{name}"), value));
+        let mut changed: Vec<_> = named.chain(groups.map(|text| Subject::GroupsFile.fact(text))).collect();
+        changed.retain(|fact| !self.facts.has(fact));
+        if changed.iter().any(|fact| fact.text.len() > MAX_FACT) {
+            return Err(Refusal::Other(format!("a setting has at most {MAX_FACT} bytes")));
         }
         let has_effect = !changed.is_empty();
-        for (name, value) in changed {
-            Arc::make_mut(&mut self.invalidations).insert(name, value);
+        for fact in changed {
+            Arc::make_mut(&mut self.facts).insert(fact);
         }
         Ok(has_effect)
     }
 
     pub(super) fn forget_settings(&mut self, number: NodeNumber) {
-        Arc::make_mut(&mut self.invalidations).remove_with_prefix(&format!("{PREFIX}{number}/"));
+        Arc::make_mut(&mut self.facts).remove_with_prefix(&Subject::Setting.name(format_args!("{number}/")));
     }
 }

@@ -5,15 +5,12 @@
 //! awaited members or [kept copies](super::kept_copies), a lost slot is served again at once, and is
 //! empty.
 //!
-//! The marks are checkpoints, which only clusters at the level 0.8 store.
+//! The marks are facts, which only clusters at the level 0.8 store.
 
-use super::{ClusterState, Member, Slot, StateChange};
+use super::{ClusterState, Member, Slot, StateChange, Subject};
 use crate::slots::NodeNumber;
 use crate::steps;
 use crate::topology::NodeId;
-
-/// The prefix of the stored names. The node's id follows, because numbers change in a recovery.
-pub(super) const PREFIX: &str = "snapshot/";
 
 /// The cluster's view of a member's snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +36,7 @@ impl SnapshotMark {
 impl ClusterState {
     /// The mark that [`StateChange::mark_snapshot`] has stored for a node.
     pub fn snapshot_mark(&self, id: &NodeId) -> SnapshotMark {
-        let stored = self.invalidations.checkpoint(&name(id));
+        let stored = self.facts.about(Subject::SnapshotMark, id);
         let marks = [SnapshotMark::Awaited, SnapshotMark::GivenUp];
         marks.into_iter().find(|mark| stored == Some(mark.as_str())).unwrap_or(SnapshotMark::None)
     }
@@ -66,9 +63,9 @@ impl ClusterState {
 
     /// Ends the wait for a member that was drained or is being removed. True if it had a mark.
     pub(super) fn unmark_snapshot(&mut self, number: NodeNumber) -> bool {
-        let name = self.member(number).map(|member| name(&member.description.id));
-        let stored = name.filter(|name| self.invalidations.checkpoint(name).is_some());
-        stored.map(|name| std::sync::Arc::make_mut(&mut self.invalidations).remove(&name)).is_some()
+        let id = self.member(number).map(|member| member.description.id.clone());
+        let stored = id.filter(|id| self.facts.about(Subject::SnapshotMark, id).is_some());
+        stored.map(|id| std::sync::Arc::make_mut(&mut self.facts).remove(Subject::SnapshotMark, id)).is_some()
     }
 }
 
@@ -82,10 +79,6 @@ impl Slot {
 impl StateChange {
     /// Stores the mark of a node's snapshot.
     pub fn mark_snapshot(id: &NodeId, mark: SnapshotMark) -> StateChange {
-        StateChange::CallIn { groups: Vec::new(), memories: vec![(name(id), mark.as_str().to_owned())] }
+        StateChange::record([Subject::SnapshotMark.fact_about(id, mark.as_str())])
     }
-}
-
-fn name(id: &NodeId) -> String {
-    format!("{PREFIX}{id}")
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use forebay_cluster::ClusterState;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{StateChange, Subject};
 use prost::Message;
 use tracing::{error, warn};
 
@@ -17,9 +17,6 @@ use crate::error::CommandError;
 use crate::node::Node;
 use crate::users::Directory;
 use crate::users::user::{DEFAULT, User};
-
-/// The name of the users in the cluster's state.
-const AGREED: &str = "users";
 
 /// The most bytes of all users. They are part of the cluster's state, which every process holds.
 const MAX_BYTES: usize = 512 << 10;
@@ -58,13 +55,13 @@ pub(crate) fn encode(directory: &Directory) -> Result<String, CommandError> {
 
 /// The change that replaces the version before `version`. The cluster refuses it if it has another.
 pub(crate) fn replace(version: u64, text: &str) -> StateChange {
-    StateChange::replace_versioned(AGREED, version, text)
+    StateChange::replace_versioned(Subject::Users, version, text)
 }
 
 /// Uses the users that the cluster has agreed on. `is_present` is false for a state that a node may
 /// have from its disk. Call this before the state's topology is published.
 pub(crate) fn follow(node: &Node, state: &ClusterState, is_present: bool) {
-    let (known, (version, text)) = (node.users.directory(), state.invalidations().versioned(AGREED));
+    let (known, (version, text)) = (node.users.directory(), state.facts().versioned(Subject::Users));
     if version > known.version {
         let next = decode(version, text, &known).unwrap_or_else(|error| {
             error!(%error, version, "the cluster's users cannot be read, so this process refuses all clients");

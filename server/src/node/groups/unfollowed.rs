@@ -2,12 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use forebay_cluster::state::ClusterState;
+use forebay_cluster::state::{ClusterState, Fact, Subject};
 use forebay_origin::{Origin, Rules, Unfollowed, length};
-
-/// The names under which the cluster stores the fields of [`Unfollowed`], beside the feeds'
-/// checkpoints.
-const CHECKPOINTS: [&str; 2] = ["unfollowed", "suspended"];
 
 /// The feed leader's state of the groups that cache nothing for the sake of `FOREBAY.SYNC`.
 #[derive(Default)]
@@ -20,15 +16,16 @@ pub(crate) struct Suspensions {
 
 /// The unfollowed groups in a state of the cluster.
 pub fn agreed(state: &ClusterState) -> Unfollowed {
-    let read = |name| state.invalidations().checkpoint(name).unwrap_or_default().lines().map(str::to_owned).collect();
-    let [groups, suspended] = CHECKPOINTS.map(read);
+    let read = |subject| state.facts().get(subject).unwrap_or_default().lines().map(str::to_owned).collect();
+    let [groups, suspended] = [Subject::Unfollowed, Subject::Suspended].map(read);
     Unfollowed { groups, suspended }
 }
 
-/// The names and the texts by which the cluster stores these groups.
-pub(crate) fn checkpoints(Unfollowed { groups, suspended }: &Unfollowed) -> impl Iterator<Item = (String, String)> {
-    let texts = [groups, suspended].map(|names| Vec::from_iter(names.iter().map(String::as_str)).join("\n"));
-    CHECKPOINTS.map(str::to_owned).into_iter().zip(texts)
+/// The facts by which the cluster stores these groups.
+pub(crate) fn facts(Unfollowed { groups, suspended }: &Unfollowed) -> [Fact; 2] {
+    let [groups, suspended] =
+        [groups, suspended].map(|names| Vec::from_iter(names.iter().map(String::as_str)).join("\n"));
+    [Subject::Unfollowed.fact(groups), Subject::Suspended.fact(suspended)]
 }
 
 /// Says which groups are unfollowed at this node. `None` if there are none.

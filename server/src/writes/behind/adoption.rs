@@ -1,7 +1,7 @@
 //! Carries pending writes over from one cluster to another.
 //!
 //! A record's version has an epoch, which means nothing in another cluster. There, the record could
-//! seem obsolete ([`cutoffs`]), or newer than later writes. So the data directory
+//! seem obsolete ([`journal::cutoffs`]), or newer than later writes. So the data directory
 //! names the cluster of its journal. When the node becomes a member of another cluster, it gives
 //! all records the epoch [`Version::FORMER_CLUSTER`]. No cutoff applies to them, and each write of
 //! the new cluster is newer.
@@ -76,11 +76,6 @@ fn store(path: &Path, cluster: ClusterId) {
     }
 }
 
-/// True if a checkpoint in the cluster's state has epochs of that cluster, so that it must not be
-/// carried over to another one.
-pub fn is_journal_report(name: &str) -> bool {
-    name.starts_with(cutoffs::PREFIX)
-}
 
 /// Makes the journal complete before this node leaves its cluster for good. It gets the pending
 /// records of this node's replicas, and loses the records that the database does not need.
