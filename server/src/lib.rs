@@ -20,8 +20,6 @@ pub mod groups;
 pub mod guards;
 pub mod hot;
 pub mod inspect;
-pub mod journal;
-pub mod json_text;
 pub mod member;
 pub mod node;
 pub mod program;

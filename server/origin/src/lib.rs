@@ -33,6 +33,7 @@ mod connect;
 mod derived;
 mod feed;
 mod group;
+mod json_text;
 mod load;
 mod logging;
 pub mod model;
@@ -62,9 +63,9 @@ pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, is_wi
 pub use feed::{
     Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
     FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,
-    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken, Leftover,
-    ListedSlot, Lookup, Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION,
-    ReplicaIdentity, Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
+    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, Lookup,
+    Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION, ReplicaIdentity,
+    Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
 };
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
@@ -76,6 +77,7 @@ pub use group::served::{Groups, Rules, Unfollowed};
 pub use group::text::{length, to_toml};
 pub use group::usage::{GroupUsage, UsageCounts};
 pub use group::{Feed, Group, GroupConfig, GroupId, MAX_GROUPS, Reads, Refresh, Shape, WriteStrategy};
+pub use json_text::JsonText;
 pub use load::memory::UnsentReply;
 pub use load::preload::MAX_PRELOADED;
 pub use load::request::Recipient;

@@ -41,12 +41,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_cluster::state::Subject;
-use forebay_resp::{take_number};
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
-use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange};
+use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange, Subject};
 use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
+use forebay_journal::cutoffs::{Cutoffs, JournalReport};
+use forebay_journal::record::{KeyRecord, Version};
+use forebay_resp::take_number;
 use forebay_store::{Expiry, KEPT};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -54,8 +55,6 @@ use tracing::{info, warn};
 
 use crate::client::clients::Client;
 use crate::engine::Engine;
-use crate::journal::cutoffs::{Cutoffs, JournalReport};
-use crate::journal::record::{KeyRecord, Version};
 use crate::node::Node;
 use crate::writes::behind::flush::former_owner_has_ended_by;
 use crate::writes::behind::pending::{TOGETHER, append, has_groups, visit_pending};
@@ -199,8 +198,7 @@ fn claimable(node: &Node, state: &ClusterState, members: &Members, cutoffs: &Cut
 
 /// Stores the report in the state of the cluster. Returns true if that was done.
 async fn propose(membership: &Membership, here: NodeNumber, report: &JournalReport) -> bool {
-    let change =
-        StateChange::record([Subject::JournalReport.fact_about(here, report.to_text())]);
+    let change = StateChange::record([Subject::JournalReport.fact_about(here, report.to_text())]);
     match membership.propose(change).await {
         Ok(Applied::Done { .. }) => true,
         Ok(other) => {

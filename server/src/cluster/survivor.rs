@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use forebay_cluster::membership::Succession;
 use forebay_cluster::{ClusterState, SLOT_COUNT};
+use forebay_journal::record::KeyRecord;
 use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
 use tracing::{error, info, warn};
 
 use crate::command::server::config::copy_parameters;
-use crate::journal::record::KeyRecord;
 use crate::node::Node;
 use crate::writes::behind;
 

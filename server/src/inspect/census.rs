@@ -6,11 +6,10 @@
 use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::Groups;
+use forebay_origin::{Groups, JsonText};
 use forebay_store::{SlotCursor, VisitedEntry};
 use parking_lot::MutexGuard;
 
-use crate::json_text::JsonText;
 use crate::node::Node;
 use crate::node::census::{Census, LargeKey};
 

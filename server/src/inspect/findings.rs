@@ -6,11 +6,11 @@ mod membership;
 use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
+use forebay_journal::dead_letters;
 use forebay_origin::{Fault, FeedState, Origin, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use super::{Silence, SilentMember};
-use crate::journal::dead_letters;
 use crate::member::{Participant, settings};
 use crate::node::Node;
 use crate::node::groups::unfollowed;

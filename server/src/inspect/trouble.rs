@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
+use forebay_journal::dead_letters::{self, LetterSummary};
+use forebay_origin::JsonText;
 use forebay_store::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Question, SilentMember, ask_all, census};
-use crate::journal::dead_letters::{self, LetterSummary};
-use crate::json_text::JsonText;
 use crate::node::Node;
 use crate::node::census::LargeKey;
 

@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use forebay_origin::JsonText;
 use forebay_store::SlotCursor;
 use serde::{Deserialize, Serialize};
-
-use crate::json_text::JsonText;
 
 #[derive(Default)]
 pub struct Census {

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use forebay_cluster::files::{DAMAGED, DIRECTORY_MODE, FILE_MODE};
 use forebay_cluster::membership::{LOG_FILE, SAVED_GROUPS};
+use forebay_journal::dead_letters;
 use tracing::warn;
 
-use crate::journal::{self, dead_letters};
 use crate::snapshot;
 use crate::writes::behind::CLUSTER_SUFFIX;
 
@@ -22,7 +22,8 @@ pub const NODE_ID_FILE: &str = "node-id";
 pub const RELEASE_FILE: &str = "release";
 
 /// The name of each file of a node is one of these, with or without suffixes.
-const NAMES: [&str; 6] = [NODE_ID_FILE, RELEASE_FILE, LOG_FILE, journal::FILE, dead_letters::FILE, snapshot::FILE];
+const NAMES: [&str; 6] =
+    [NODE_ID_FILE, RELEASE_FILE, LOG_FILE, forebay_journal::FILE, dead_letters::FILE, snapshot::FILE];
 
 /// The root of a volume has this directory, and is not shared because of it.
 const LOST_AND_FOUND: &str = "lost+found";

@@ -1,14 +1,14 @@
 //! The latest commits that this node has applied as the feed leader.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use forebay_origin::JsonText;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::json_text::JsonText;
 
 /// A few screens of commits.
 pub const KEPT_COMMITS: usize = 100;

@@ -42,10 +42,10 @@
 //! Once the database has a value, a string may stay in the cache like a loaded one. Other values
 //! are removed, because other clients of the database may have changed other fields or members.
 //!
-//! [`record`]: mod@crate::journal::record
+//! [`record`]: mod@forebay_journal::record
 //! [`KEPT`]: forebay_store::KEPT
-//! [`journal`]: crate::journal
-//! [`dead_letters`]: crate::journal::dead_letters
+//! [`journal`]: forebay_journal
+//! [`dead_letters`]: forebay_journal::dead_letters
 //! [`schedule`]: crate::node::writes::schedule
 //! [`claims`]: crate::cluster::claims
 //! [`MAX_KEYS`]: crate::node::writes::behind::MAX_KEYS
@@ -59,10 +59,10 @@ mod write;
 
 use std::time::Duration;
 
+use forebay_journal::record::KeyRecord;
 use forebay_store::{Fill, Key, Keyspace, Presence, UnixMillis};
 
 use super::scratch;
-use crate::journal::record::KeyRecord;
 use crate::node::Node;
 use crate::replication::Duty;
 

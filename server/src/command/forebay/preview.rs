@@ -1,9 +1,8 @@
 //! The beginning of a value as JSON, for the console.
 
+use forebay_origin::JsonText;
 use forebay_store::{StreamId, ValueRef};
 use serde::Serialize;
-
-use crate::json_text::JsonText;
 
 /// The most bytes of a string, or of all shown elements together.
 const MAX_BYTES: usize = 64 << 10;

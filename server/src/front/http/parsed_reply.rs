@@ -1,10 +1,9 @@
 //! Parses the kinds of replies that the commands of the HTTP API return.
 
 use bytes::{Buf, Bytes};
+use forebay_origin::JsonText;
 use forebay_resp::{Reply, ReplyHead};
 use serde::ser::{Serialize, Serializer};
-
-use crate::json_text::JsonText;
 
 /// A parsed reply.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,23 +39,20 @@ impl ParsedReply {
 
     fn parse(bytes: &mut Bytes) -> Option<ParsedReply> {
         let all = bytes.clone();
- let mut rest = &all[..];
- let (head, string) = ReplyHead::take(&mut rest)?;
- bytes.advance(all.len() - rest.len());
- Some(match head.kind {
- b'+' => ParsedReply::Status(all.slice_ref(head.text)),
- b'-' => ParsedReply::Error(String::from_utf8_lossy(head.text).into_owned()),
- b':' => ParsedReply::Integer(head.number()?),
- b'$' if head.number()? < 0 => ParsedReply::Null,
- b'$' => ParsedReply::Value(all.slice_ref(string?)),
- b'*' => array(head.number()?, bytes)?,
- _ => ParsedReply::Other,
+        let mut rest = &all[..];
+        let (head, string) = ReplyHead::take(&mut rest)?;
+        bytes.advance(all.len() - rest.len());
+        Some(match head.kind {
+            b'+' => ParsedReply::Status(all.slice_ref(head.text)),
+            b'-' => ParsedReply::Error(String::from_utf8_lossy(head.text).into_owned()),
+            b':' => ParsedReply::Integer(head.number()?),
+            b'$' if head.number()? < 0 => ParsedReply::Null,
+            b'$' => ParsedReply::Value(all.slice_ref(string?)),
+            b'*' => array(head.number()?, bytes)?,
+            _ => ParsedReply::Other,
         })
     }
 }
-
-
-
 
 fn array(length: i64, bytes: &mut Bytes) -> Option<ParsedReply> {
     let mut values = Vec::new();
@@ -126,6 +122,4 @@ mod tests {
         let json = r#"[["a","1"],[{"base64":"/g=="},{"base64":"/w=="}]]"#;
         assert_eq!(serde_json::to_string(&Fields(&items)).expect("json"), json);
     }
-
-
 }

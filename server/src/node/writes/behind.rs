@@ -4,21 +4,22 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use forebay_cluster::state::ClusterState;
+use forebay_journal::cutoffs::Cutoffs;
+use forebay_journal::record::{KeyRecord, Version};
+use forebay_journal::sources::Sources;
+use forebay_journal::{Journal, Live, dead_letters};
 use forebay_store::{KEPT, Key, Keyspace};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::schedule::Schedule;
-use crate::journal::cutoffs::Cutoffs;
-use crate::journal::record::{KeyRecord, Version};
-use crate::journal::sources::Sources;
-use crate::journal::{self, Journal, Live, dead_letters};
 use crate::system::log_limit::LogLimit;
 
 /// Limits on the warnings of write-behind, in lines a minute.
@@ -162,7 +163,7 @@ impl Behind {
         if Journal::is_in(directory) {
             let opened = Journal::open(directory);
             let (journal, live) =
-                opened.map_err(|source| JournalError { path: directory.join(journal::FILE), source })?;
+                opened.map_err(|source| JournalError { path: directory.join(forebay_journal::FILE), source })?;
             behind.journal = Mutex::new(Some(Arc::new(journal)));
             behind.left_over = Mutex::new(LeftOver::of(live));
         }

@@ -1,7 +1,7 @@
 //! Carries pending writes over from one cluster to another.
 //!
 //! A record's version has an epoch, which means nothing in another cluster. There, the record could
-//! seem obsolete ([`journal::cutoffs`]), or newer than later writes. So the data directory
+//! seem obsolete ([`forebay_journal::cutoffs`]), or newer than later writes. So the data directory
 //! names the cluster of its journal. When the node becomes a member of another cluster, it gives
 //! all records the epoch [`Version::FORMER_CLUSTER`]. No cutoff applies to them, and each write of
 //! the new cluster is newer.
@@ -11,13 +11,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::state::{ClusterId, SlotSet};
 use forebay_cluster::{SLOT_COUNT, files};
+use forebay_journal::record::{KeyRecord, Version};
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use super::pending::{TOGETHER, append, visit_pending};
 use super::store_key;
-use crate::journal::record::{KeyRecord, Version};
-use crate::journal::{self, cutoffs};
 use crate::node::Node;
 use crate::node::writes::behind::{Behind, LeftOver, record};
 
@@ -30,7 +29,7 @@ pub const CLUSTER_SUFFIX: &str = "cluster";
 /// the node takes over a slot.
 pub async fn adopt(behind: &Behind, cluster: ClusterId, of_log: Option<ClusterId>) {
     if let Some(directory) = &behind.directory {
-        let path = files::with_suffix(&directory.join(journal::FILE), CLUSTER_SUFFIX);
+        let path = files::with_suffix(&directory.join(forebay_journal::FILE), CLUSTER_SUFFIX);
         let named = read(&path);
         let is_same = named.or(of_log) == Some(cluster);
         if (is_same || adopt_records(behind).await) && named != Some(cluster) {
@@ -76,7 +75,6 @@ fn store(path: &Path, cluster: ClusterId) {
     }
 }
 
-
 /// Makes the journal complete before this node leaves its cluster for good. It gets the pending
 /// records of this node's replicas, and loses the records that the database does not need.
 ///
@@ -90,7 +88,7 @@ pub async fn save_all_pending(node: &Node) -> Result<(), String> {
     }
     let appending = stream::iter(pending).map(|(key, record)| append(node, key, record.version(), record.encode()));
     if !appending.buffer_unordered(TOGETHER).all(std::future::ready).await {
-        return Err(format!("{} cannot be written", journal::FILE));
+        return Err(format!("{} cannot be written", forebay_journal::FILE));
     }
     let Some(journal) = behind.journal.lock().clone() else { return Ok(()) };
     for (key, version, _) in journal.records_outside(SlotSet::new()).await {

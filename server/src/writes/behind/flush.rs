@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use forebay_journal::dead_letters::{self, Letter};
+use forebay_journal::record::{Changes, KeyRecord, Version};
 use forebay_origin::{
     GroupId, NewValue, Obstacle, Origin, Shape, Value, WriteChange, WriteError, WriteStrategy, Written, shown_key,
 };
@@ -14,8 +16,6 @@ use tracing::{error, warn};
 use super::pending::may_flush;
 use super::{LINGER, REMEMBERED, store_key};
 use crate::freshness::fill;
-use crate::journal::dead_letters::{self, Letter};
-use crate::journal::record::{Changes, KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::{Logs, record};
 use crate::node::writes::schedule::{Due, Setbacks};

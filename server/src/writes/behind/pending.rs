@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use forebay_journal::record::{KeyRecord, Version};
 use forebay_store::{KEPT, Keyspace, SlotCursor};
 
 use super::store_key;
-use crate::journal::record::{KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::record;
 

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
+use forebay_journal::record::{Changes, KeyRecord};
+use forebay_journal::sources::Sources;
 use forebay_origin::NewValue;
 use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
 use super::{LINGER, flush, owner_since, store_key};
-use crate::journal::record::{Changes, KeyRecord};
-use crate::journal::sources::Sources;
 use crate::node::Node;
 use crate::node::writes::behind::record;
 use crate::writes::scratch;
@@ -161,8 +161,8 @@ mod tests {
     use forebay_origin::Value;
 
     use super::*;
-    use crate::journal::record::Version;
     use crate::writes::fields::ChangedField;
+    use forebay_journal::record::Version;
 
     fn pending(sequence: u64, fields: &[ChangedField], value: &Value) -> KeyRecord {
         KeyRecord::Pending {

@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
+use forebay_journal::record::{Changes, KeyRecord, Version};
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 use smallvec::SmallVec;
 
 use super::{LINGER, owner_since, put_absent, replay};
 use crate::error::CommandError;
-use crate::journal::record::{Changes, KeyRecord, Version};
 use crate::node::Node;
 use crate::node::writes::behind::record;
 use crate::node::writes::turns::Turn;

@@ -1,5 +1,6 @@
 //! The views of keys. They run as commands, so that the engine finds the owners.
 
+use forebay_origin::JsonText;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use forebay_origin::KeyPattern;
@@ -9,7 +10,6 @@ use super::views::{Refusal, ViewRequest};
 use crate::front::http::api::{self, decoded_parameter};
 use crate::front::http::parsed_reply::ParsedReply;
 use crate::inspect::groups;
-use crate::json_text::JsonText;
 
 /// A page ends as soon as it has this many keys.
 const PAGE_KEYS: usize = 50;

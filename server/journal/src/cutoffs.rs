@@ -2,49 +2,42 @@
 //!
 //! Each slot has a *cutoff*: an epoch of the cluster. A new owner of the slot raises the cutoff to
 //! the epoch of its takeover, once its journal has all pending writes of the slot
-//! ([`claims`](crate::cluster::claims)). A record with an older version is obsolete: the database already
+//! (its *claim*). A record with an older version is obsolete: the database already
 //! has it, or the owner that raised the cutoff has it or a newer record of the key. The cluster
 //! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters. A
 //! cutoff says nothing about records of another cluster (`writes/behind/adoption.rs`).
 //!
-//! The cluster stores the checkpoints of the change feeds, each under a name ([`Facts`]).
-//! Each node stores its [`JournalReport`] among them, under a name of its own. Nodes of release 0.1
-//! ignore these names.
-//!
-//! [`Facts`]: forebay_cluster::state::Facts
+//! Each node stores its [`JournalReport`] in the state of the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use forebay_cluster::state::Subject;
-use forebay_cluster::state::{ClusterState, SlotSet};
+use forebay_cluster::state::{ClusterState, SlotSet, Subject};
 use forebay_cluster::{NodeNumber, SLOT_COUNT};
 
 use super::record::Version;
 
-
 /// A node's report to the cluster about pending writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct JournalReport {
+pub struct JournalReport {
     /// The epoch of a cluster state. The node has offered each record of its journal to the node
     /// that owns the record's key in this state.
-    pub(crate) offered: u64,
+    pub offered: u64,
     /// The slots whose pending writes the node has claimed, each with the epoch at which the node
     /// took the slot over.
-    pub(crate) claimed: BTreeMap<u16, u64>,
+    pub claimed: BTreeMap<u16, u64>,
 }
 
 /// The reports of all nodes, and the cutoffs that follow from them.
 #[derive(Debug, Default)]
-pub(crate) struct Cutoffs {
+pub struct Cutoffs {
     reports: BTreeMap<NodeNumber, JournalReport>,
     by_slot: BTreeMap<u16, u64>,
 }
 
 impl JournalReport {
-
     /// For example `12 7:0-99,200 9:300`: the epoch of `offered`, then the claimed slots by epoch.
-    pub(crate) fn to_text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let mut by_epoch: BTreeMap<u64, SlotSet> = BTreeMap::new();
         for (slot, epoch) in &self.claimed {
             by_epoch.entry(*epoch).or_default().insert(*slot);
@@ -81,7 +74,7 @@ impl JournalReport {
 }
 
 impl Cutoffs {
-    pub(crate) fn of(state: &ClusterState) -> Cutoffs {
+    pub fn of(state: &ClusterState) -> Cutoffs {
         let reports = state.facts().items(Subject::JournalReport).filter_map(|(name, text)| {
             let number = name.parse().ok()?;
             Some((NodeNumber(number), JournalReport::from_text(text)?))
@@ -99,22 +92,22 @@ impl Cutoffs {
     }
 
     /// The slot's cutoff. 0 if no node has ever claimed the slot's pending writes.
-    pub(crate) fn of_slot(&self, slot: u16) -> u64 {
+    pub fn of_slot(&self, slot: u16) -> u64 {
         self.by_slot.get(&slot).copied().unwrap_or_default()
     }
 
     /// True if the database does not need the record.
-    pub(crate) fn is_obsolete(&self, slot: u16, version: Version) -> bool {
+    pub fn is_obsolete(&self, slot: u16, version: Version) -> bool {
         version.epoch != Version::FORMER_CLUSTER && version.epoch < self.of_slot(slot)
     }
 
     /// The node's last reported [`JournalReport::offered`]. 0 if it has reported none.
-    pub(crate) fn offered_by(&self, number: NodeNumber) -> u64 {
+    pub fn offered_by(&self, number: NodeNumber) -> u64 {
         self.reports.get(&number).map_or(0, |report| report.offered)
     }
 
     /// The node's report, without slots that other nodes have claimed since.
-    pub(crate) fn report_of(&self, number: NodeNumber) -> JournalReport {
+    pub fn report_of(&self, number: NodeNumber) -> JournalReport {
         let mut report = self.reports.get(&number).cloned().unwrap_or_default();
         report.claimed.retain(|slot, epoch| *epoch == self.of_slot(*slot));
         report

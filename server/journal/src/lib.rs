@@ -9,8 +9,10 @@
 //! A start reads all intact lines ([`reading`]), and compares the file's length with its watermark.
 //! It reports what is missing, and keeps damaged bytes aside before the file changes ([`damage`]).
 
+#![forbid(unsafe_code)]
+
 mod checksums;
-pub(crate) mod cutoffs;
+pub mod cutoffs;
 mod damage;
 pub mod dead_letters;
 mod line;

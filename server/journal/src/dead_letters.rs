@@ -10,7 +10,7 @@ use std::path::Path;
 use bytes::Bytes;
 use crc::{CRC_32_ISCSI, Crc};
 use forebay_cluster::files::{self, Level, Watermark};
-use forebay_origin::NewValue;
+use forebay_origin::{JsonText, NewValue};
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
@@ -19,7 +19,6 @@ use serde_json::{Map, Value, json};
 use tracing::warn;
 
 use super::record::Changes;
-use crate::json_text::JsonText;
 
 /// The file's name within the data directory.
 pub const FILE: &str = "dead-letters.jsonl";
