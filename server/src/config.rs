@@ -10,7 +10,6 @@ mod environment;
 mod file;
 mod help;
 mod kafka;
-mod migration;
 mod origin;
 mod origin_url;
 mod parameters;
@@ -50,7 +49,6 @@ pub use bind::{Bind, BindAddress};
 pub use cluster::{ClusterConfig, ClusterRole, FrontendConfig};
 pub use command_line::command;
 pub use environment::unknown_variables;
-pub use migration::{ExportOptions, ImportOptions, Migration, ServerOptions};
 pub use secret_arguments::mask_secrets;
 pub use task::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task};
 

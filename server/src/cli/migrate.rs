@@ -1,117 +1,42 @@
-//! `forebay import`, `forebay export` and `forebay check --from`: the way from Redis, Valkey or
-//! ElastiCache to Forebay, and back. They are clients of the open port, with a thread for each
-//! shard of the source.
-//!
-//! **Invariant.** *An import writes neither to its source nor to the database behind Forebay.*
-//!
-//! 1. Only a [`target::Target`] sends writes. It refuses a server that is not Forebay, or that is
-//!    the source itself.
-//! 2. Its only write of a key is RESTORE, also for a removal. The key's owner refuses RESTORE for
-//!    each key of a group, and no other key reaches the database.
+//! Gives [`forebay_migrate`] the table of commands and the signals.
 
-mod activity;
-mod address;
-mod assess;
-mod connection;
-mod dump;
-mod export;
-mod files;
-mod follow;
-mod instance;
-mod live;
-mod progress;
-mod resume;
-mod source;
-mod target;
-mod verify;
-
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use forebay_rdb::RdbError;
+use forebay_migrate::command_line::Migration;
+use forebay_migrate::{CommandTraits, MigrateError};
 use tokio::runtime::Runtime;
 
-use crate::config::{ImportOptions, Migration};
+use crate::call::spec::{Flags, KeyUse, Spec};
+use crate::command::table::Table;
 use crate::start::signals::Signals;
-use address::ServerAddress;
-use progress::Progress;
 
-/// Why a command has ended early.
-#[derive(Debug, thiserror::Error)]
-pub enum MigrateError {
-    #[error("{server}: {error}")]
-    Connection { server: String, error: io::Error },
-    #[error("{server} answers {command} with: {reply}")]
-    Reply { server: String, command: String, reply: String },
-    #[error("{}: {error}", path.display())]
-    File { path: PathBuf, error: io::Error },
-    #[error("{}: {error}", path.display())]
-    Rdb { path: PathBuf, error: RdbError },
-    #[error("{problem}\n  hint: {hint}")]
-    Refused { problem: String, hint: &'static str },
-    #[error("interrupted before the end")]
-    Interrupted,
-    #[error("signals cannot be received: {0}")]
-    Signals(io::Error),
+pub(crate) fn run(migration: &Migration, runtime: &Runtime) -> Result<bool, MigrateError> {
+    forebay_migrate::run(migration, traits, |stop| {
+        let _context = runtime.enter();
+        let mut signals = Signals::listen()?;
+        // The task ends with the runtime.
+        runtime.spawn(async move {
+            loop {
+                signals.next().await;
+                stop();
+            }
+        });
+        Ok(())
+    })
 }
 
-type Outcome<T = ()> = Result<T, MigrateError>;
-
-/// Runs the command and prints its report. False if the report has a problem, such as a key that
-/// was not copied.
-///
-/// # Errors
-/// When the command cannot go on.
-pub fn run(migration: &Migration, runtime: &Runtime) -> Result<bool, MigrateError> {
-    let progress = Arc::new(Progress::new());
-    let outcome = match migration {
-        Migration::Assess(source) => return assess::assess(&ServerAddress::parse(source)?),
-        Migration::Import(options) => forward_signals(&progress, runtime).and_then(|()| import(options, &progress)),
-        Migration::Export(options) => {
-            forward_signals(&progress, runtime).and_then(|()| export::export(options, &progress))
-        }
-    };
-    let is_complete = progress.print_report();
-    outcome.map(|()| is_complete)
+fn traits(name: &str) -> Option<CommandTraits> {
+    let spec = Table::get().by_full_name(name.as_bytes())?.spec;
+    Some(CommandTraits {
+        group: spec.group,
+        writes: spec.flags.contains(Flags::WRITE),
+        blocks: spec.flags.contains(Flags::BLOCKING),
+        runs_script: spec.code.is_some(),
+        needs_one_owner: needs_one_owner(spec),
+    })
 }
 
-fn import(options: &ImportOptions, progress: &Progress) -> Outcome {
-    let target = ServerAddress::parse(&options.target)?;
-    match &options.server {
-        Some(source) if options.files.is_empty() => {
-            live::import(&ServerAddress::parse(source)?, &target, options, progress)
-        }
-        Some(_) => Err(refused("an import has one server or only files", "name one node to copy its whole cluster")),
-        None if options.follows || options.prunes => {
-            Err(refused("--follow and --prune need a running server", "give its URL in place of the files"))
-        }
-        None => files::import(&target, options, progress),
-    }
-}
-
-/// The task ends with the runtime.
-fn forward_signals(progress: &Arc<Progress>, runtime: &Runtime) -> Outcome {
-    let _context = runtime.enter();
-    let (mut signals, progress) = (Signals::listen().map_err(MigrateError::Signals)?, Arc::clone(progress));
-    runtime.spawn(async move {
-        loop {
-            signals.next().await;
-            progress.request_stop();
-        }
-    });
-    Ok(())
-}
-
-fn refused(problem: impl Into<String>, hint: &'static str) -> MigrateError {
-    MigrateError::Refused { problem: problem.into(), hint }
-}
-
-fn file_error(path: &Path) -> impl Fn(io::Error) -> MigrateError {
-    move |error| MigrateError::File { path: path.to_owned(), error }
-}
-
-/// This machine's time in milliseconds.
-fn unix_now() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as i64)
+fn needs_one_owner(spec: &Spec) -> bool {
+    let (first, last, _) = spec.legacy_range();
+    let has_keys = spec.keys.iter().any(|keys| !keys.uses.contains(KeyUse::NOT_KEY));
+    let has_several_keys = has_keys && (spec.keys.len() > 1 || first == 0 || first != last);
+    spec.flags.contains(Flags::ENDS_TRANSACTION) || has_several_keys && spec.split.is_none()
 }

@@ -7,12 +7,11 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use clap_complete::Shell;
 use forebay_cluster::state::Placement;
+use forebay_migrate::command_line::{self as migration, Migration};
 
 use super::setting::{Audience, Setting};
 use super::table::{CONFIG_FILE, settings};
-use super::{
-    ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Migration, Suggestion, Task, help, migration,
-};
+use super::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task, help};
 
 /// The argument of `forebay cluster` that names a node.
 const NODE: &str = "member";

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap_complete::Shell;
 use forebay_cluster::state::Placement;
+use forebay_migrate::command_line::Migration;
 
-use super::Migration;
 use super::setting::{Audience, Setting};
 
 /// The settings of `forebay feed`, which connects to a database and to no node. `forebay groups

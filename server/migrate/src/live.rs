@@ -1,6 +1,7 @@
 //! Imports from a running server or cluster, by SCAN and DUMP at each primary.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use forebay_rdb::payload;
@@ -12,8 +13,8 @@ use super::progress::{Progress, Tally};
 use super::resume::{Bookmark, Bookmarks};
 use super::source::Shards;
 use super::target::Target;
-use super::{MigrateError, Outcome, refused, verify};
-use crate::config::ImportOptions;
+use super::{CommandLookup, MigrateError, Outcome, refused, verify};
+use crate::command_line::ImportOptions;
 
 /// A shard has caught up when a round of changes takes less than this. It has fallen behind again
 /// when a round takes more than the second time.
@@ -51,12 +52,13 @@ pub(super) fn import(
     seed: &ServerAddress,
     to: &ServerAddress,
     options: &ImportOptions,
+    commands: CommandLookup,
     progress: &Progress,
 ) -> Outcome {
     let shards = Shards::discover(seed)?;
     let mut copies = ShardCopy::open_all(&shards, to, progress)?;
     if options.follows {
-        subscribe(&shards, &mut copies, progress)?;
+        subscribe(commands, &shards, &mut copies, progress)?;
     }
     if options.prunes {
         prune(&shards, to, &mut copies, progress)?;
@@ -139,10 +141,10 @@ fn prune(shards: &Shards, to: &ServerAddress, copies: &mut [ShardCopy<'_>], prog
     })
 }
 
-fn subscribe(shards: &Shards, copies: &mut [ShardCopy<'_>], progress: &Progress) -> Outcome {
+fn subscribe(commands: CommandLookup, shards: &Shards, copies: &mut [ShardCopy<'_>], progress: &Progress) -> Outcome {
     let mut is_hidden = false;
     for (copy, address) in copies.iter_mut().zip(&shards.addresses) {
-        is_hidden |= copy.subscription.insert(Subscription::open(address, &mut copy.source)?).is_hidden;
+        is_hidden |= copy.subscription.insert(Subscription::open(address, &mut copy.source, commands)?).is_hidden;
     }
     if is_hidden {
         progress.say(UNPROVEN);

@@ -6,13 +6,11 @@ use std::io::{self, Write};
 
 use forebay_store::EvictionPolicy;
 
-use super::Outcome;
 use super::address::ServerAddress;
 use super::follow::has_all_events;
 use super::instance::{Instance, ServerInfo};
 use super::source::Shards;
-use crate::call::spec::{Flags, KeyUse, Spec};
-use crate::command::table::Table;
+use super::{CommandLookup, Outcome};
 
 /// Commands that replicas, operators and ElastiCache itself send. Applications do not depend on them.
 const OF_OPERATORS: [&str; 12] = [
@@ -45,6 +43,7 @@ const HEADROOM_PERCENT: u64 = 30;
 
 /// The facts about all shards together.
 struct Survey {
+    commands: CommandLookup,
     is_cluster: bool,
     infos: Vec<ServerInfo>,
     calls: BTreeMap<String, u64>,
@@ -56,9 +55,9 @@ struct Survey {
 }
 
 /// Prints the assessment. False if the server has run a command that Forebay lacks.
-pub(super) fn assess(address: &ServerAddress) -> Outcome<bool> {
+pub(super) fn assess(address: &ServerAddress, commands: CommandLookup) -> Outcome<bool> {
     let shards = Shards::discover(address)?;
-    let survey = Survey::take(&mut shards.open()?, shards.is_cluster)?;
+    let survey = Survey::take(&mut shards.open()?, shards.is_cluster, commands)?;
     let problems = survey.problems();
     let mut lines = vec![survey.summary(address)];
     for (heading, section) in
@@ -73,9 +72,9 @@ pub(super) fn assess(address: &ServerAddress) -> Outcome<bool> {
 }
 
 impl Survey {
-    fn take(shards: &mut [Instance], is_cluster: bool) -> Outcome<Survey> {
+    fn take(shards: &mut [Instance], is_cluster: bool, commands: CommandLookup) -> Outcome<Survey> {
         let (infos, calls, modules) = Default::default();
-        let mut survey = Survey { is_cluster, infos, calls, keys: 0, last_db: 0, modules, parameters: None };
+        let mut survey = Survey { commands, is_cluster, infos, calls, keys: 0, last_db: 0, modules, parameters: None };
         for shard in shards.iter_mut() {
             for (name, calls) in shard.section("commandstats")?.calls() {
                 *survey.calls.entry(name.to_ascii_lowercase()).or_default() += calls;
@@ -114,7 +113,7 @@ impl Survey {
     }
 
     fn problems(&self) -> Vec<String> {
-        let lacking = self.calls.iter().filter(|(name, _)| spec(name).is_none() && !is_of_operators(name));
+        let lacking = self.calls.iter().filter(|(name, _)| (self.commands)(name).is_none() && !is_of_operators(name));
         lacking.map(|(name, calls)| format!("{}: Forebay lacks this command (calls: {calls})", shown(name))).collect()
     }
 
@@ -146,7 +145,7 @@ impl Survey {
     }
 
     fn placement(&self) -> String {
-        let used = self.calls.keys().filter(|name| spec(name).is_some_and(needs_one_owner));
+        let used = self.calls.keys().filter(|name| (self.commands)(name).is_some_and(|it| it.needs_one_owner));
         let joint: Vec<String> = used.map(|name| shown(name)).collect();
         if self.is_cluster {
             "--placement spread: the applications already keep related keys in one slot".to_owned()
@@ -191,7 +190,7 @@ impl Survey {
             let modules = Vec::from_iter(self.modules.iter().map(String::as_str)).join(", ");
             notes.push(format!("The server has modules, whose keys an import leaves out: {modules}."));
         }
-        if self.calls.keys().any(|name| spec(name).is_some_and(|spec| spec.code.is_some())) {
+        if self.calls.keys().any(|name| (self.commands)(name).is_some_and(|it| it.runs_script)) {
             notes.push(
                 "Scripts run in Luau, and scripts of SCRIPT LOAD are not imported: see docs/scripts.md.".to_owned(),
             );
@@ -211,18 +210,6 @@ impl Survey {
 
 pub(super) fn is_of_operators(name: &str) -> bool {
     OF_OPERATORS.contains(&name.split('|').next().unwrap_or(name))
-}
-
-pub(super) fn spec(name: &str) -> Option<&'static Spec> {
-    Table::get().by_full_name(name.as_bytes()).map(|command| command.spec)
-}
-
-/// True for transactions, scripts, and commands with several keys that cannot be split.
-fn needs_one_owner(spec: &Spec) -> bool {
-    let (first, last, _) = spec.legacy_range();
-    let has_keys = spec.keys.iter().any(|keys| !keys.uses.contains(KeyUse::NOT_KEY));
-    let has_several_keys = has_keys && (spec.keys.len() > 1 || first == 0 || first != last);
-    spec.flags.contains(Flags::ENDS_TRANSACTION) || has_several_keys && spec.split.is_none()
 }
 
 /// `client|list` as `CLIENT LIST`.

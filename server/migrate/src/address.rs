@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
 use super::{Outcome, file_error, refused};
-use crate::config::ServerOptions;
+use crate::command_line::ServerOptions;
 
 const DEFAULT_PORT: u16 = 6379;
 

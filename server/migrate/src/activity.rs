@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Outcome;
-use super::assess::{is_of_operators, spec};
+use super::assess::is_of_operators;
 use super::instance::{Instance, ServerInfo};
-use crate::call::spec::Flags;
+use super::{CommandLookup, Outcome};
 
 /// Events that no command causes, each with its counter.
 pub(super) const UPKEEP: [(&str, &str); 2] = [("expired", "expired_keys"), ("evicted", "evicted_keys")];
@@ -17,15 +16,20 @@ const OTHER: &str = "other";
 
 /// The counters at one moment.
 pub(super) struct Activity {
+    pub(super) commands: CommandLookup,
     info: ServerInfo,
     /// Empty if the server has no `INFO commandstats`.
     calls: BTreeMap<String, u64>,
 }
 
 impl Activity {
-    pub(super) fn of(source: &mut Instance) -> Outcome<Activity> {
+    pub(super) fn of(source: &mut Instance, commands: CommandLookup) -> Outcome<Activity> {
         let info = source.section("all")?;
-        Ok(Activity { calls: info.calls().map(|(name, calls)| (name.to_ascii_lowercase(), calls)).collect(), info })
+        Ok(Activity {
+            calls: info.calls().map(|(name, calls)| (name.to_ascii_lowercase(), calls)).collect(),
+            info,
+            commands,
+        })
     }
 
     /// The number of times that these commands have run.
@@ -44,12 +48,12 @@ impl Activity {
 
     /// Leaves out commands such as BRPOP, which idle workers send. Their events show their writes.
     pub(super) fn is_written_since(&self, before: &Activity) -> bool {
-        self.has_counted(before, |name| !is_blocking(name) || is_copied_again(name))
+        self.has_counted(before, |name| !self.is_blocking(name) || self.is_copied_again(name))
     }
 
     /// True if a write should have had an event.
     pub(super) fn owes_event_since(&self, before: &Activity) -> bool {
-        self.has_counted(before, |name| !is_blocking(name) && !is_copied_again(name))
+        self.has_counted(before, |name| !self.is_blocking(name) && !self.is_copied_again(name))
     }
 
     /// The classes of the events that commands may have caused.
@@ -59,13 +63,13 @@ impl Activity {
             || [CHANGES, "rdb_saves", "rdb_last_save_time"].into_iter().any(has_changed);
         // The only event of these commands can be `del` or `expire`.
         let is_also_generic = |name: &str| matches!(name, "getdel" | "getex" | "bitop") || name.ends_with("store");
-        let classes = |name| [class_of(name)].into_iter().chain(is_also_generic(name).then_some("generic"));
+        let classes = |name| [self.class_of(name)].into_iter().chain(is_also_generic(name).then_some("generic"));
         self.writes_since(before).filter(|_| may_be_written).flat_map(classes).collect()
     }
 
     /// The commands that have run, and may have written.
     fn writes_since(&self, before: &Activity) -> impl Iterator<Item = &str> {
-        let may_write = |name: &str| spec(name).map_or(!is_of_operators(name), |it| it.flags.contains(Flags::WRITE));
+        let may_write = |name: &str| (self.commands)(name).map_or(!is_of_operators(name), |it| it.writes);
         let run = self.calls.iter().filter(|(name, calls)| before.calls.get(*name) != Some(calls));
         run.map(|(name, _)| &**name).filter(move |name| may_write(name)).chain(self.calls.is_empty().then_some(OTHER))
     }
@@ -93,27 +97,27 @@ impl Activity {
         let [now, then] = [self, before].map(|it| it.info.get("master_replid2").unwrap_or_default().trim_matches('0'));
         self.info.is_replica() || now != then && !now.is_empty()
     }
-}
 
-/// The class of an event, or of a command's events. Most events have the name of a command.
-pub(super) fn class_of(name: &str) -> &'static str {
-    match (name, name.split(['_', '-', '|']).next().and_then(spec).map(|spec| spec.group)) {
-        ("expired" | "hexpired", _) => "expired",
-        ("evicted", _) => "evicted",
-        (_, Some("bitmap" | "hyperloglog")) => "string",
-        (_, Some("geo")) => "sorted-set",
-        ("sort" | "sortstore", _) => "list",
-        (_, Some(group)) => group,
-        _ if name.starts_with('z') => "sorted-set",
-        _ => OTHER,
+    /// The class of an event, or of a command's events. Most events have the name of a command.
+    pub(super) fn class_of(&self, name: &str) -> &'static str {
+        match (name, name.split(['_', '-', '|']).next().and_then(self.commands).map(|spec| spec.group)) {
+            ("expired" | "hexpired", _) => "expired",
+            ("evicted", _) => "evicted",
+            (_, Some("bitmap" | "hyperloglog")) => "string",
+            (_, Some("geo")) => "sorted-set",
+            ("sort" | "sortstore", _) => "list",
+            (_, Some(group)) => group,
+            _ if name.starts_with('z') => "sorted-set",
+            _ => OTHER,
+        }
     }
-}
 
-fn is_blocking(name: &str) -> bool {
-    spec(name).is_some_and(|spec| spec.flags.contains(Flags::BLOCKING))
-}
+    fn is_blocking(&self, name: &str) -> bool {
+        (self.commands)(name).is_some_and(|spec| spec.blocks)
+    }
 
-/// True for the commands of streams and functions, some of which have no events.
-fn is_copied_again(name: &str) -> bool {
-    name.starts_with('x') || class_of(name) == "scripting"
+    /// True for the commands of streams and functions, some of which have no events.
+    fn is_copied_again(&self, name: &str) -> bool {
+        name.starts_with('x') || self.class_of(name) == "scripting"
+    }
 }

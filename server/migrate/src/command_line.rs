@@ -65,7 +65,7 @@ pub struct ExportOptions {
 
 impl Migration {
     /// `None` if the subcommand is no such task.
-    pub(super) fn of(subcommand: &str, matches: &ArgMatches) -> Option<Migration> {
+    pub fn of(subcommand: &str, matches: &ArgMatches) -> Option<Migration> {
         let text = |name| matches.get_one::<String>(name).cloned();
         let path = |name| matches.get_one::<PathBuf>(name).cloned();
         let server = |url, password| ServerOptions { url, password_file: path(password), ca_file: path(CA_FILE) };
@@ -95,7 +95,7 @@ impl Migration {
     }
 }
 
-pub(super) fn import() -> Command {
+pub fn import() -> Command {
     let switch =
         |name: &'static str, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
     let sources = Arg::new(SOURCES).value_name("SOURCE").required(true).num_args(1..).value_hint(ValueHint::FilePath);
@@ -113,7 +113,7 @@ pub(super) fn import() -> Command {
         .arg(ca_file())
 }
 
-pub(super) fn export() -> Command {
+pub fn export() -> Command {
     let output = Arg::new(FILE).value_name("FILE").required(true).value_parser(value_parser!(PathBuf));
     let version = Arg::new(VERSION).long(VERSION).value_name("N").value_parser(["11", "12", "80"]).default_value("80");
     Command::new("export")
@@ -126,7 +126,7 @@ pub(super) fn export() -> Command {
 }
 
 /// Adds `--from` to `forebay check`. It excludes the settings that the command has so far.
-pub(super) fn with_assessment(check: Command) -> Command {
+pub fn with_assessment(check: Command) -> Command {
     let settings: Vec<_> = check.get_arguments().map(|setting| setting.get_id().clone()).collect();
     check
         .arg(url(FROM, "Instead, assess a Redis server to replace").conflicts_with_all(settings))

@@ -13,7 +13,7 @@ use super::resume::{Bookmark, Bookmarks};
 use super::target::Target;
 use super::verify::{self, Comparison};
 use super::{MigrateError, Outcome, file_error, refused, unix_now};
-use crate::config::ImportOptions;
+use crate::command_line::ImportOptions;
 
 /// The bytes of a file between two bookmarks, and the most bytes of a batch that is verified.
 const STEP: u64 = 1 << 20;

@@ -14,7 +14,7 @@ use super::address::ServerAddress;
 use super::instance::{Held, Instance};
 use super::progress::{Progress, Tally};
 use super::{Outcome, file_error, refused};
-use crate::config::ExportOptions;
+use crate::command_line::ExportOptions;
 
 /// The records of a file, before its version is known.
 struct Records {

@@ -15,11 +15,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::activity::{Activity, UPKEEP, class_of};
+use super::activity::{Activity, UPKEEP};
 use super::address::ServerAddress;
 use super::connection::{Connection, Response};
 use super::instance::{Instance, ServerInfo};
-use super::{MigrateError, Outcome, refused};
+use super::{CommandLookup, MigrateError, Outcome, refused};
 
 /// The most changed keys that may wait to be copied.
 const MOST_CHANGED: usize = 10_000_000;
@@ -60,7 +60,11 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn open(address: &ServerAddress, source: &mut Instance) -> Outcome<Subscription> {
+    pub(super) fn open(
+        address: &ServerAddress,
+        source: &mut Instance,
+        commands: CommandLookup,
+    ) -> Outcome<Subscription> {
         // Forebay's reply to PING does not wait for the events of other nodes.
         if source.info.is_forebay() {
             return Err(refused("--follow needs Redis or Valkey as its source", "stop all writes, and omit --follow"));
@@ -69,10 +73,10 @@ impl Subscription {
             let problem = format!("{address} is a replica, which can lag, and has no events for a full sync");
             return Err(refused(problem, "name its primary, at ElastiCache the primary endpoint"));
         }
-        let (first, mut connection) = (Activity::of(source)?, Connection::open(address)?);
+        let (first, mut connection) = (Activity::of(source, commands)?, Connection::open(address)?);
         let subscribed = connection.call(&["PSUBSCRIBE", "__keyevent@*__:*", "__keyspace@*__:*"]);
         subscribed.map_err(|error| refused(error.to_string(), ENABLE))?;
-        let (checked, is_hidden) = (Activity::of(source)?, !check_parameter(source)?);
+        let (checked, is_hidden) = (Activity::of(source, commands)?, !check_parameter(source)?);
         let (changed, heard, proven, needed, doubt, bit_events) = Default::default();
         Ok(Subscription { connection, changed, checked, heard, proven, needed, is_hidden, doubt, first, bit_events })
     }
@@ -98,7 +102,7 @@ impl Subscription {
 
     /// True if the counters show a write since the last check.
     pub(super) fn is_written(&self, source: &mut Instance) -> Outcome<bool> {
-        Ok(Activity::of(source)?.is_written_since(&self.checked))
+        Ok(Activity::of(source, self.first.commands)?.is_written_since(&self.checked))
     }
 
     /// Receives the events of all changes so far.
@@ -127,8 +131,10 @@ impl Subscription {
     /// Fails if the server has made changes without events. True if a client has written since the
     /// last check.
     pub(super) fn check(&mut self, source: &mut Instance) -> Outcome<bool> {
-        let (before, mut heard) =
-            (std::mem::replace(&mut self.checked, Activity::of(source)?), std::mem::take(&mut self.heard));
+        let (before, mut heard) = (
+            std::mem::replace(&mut self.checked, Activity::of(source, self.first.commands)?),
+            std::mem::take(&mut self.heard),
+        );
         // These events may belong to the next counters, so they also stay for the next check.
         self.receive()?;
         heard.extend(&self.heard);
@@ -157,7 +163,7 @@ impl Subscription {
         if IGNORED.contains(&event) {
             return Ok(());
         }
-        self.heard.insert(class_of(event));
+        self.heard.insert(self.first.class_of(event));
         self.bit_events[usize::from(channel.starts_with(b"__keyspace"))] += u64::from(event == "setbit");
         let keys = self.changed.entry(db).or_default();
         keys.insert(key.to_vec());
