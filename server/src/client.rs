@@ -4,6 +4,7 @@ pub mod channels;
 pub mod clients;
 pub mod mailbox;
 pub mod output_limits;
+mod pull_queue;
 pub mod scripting;
 pub mod session;
 pub mod tracking;

@@ -1,16 +1,17 @@
 //! The other processes that fetch this node's messages.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::wire::{InterestUpdate, Publication};
 use super::{ChannelKind, Channels, Registry};
+use crate::client::pull_queue::PullQueue;
 use crate::system::budget;
 
 /// Far more than a cluster has nodes and frontends.
@@ -18,9 +19,6 @@ const MAX_LISTENERS: usize = 4096;
 
 /// A listener ends if a message arrives while its queue has this many bytes.
 pub(super) const MAX_QUEUED: usize = 64 << 20;
-
-/// An answer takes no further message once it has this many bytes.
-const FETCHED_BYTES: usize = 256 << 10;
 
 /// A listener ends if it fetches nothing for this long. That is longer than it waits for an answer.
 pub const SILENCE: Duration = Duration::from_secs(30);
@@ -39,22 +37,12 @@ const BACKLOG_BYTES: usize = 8 << 20;
 /// Another process with subscribers.
 pub struct RemoteListener {
     pub token: u64,
-    queue: Mutex<Queue>,
-    filled: Notify,
+    queue: PullQueue<Publication>,
+    /// The version of the last update.
+    version: Mutex<Option<u64>>,
     /// The number of confirmed messages. Also notified when the listener goes away.
     confirmed: watch::Sender<u64>,
     is_away: AtomicBool,
-}
-
-struct Queue {
-    /// The messages that are not confirmed. `None` after the listener's end.
-    messages: Option<VecDeque<Publication>>,
-    bytes: usize,
-    /// The number of messages that were ever queued.
-    queued: u64,
-    /// The version of the last update.
-    version: Option<u64>,
-    heard_at: Instant,
 }
 
 /// All messages since this node has joined its cluster, for listeners that do not know it yet.
@@ -68,20 +56,24 @@ pub(super) struct Backlog {
 impl Channels {
     /// The listener with this token, unless it has ended.
     pub fn listener(&self, token: u64) -> Option<Arc<RemoteListener>> {
-        self.registry.read().listeners.iter().find(|listener| listener.token == token && !listener.has_ended()).cloned()
+        self.registry
+            .read()
+            .listeners
+            .iter()
+            .find(|listener| listener.token == token && !listener.queue.has_ended())
+            .cloned()
     }
 
     /// The bytes of the messages that wait for other processes.
     pub fn queued_bytes(&self) -> usize {
-        self.registry.read().listeners.iter().map(|listener| listener.queue.lock().bytes).sum()
+        self.registry.read().listeners.iter().map(|listener| listener.queue.bytes()).sum()
     }
 
     /// Adds a listener. `None` if there are too many.
     pub fn add_listener(&self, now: Instant) -> Option<Arc<RemoteListener>> {
-        let queue = Queue { messages: Some(VecDeque::new()), bytes: 0, queued: 0, version: None, heard_at: now };
-        let (filled, confirmed, is_away) = Default::default();
+        let (version, confirmed, is_away) = Default::default();
         let token = rand::random::<u64>().max(1);
-        let listener = Arc::new(RemoteListener { token, queue: queue.into(), filled, confirmed, is_away });
+        let listener = Arc::new(RemoteListener { token, queue: PullQueue::new(now), version, confirmed, is_away });
         let listeners = &mut self.registry.write().listeners;
         (listeners.len() < MAX_LISTENERS).then_some(listener).inspect(|listener| listeners.push(Arc::clone(listener)))
     }
@@ -89,9 +81,9 @@ impl Channels {
     /// Applies a listener's subscriptions. `None` if it has ended, or needs a backlog that is gone.
     pub fn update_listener(&self, listener: &Arc<RemoteListener>, update: InterestUpdate) -> Option<()> {
         let mut registry = self.registry.write();
-        let known = listener.queue.lock().version;
-        if !listener.has_ended() && known < Some(update.version) {
-            listener.queue.lock().version = Some(update.version);
+        let known = *listener.version.lock();
+        if !listener.queue.has_ended() && known < Some(update.version) {
+            *listener.version.lock() = Some(update.version);
             if update.is_whole && known.is_some() {
                 registry.remove_interests(listener);
             }
@@ -107,7 +99,7 @@ impl Channels {
                 registry.replay_backlog(listener);
             }
         }
-        (!listener.has_ended()).then_some(())
+        (!listener.queue.has_ended()).then_some(())
     }
 
     /// Waits until each listener has confirmed the messages so far, or is away.
@@ -123,15 +115,14 @@ impl Channels {
         let empty = || Backlog { messages: Vec::new(), bytes: 0, until: now }.into();
         registry.backlog.get_or_insert_with(empty).get_mut().until = now + BACKLOG_TIME;
         for listener in &registry.listeners {
-            listener.queue.lock().heard_at = now;
+            listener.queue.hear(now);
         }
     }
 
     /// Removes listeners that are silent or have ended, and the backlog when its time is over.
     pub fn clear_up(&self, now: Instant) {
         let is_over = |backlog: &Mutex<Backlog>| backlog.lock().until < now;
-        let is_gone =
-            |listener: &Arc<RemoteListener>| listener.has_ended() || listener.queue.lock().heard_at + SILENCE < now;
+        let is_gone = |listener: &Arc<RemoteListener>| listener.queue.is_abandoned(SILENCE, now);
         let mut registry = self.registry.upgradable_read();
         if registry.backlog.as_ref().is_some_and(is_over) {
             registry.with_upgraded(|registry| registry.backlog = None);
@@ -139,7 +130,7 @@ impl Channels {
         while let Some(at) = registry.listeners.iter().position(is_gone) {
             registry.with_upgraded(|registry| {
                 let listener = registry.listeners.swap_remove(at);
-                listener.end(&mut listener.queue.lock());
+                listener.end();
                 registry.remove_interests(&listener);
             });
         }
@@ -160,7 +151,7 @@ impl Registry {
     fn replay_backlog(&self, listener: &RemoteListener) {
         let Some(backlog) = self.backlog.as_ref().map(Mutex::lock).filter(|backlog| backlog.bytes <= BACKLOG_BYTES)
         else {
-            return listener.end(&mut listener.queue.lock());
+            return listener.end();
         };
         for message in &backlog.messages {
             let audiences = self.audiences_of(message.kind(), &message.channel);
@@ -186,14 +177,8 @@ impl RemoteListener {
     /// Drops the messages up to number `confirmed`, and waits for the next ones. `None` if the
     /// listener has ended, or has already confirmed more.
     pub async fn fetch(&self, confirmed: u64) -> Option<Vec<Publication>> {
-        let (filled, now) = (self.filled.notified(), Instant::now());
-        self.queue.lock().heard_at = now;
         self.is_away.store(false, Relaxed);
-        let messages = self.after(confirmed)?;
-        if messages.is_empty() && timeout(SIGN_OF_LIFE, filled).await.is_ok() {
-            return self.after(confirmed);
-        }
-        Some(messages)
+        self.queue.poll(SIGN_OF_LIFE, || self.after(confirmed)).await
     }
 
     /// Publishers no longer wait for the listener, but its messages are kept.
@@ -207,42 +192,20 @@ impl RemoteListener {
     }
 
     pub(super) fn push(&self, message: &Publication) {
-        let queue = &mut *self.queue.lock();
-        match &mut queue.messages {
-            Some(_) if queue.bytes >= budget::QUEUE.up_to(MAX_QUEUED).max(BACKLOG_BYTES) => self.end(queue),
-            Some(messages) => {
-                messages.push_back(message.clone());
-                queue.bytes += message.size();
-                queue.queued += 1;
-                if messages.len() == 1 {
-                    self.filled.notify_waiters();
-                }
-            }
-            None => {}
+        let most = budget::QUEUE.up_to(MAX_QUEUED).max(BACKLOG_BYTES);
+        if !self.queue.push(message.clone(), message.size(), |_, bytes| bytes < most) {
+            self.go_away();
         }
     }
 
     pub(super) fn after(&self, confirmed: u64) -> Option<Vec<Publication>> {
-        let queue = &mut *self.queue.lock();
-        let messages = queue.messages.as_mut()?;
-        let done = messages.len().checked_sub(queue.queued.checked_sub(confirmed)? as usize)?;
-        queue.bytes -= messages.drain(..done).map(|message| message.size()).sum::<usize>();
-        if done > 0 {
-            self.confirmed.send_replace(confirmed);
-        }
-        if messages.is_empty() {
-            messages.shrink_to(FETCHED_BYTES / size_of::<Publication>());
-        }
-        let mut bytes = 0;
-        let fits = |message: &&Publication| {
-            bytes += message.size();
-            bytes - message.size() < FETCHED_BYTES
-        };
-        Some(messages.iter().take_while(fits).cloned().collect())
+        let messages = self.queue.after(confirmed)?;
+        self.confirmed.send_if_modified(|known| std::mem::replace(known, confirmed.max(*known)) < confirmed);
+        Some(messages)
     }
 
     async fn delivered(&self) {
-        let (queued, mut confirmed) = (self.queue.lock().queued, self.confirmed.subscribe());
+        let (queued, mut confirmed) = (self.queue.pushed(), self.confirmed.subscribe());
         while *confirmed.borrow_and_update() < queued && !self.is_away() {
             if timeout(PATIENCE, confirmed.changed()).await.is_err() {
                 self.go_away();
@@ -250,12 +213,8 @@ impl RemoteListener {
         }
     }
 
-    fn has_ended(&self) -> bool {
-        self.queue.lock().messages.is_none()
-    }
-
-    fn end(&self, queue: &mut Queue) {
-        queue.messages = None;
+    fn end(&self) {
+        self.queue.end();
         self.go_away();
     }
 }

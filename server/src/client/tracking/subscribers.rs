@@ -7,15 +7,16 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use parking_lot::RwLock;
 
 use super::message::{self, ChangedKeys, TrackedChange, put_change};
 use super::{ReaderId, Writer};
+use crate::client::pull_queue::PullQueue;
 use crate::system::budget;
 
 /// The longest time that the owner waits for a change before it answers a request for changes. An
@@ -33,9 +34,6 @@ const MAX_SUBSCRIBERS: usize = 1024;
 const MAX_QUEUED: usize = 64 * 1024;
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 
-/// The approximate limit of one answer, in bytes.
-const ANSWER_BYTES: usize = 256 << 10;
-
 #[derive(Default)]
 pub struct Subscribers {
     all: RwLock<HashMap<u64, Arc<Subscriber>>>,
@@ -50,19 +48,7 @@ pub(crate) struct Subscriber {
     number: u64,
     token: u64,
     prefixes: RwLock<Vec<Bytes>>,
-    queue: Mutex<Queue>,
-    arrived: Notify,
-}
-
-struct Queue {
-    changes: Vec<TrackedChange>,
-    /// The bytes of the keys in `changes`.
-    bytes: usize,
-    /// The number of changes since the token began, with those that were fetched or dropped.
-    total: u64,
-    /// True if the queue was too long, so changes were dropped. The node must request a new token.
-    is_over: bool,
-    fetched: Instant,
+    queue: PullQueue<TrackedChange>,
 }
 
 /// The number of random bits at the low end of a token. The bits above them are the subscriber's
@@ -103,7 +89,7 @@ impl Subscribers {
 
     /// The bytes of the keys that wait for other processes.
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.all.read().values().map(|one| one.queue.lock().bytes).sum()
+        self.all.read().values().map(|one| one.queue.bytes()).sum()
     }
 
     /// Queues an invalidation of everything for all listening nodes.
@@ -115,13 +101,12 @@ impl Subscribers {
 
     pub(crate) fn begin(&self, prefixes: Vec<Bytes>, now: Instant) -> Option<u64> {
         let mut all = self.all.write();
-        all.retain(|_, one| !one.has_gone(now));
+        all.retain(|_, one| !one.queue.is_abandoned(SILENCE, now));
         let number = self.last.fetch_add(1, Relaxed) + 1;
         let token = number << RANDOM_BITS | u64::from(rand::random::<u32>());
         let has_room = all.len() < MAX_SUBSCRIBERS;
         if has_room {
-            let queue = Mutex::new(Queue { changes: Vec::new(), bytes: 0, total: 0, is_over: false, fetched: now });
-            let one = Subscriber { number, token, prefixes: RwLock::new(prefixes), queue, arrived: Notify::new() };
+            let one = Subscriber { number, token, prefixes: RwLock::new(prefixes), queue: PullQueue::new(now) };
             all.insert(number, Arc::new(one));
         }
         self.note(&all);
@@ -144,7 +129,7 @@ impl Subscribers {
     pub(crate) fn clear_up(&self, now: Instant) -> bool {
         let mut all = self.all.write();
         let before = all.len();
-        all.retain(|_, one| !one.has_gone(now));
+        all.retain(|_, one| !one.queue.is_abandoned(SILENCE, now));
         self.note(&all);
         all.len() < before
     }
@@ -163,64 +148,23 @@ impl Subscriber {
     fn put(&self, what: ChangedKeys, writer: Option<Writer>) {
         let quiet =
             writer.filter(|writer| writer.reader == ReaderId::node(self.number)).map_or(0, |writer| writer.client);
-        let mut queue = self.queue.lock();
-        queue.bytes += key_bytes(&what);
-        queue.total += 1;
-        queue.is_over |= queue.changes.len() >= MAX_QUEUED || queue.bytes > budget::QUEUE.up_to(MAX_QUEUED_BYTES);
-        match queue.is_over {
-            true => queue.changes = Vec::new(),
-            false => queue.changes.push(TrackedChange { what, quiet }),
-        }
-        drop(queue);
-        self.arrived.notify_one();
+        let (bytes, most) = (key_bytes(&what), budget::QUEUE.up_to(MAX_QUEUED_BYTES));
+        self.queue.push(TrackedChange { what, quiet }, bytes, |count, held| count < MAX_QUEUED && held + bytes <= most);
     }
 
     /// The number of changes since the token began.
     pub(crate) fn queued(&self) -> u64 {
-        self.queue.lock().total
-    }
-
-    fn has_gone(&self, now: Instant) -> bool {
-        let queue = self.queue.lock();
-        queue.is_over || now.duration_since(queue.fetched) > SILENCE
+        self.queue.pushed()
     }
 
     /// The answer to a request for changes. If there are none, waits for up to [`SIGN_OF_LIFE`].
     /// `None` if the queue was too long.
     pub(crate) async fn fetch(&self) -> Option<BytesMut> {
-        if let Some(answer) = self.fetch_now()? {
-            return Some(answer);
-        }
-        // `notify_one` stores a permit. So a change that arrives between the check above and this
-        // wait ends the wait at once.
-        let _in_time = tokio::time::timeout(SIGN_OF_LIFE, self.arrived.notified()).await;
-        Some(self.fetch_now()?.unwrap_or_else(message::known))
-    }
-
-    fn fetch_now(&self) -> Option<Option<BytesMut>> {
-        let mut queue = self.queue.lock();
-        queue.fetched = Instant::now();
-        if queue.is_over {
-            return None;
-        }
-        if queue.changes.is_empty() {
-            return Some(None);
-        }
         let mut answer = message::known();
-        let sent = queue.changes.iter().take_while(|change| {
-            let fits = answer.len() < ANSWER_BYTES;
-            if fits {
-                put_change(&mut answer, change);
-            }
-            fits
-        });
-        let sent = sent.count();
-        let sent_bytes: usize = queue.changes.drain(..sent).map(|change| key_bytes(&change.what)).sum();
-        queue.bytes -= sent_bytes;
-        if !queue.changes.is_empty() {
-            self.arrived.notify_one();
+        for change in self.queue.poll(SIGN_OF_LIFE, || self.queue.take()).await? {
+            put_change(&mut answer, &change);
         }
-        Some(Some(answer))
+        Some(answer)
     }
 }
 
@@ -234,11 +178,11 @@ fn key_bytes(what: &ChangedKeys) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::pull_queue::ANSWER_BYTES;
 
     fn sent(subscribers: &Subscribers, token: u64) -> Vec<ChangedKeys> {
         let one = subscribers.find(token).expect("the token is valid");
-        let answer = one.fetch_now().expect("the queue was not too long").unwrap_or_else(message::known).freeze();
-        let changes = message::of_known(answer).and_then(message::take_changes).expect("changes");
+        let changes = one.queue.take().expect("the queue was not too long");
         changes.into_iter().map(|change| change.what).collect()
     }
 
@@ -278,7 +222,7 @@ mod tests {
         for _ in 0..=MAX_QUEUED {
             subscribers.notify(token >> RANDOM_BITS, &Bytes::from("k"), None);
         }
-        assert!(subscribers.find(token).expect("not cleared up yet").fetch_now().is_none());
+        assert!(subscribers.find(token).expect("not cleared up yet").queue.take().is_none());
         assert!(subscribers.clear_up(now));
     }
 
@@ -305,7 +249,7 @@ mod tests {
         for (token, quiet) in [(one, 5), (other, 0)] {
             subscribers.notify(token >> RANDOM_BITS, &Bytes::from("k"), writer);
             let found = subscribers.find(token).expect("the token is valid");
-            assert_eq!(found.queue.lock().changes[0].quiet, quiet);
+            assert_eq!(found.queue.take().expect("a short queue")[0].quiet, quiet);
         }
     }
 }
