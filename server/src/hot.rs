@@ -53,7 +53,7 @@ use std::time::{Duration, Instant};
 
 pub use copies::{CachedReplies, CopiesAge, Found, Wanted};
 pub use grants::{Asker, Grants, Revocation};
-pub use message::{REVOKE, answer_revocation};
+pub use message::{answer_revocation};
 
 /// The longest key lease. It is shorter than the owner's own lease of its slots, because a key
 /// lease must end before that one. It is also the longest time that a write waits for a node that

@@ -22,11 +22,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
+use crate::peer_topic::PeerTopic;
 use crate::system::stall;
-
-/// The first byte of a question. Other messages between nodes begin with other bytes. An earlier
-/// release takes the message for a broken request, and sends an empty answer.
-pub const INSPECT: u8 = 0x85;
 
 /// The text in place of one that may quote keys.
 const HIDDEN: &str = "The details need a user that may read all keys.";
@@ -135,7 +132,8 @@ async fn ask(
             None => Ok(answer(Arc::clone(node), question).await.into()),
             Some(_) if matches!(member.standing, Standing::Down | Standing::Lost) => Err(Silence::Down),
             Some(cluster) => {
-                let request = [vec![INSPECT], serde_json::to_vec(&question).unwrap_or_default()].concat();
+                let request =
+                    [vec![PeerTopic::Console as u8], serde_json::to_vec(&question).unwrap_or_default()].concat();
                 let call = cluster.peers.call(&member.peer_address, topology.epoch(), &request, true);
                 call.await.map_err(|_| Silence::Unreachable)
             }

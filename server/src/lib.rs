@@ -22,6 +22,7 @@ pub mod hot;
 pub mod inspect;
 pub mod member;
 pub mod node;
+pub mod peer_topic;
 pub mod program;
 pub mod pubsub;
 pub mod reads;

@@ -32,8 +32,6 @@ use crate::system::{beat, memory, stall};
 use message::ReadReport;
 use nearest::Nearest;
 
-pub use message::READS;
-
 /// The time between two rounds of reports, while there are reads.
 const INTERVAL: Duration = Duration::from_millis(100);
 

@@ -12,26 +12,24 @@ use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler, worker_here, 
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
+use crate::peer_topic::PeerTopic;
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
-use super::processes::PROCESSES;
 use super::replica_host::ReplicationHost;
 use super::{Engine, Step};
 use crate::call::command::Command;
 use crate::call::spec::Flags;
-use crate::client::channels::wire::PUBSUB;
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
-use crate::client::tracking::message::LISTEN;
 use crate::client::tracking::{Mode, Tracks};
-use crate::freshness::audit::verify::{self, AUDIT};
+use crate::freshness::audit::verify::{self};
 use crate::freshness::horizon;
-use crate::freshness::meter::{self, LOOK};
-use crate::freshness::sync::{self, SYNC};
-use crate::hot::{self, Asker, REVOKE};
-use crate::inspect::{self, INSPECT};
+use crate::freshness::meter::{self};
+use crate::freshness::sync::{self};
+use crate::hot::{self, Asker};
+use crate::inspect::{self};
 use crate::pubsub;
-use crate::reads::{self, READS};
+use crate::reads::{self};
 use crate::tracking::answer::answer_listener;
 
 /// Handles the calls of other nodes.
@@ -106,7 +104,38 @@ impl PeerRequests {
         PeerRequests { engine, client, host, runtime }
     }
 
-    fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
+    fn serve_topic(&self, topic: PeerTopic, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
+ let (engine, is_member, may_administer) = (Arc::clone(&self.engine), caller.number.is_some(), caller.credentials.may_administer());
+ let node = engine.node();
+ // Such a frontend may serve a client that the present users refuse. It asks again.
+ let has_former_users = !is_member && epoch < node.users.changed_at();
+ match (topic, node.member()) {
+ (PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes, _) if has_former_users => return answer.send(&[]),
+ // These two must not wait for another thread.
+ (PeerTopic::Revocation, Some(member)) => return answer.send(&hot::answer_revocation(&member.hot.copies, &request)),
+ (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => return answer.send(&horizon::answer(node)),
+ _ => {}
+ }
+ self.runtime.spawn(async move {
+ let node = engine.node();
+ match topic {
+ PeerTopic::Revocation => answer.send(&[]),
+ PeerTopic::Tracking => answer.send(&answer_listener(node, request).await),
+ PeerTopic::Meter => answer.send(&meter::answer(node, request)),
+ PeerTopic::PubSub => pubsub::answer(node, request, answer).await,
+ PeerTopic::Console => answer.send(&inspect::answer_peer(Arc::clone(node), request, may_administer).await),
+ PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
+ PeerTopic::Audit => answer.send(&verify::answer(node, &request, is_member).await),
+ PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,
+ PeerTopic::Sync => tokio::select! {
+                    synced = sync::answer(node, &request) => answer.send(&synced),
+                    () = answer.caller_has_gone() => {}
+                },
+ }
+ });
+ }
+
+ fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
         let received = ReceivedBundle::read(content)?;
         let worker = worker_number().unwrap_or_default();
         let mut session =
@@ -136,65 +165,8 @@ impl PeerRequests {
 
 impl PeerHandler for PeerRequests {
     fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
-        if let (Some(&REVOKE), Some(member)) = (request.first(), self.engine.node().member()) {
-            return answer.send(&hot::answer_revocation(&member.hot.copies, &request));
-        }
-        if request.first() == Some(&LISTEN) {
-            let node = Arc::clone(self.engine.node());
-            self.runtime.spawn(async move { answer.send(&answer_listener(node, request).await) });
-            return;
-        }
-        // Such a frontend may serve a client that the present users refuse. It asks again.
-        let has_former_users = || caller.number.is_none() && epoch < self.engine.node().users.changed_at();
-        if matches!(request.first(), Some(&(PUBSUB | INSPECT | PROCESSES))) && has_former_users() {
-            return answer.send(&[]);
-        }
-        if request.first() == Some(&READS) {
-            let node = Arc::clone(self.engine.node());
-            self.runtime.spawn(async move { answer.send(&reads::answer(&node, &request)) });
-            return;
-        }
-        if request.first() == Some(&PUBSUB) {
-            let node = Arc::clone(self.engine.node());
-            self.runtime.spawn(async move { pubsub::answer(&node, request, answer).await });
-            return;
-        }
-        if request.first() == Some(&PROCESSES) {
-            let (engine, may_administer) = (Arc::clone(&self.engine), caller.credentials.may_administer());
-            self.runtime.spawn(async move { engine.answer_process(&request, may_administer, answer).await });
-            return;
-        }
-        if request.first() == Some(&LOOK) {
-            let node = Arc::clone(self.engine.node());
-            self.runtime.spawn(async move { answer.send(&meter::answer(&node, request)) });
-            return;
-        }
-        if request.first() == Some(&INSPECT) {
-            let answering =
-                inspect::answer_peer(Arc::clone(self.engine.node()), request, caller.credentials.may_administer());
-            self.runtime.spawn(async move { answer.send(&answering.await) });
-            return;
-        }
-        if request.first() == Some(&AUDIT) {
-            let (node, is_of_member) = (Arc::clone(self.engine.node()), caller.number.is_some());
-            self.runtime.spawn(async move { answer.send(&verify::answer(&node, &request, is_of_member).await) });
-            return;
-        }
-        if request.first() == Some(&SYNC) {
-            if request[..] == horizon::QUESTION {
-                return answer.send(&horizon::answer(self.engine.node()));
-            }
-            let node = Arc::clone(self.engine.node());
-            self.runtime.spawn(async move {
-                let synced = tokio::select! {
-                    synced = sync::answer(&node, &request) => synced,
-                    () = answer.caller_has_gone() => return,
-                };
-                answer.send(&synced);
-            });
-            return;
-        }
-        let Some(mut bundle) = self.bundle(caller, epoch, request) else {
+        if let Some(topic) = PeerTopic::of(&request) { return self.serve_topic(topic, caller, epoch, request, answer); }
+let Some(mut bundle) = self.bundle(caller, epoch, request) else {
             return answer.send(&[]);
         };
         let waits = match bundle.run(&self.engine) {

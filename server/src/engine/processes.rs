@@ -23,7 +23,6 @@ use futures_util::future::{join, join_all};
 use super::Engine;
 use crate::node::preset::members_with_preset;
 pub(super) use frontends::Frontends;
-pub(super) use wire::PROCESSES;
 use wire::{Findings, ProcessRequest, Question, Topic};
 
 /// The longest wait for a process. With the default timeout, a silent node is declared down before.

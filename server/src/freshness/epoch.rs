@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::sync::SYNC;
 use crate::node::Node;
+use crate::peer_topic::PeerTopic;
 
 /// The request for the Raft leader's confirmed epoch. Earlier releases answer it with nothing.
-pub const QUESTION: [u8; 2] = [SYNC, u8::MAX - 1];
+pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX - 1];
 
 /// The longest wait for one leader, which may hang, and the pause before the next question.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);

@@ -25,15 +25,16 @@ use forebay_store::{Stamp, UnixMillis};
 use tracing::warn;
 
 use super::sweep::revalidate_all;
-use super::sync::{self, SYNC};
+use super::sync::{self};
 use crate::guards::Guard;
 use crate::member::level::HORIZONS;
 use crate::node::Node;
 use crate::node::freshness::horizon::{Horizon, MARKED};
+use crate::peer_topic::PeerTopic;
 use crate::system::{beat, stall};
 
 /// The request for the ages of the horizons. Earlier releases answer it with nothing.
-pub const QUESTION: [u8; 2] = [SYNC, u8::MAX];
+pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX];
 
 const INTERVAL: Duration = Duration::from_millis(500);
 

@@ -26,5 +26,5 @@ mod report;
 mod rounds;
 mod verdict;
 
-pub use message::{LOOK, answer};
+pub use message::answer;
 pub use rounds::measure;

@@ -27,6 +27,7 @@ use forebay_cluster::peer::PeerCall;
 use forebay_origin::Feed;
 
 use crate::node::Node;
+use crate::peer_topic::PeerTopic;
 use leader::wait_as_leader;
 
 pub use error::SyncError;
@@ -34,10 +35,6 @@ pub(crate) use leader::suspendable;
 
 /// The first release with barriers.
 pub const SYNC_SINCE: Release = Release::new(0, 5);
-
-/// The first byte of a request to the feed leader. Other messages between nodes begin with other
-/// bytes. The second byte is the index in [`SCOPES`].
-pub const SYNC: u8 = 0x83;
 
 const SCOPES: [Scope; 3] = [Scope::AllFeeds, Scope::Only(Feed::Wal), Scope::Only(Feed::Notify)];
 
@@ -99,7 +96,7 @@ async fn attempt(node: &Node, scope: Scope) -> Result<(), SyncError> {
 }
 
 fn ask_leader(node: &Node, scope: Scope) -> Option<PeerCall> {
-    call_leader(node, &[SYNC, SCOPES.iter().position(|known| *known == scope)? as u8])
+    call_leader(node, &[PeerTopic::Sync as u8, SCOPES.iter().position(|known| *known == scope)? as u8])
 }
 
 /// While the cluster has no feed leader, a frontend asks any owner, which knows whether there are

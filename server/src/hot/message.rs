@@ -3,15 +3,14 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use crate::peer_topic::PeerTopic;
 use super::CachedReplies;
 use super::grants::DueRevocation;
 
-/// The first byte of the message. Forwarded requests begin with another one.
-pub const REVOKE: u8 = 0x80;
 
 pub(crate) fn revocation_message<'d>(keys: impl Iterator<Item = &'d DueRevocation>) -> BytesMut {
     let mut message = BytesMut::with_capacity(128);
-    message.put_u8(REVOKE);
+    message.put_u8(PeerTopic::Revocation as u8);
     for key in keys {
         message.reserve(size_of::<u16>() + size_of::<u32>() + key.name.len());
         message.put_u16_le(key.db);

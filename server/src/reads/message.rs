@@ -5,13 +5,12 @@ use bytes::{Buf, BufMut};
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
 
-/// The first byte of a report. Other messages between nodes begin with other bytes.
-pub const READS: u8 = 0x86;
+use crate::peer_topic::PeerTopic;
 
 /// The bytes of a slot and its count.
 const COUNT_BYTES: usize = size_of::<u16>() + size_of::<u8>();
 
-/// A report for one node. On the wire, [`READS`] is followed by `reads` and the length of `slots`
+/// A report for one node. On the wire, [`PeerTopic::Reads`] is followed by `reads` and the length of `slots`
 /// as u32, and then by `slots` and `uses`. All numbers are little endian.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadReport {
@@ -60,12 +59,12 @@ impl ReadReport {
 
     pub(super) fn write(&self) -> Vec<u8> {
         let numbers = [self.reads, self.slots.len() as u32].map(u32::to_le_bytes);
-        [&[READS], numbers.as_flattened(), &self.slots, &self.uses].concat()
+        [&[PeerTopic::Reads as u8], numbers.as_flattened(), &self.slots, &self.uses].concat()
     }
 
     /// `None` if the bytes do not have the format of this version.
     pub(super) fn read(bytes: &[u8]) -> Option<ReadReport> {
-        let mut rest = bytes.strip_prefix(&[READS])?;
+        let mut rest = bytes.strip_prefix(&[PeerTopic::Reads as u8])?;
         let (reads, length) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
         let (slots, uses) = rest.split_at_checked(length as usize)?;
         Some(ReadReport { reads, slots: slots.to_vec(), uses: uses.to_vec() })
@@ -103,7 +102,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(0)], 0..64)) {
-            if let Some(report) = ReadReport::read(&[&[READS], &bytes[..]].concat()) {
+            if let Some(report) = ReadReport::read(&[&[PeerTopic::Reads as u8], &bytes[..]].concat()) {
                 prop_assert!(report.slots().all(|(slot, _)| slot < SLOT_COUNT) && report.uses().count() < bytes.len());
             }
         }

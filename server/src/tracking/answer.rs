@@ -1,6 +1,5 @@
 //! Answers nodes that listen to changes of this node's keys ([`crate::client::tracking::subscribers`]).
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -11,13 +10,13 @@ use crate::client::tracking::message::{self, Drained, SubscriptionRequest};
 use crate::node::Node;
 
 /// Answers a message of a listening node.
-pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
+pub async fn answer_listener(node: &Node, request: Bytes) -> BytesMut {
     let subscribers = &node.tracking.subscribers;
     match SubscriptionRequest::read(request) {
         None => BytesMut::new(),
         Some(SubscriptionRequest::Begin { prefixes }) => {
             let token = subscribers.begin(prefixes, Instant::now());
-            notify::decide(&node);
+            notify::decide(node);
             token.map_or_else(message::unknown, message::begun)
         }
         Some(SubscriptionRequest::Prefixes { token, prefixes }) => match subscribers.set_prefixes(token, prefixes) {
@@ -36,7 +35,7 @@ pub async fn answer_listener(node: Arc<Node>, request: Bytes) -> BytesMut {
             answer.unwrap_or_else(message::unknown)
         }
         Some(SubscriptionRequest::Drain { token }) => {
-            let is_done = tokio::time::timeout(DRAIN_LIMIT, await_removals(&node)).await.is_ok();
+            let is_done = tokio::time::timeout(DRAIN_LIMIT, await_removals(node)).await.is_ok();
             match subscribers.find(token).filter(|_| is_done) {
                 Some(one) => Drained { queued: one.queued(), epoch: node.topology.load().epoch() }.write(),
                 None => message::unknown(),

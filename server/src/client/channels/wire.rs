@@ -1,12 +1,10 @@
 //! The requests that a listener sends to a source, and their answers. A request begins with
-//! [`PUBSUB`]. So does an answer, unless the request is refused.
+//! [`PeerTopic::PubSub`]. So does an answer, unless the request is refused.
 
 use bytes::Bytes;
 
 use super::ChannelKind;
-
-/// Distinguishes these requests from others between nodes.
-pub const PUBSUB: u8 = 0x84;
+use crate::peer_topic::PeerTopic;
 
 #[derive(prost::Message)]
 pub struct ListenerRequest {
@@ -91,11 +89,11 @@ impl Publication {
 
 pub fn encode(message: &impl prost::Message) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + message.encoded_len());
-    bytes.push(PUBSUB);
+    bytes.push(PeerTopic::PubSub as u8);
     message.encode(&mut bytes).expect("a vector grows");
     bytes
 }
 
 pub fn decode<M: prost::Message + Default>(bytes: &Bytes) -> Option<M> {
-    bytes.starts_with(&[PUBSUB]).then(|| M::decode(bytes.slice(1..)).ok())?
+    bytes.starts_with(&[PeerTopic::PubSub as u8]).then(|| M::decode(bytes.slice(1..)).ok())?
 }

@@ -5,10 +5,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::client::clients::id::ClientId;
-
-/// The first byte of a listening node's message. Forwarded requests, [`REVOKE`](crate::hot::REVOKE)
-/// and [`LOOK`](crate::freshness::meter::LOOK) begin with other bytes.
-pub const LISTEN: u8 = 0x81;
+use crate::peer_topic::PeerTopic;
 
 const BEGIN: u8 = 1;
 const PREFIXES: u8 = 2;
@@ -67,7 +64,7 @@ pub(crate) enum ChangedKeys {
 impl SubscriptionRequest {
     pub(crate) fn write(&self) -> BytesMut {
         let mut out = BytesMut::with_capacity(64);
-        out.put_u8(LISTEN);
+        out.put_u8(PeerTopic::Tracking as u8);
         match self {
             SubscriptionRequest::Begin { prefixes } => {
                 out.put_u8(BEGIN);
@@ -92,7 +89,7 @@ impl SubscriptionRequest {
 
     /// `None` if the message does not have the format of this version.
     pub(crate) fn read(mut content: Bytes) -> Option<SubscriptionRequest> {
-        if content.len() < 2 || content.get_u8() != LISTEN {
+        if content.len() < 2 || content.get_u8() != PeerTopic::Tracking as u8 {
             return None;
         }
         match content.get_u8() {
@@ -244,7 +241,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
-            let _ask = SubscriptionRequest::read(Bytes::from([&[LISTEN], &bytes[..]].concat()));
+            let _ask = SubscriptionRequest::read(Bytes::from([&[PeerTopic::Tracking as u8], &bytes[..]].concat()));
             let _changes = take_changes(Bytes::from(bytes));
         }
     }

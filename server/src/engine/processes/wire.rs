@@ -1,11 +1,10 @@
-//! The questions about clients, and their answers. Each message begins with [`PROCESSES`].
+//! The questions about clients, and their answers. Each message begins with [`PeerTopic::Processes`].
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
-/// Distinguishes these requests from others between nodes.
-pub(in crate::engine) const PROCESSES: u8 = 0x88;
+use crate::peer_topic::PeerTopic;
 
 /// A question, whose answer is [`Findings`]. Or a frontend's poll, whose answer is [`Questions`].
 #[derive(prost::Message)]
@@ -83,9 +82,9 @@ impl Findings {
 }
 
 pub(super) fn encode(message: &impl prost::Message) -> Vec<u8> {
-    [&[PROCESSES], &message.encode_to_vec()[..]].concat()
+    [&[PeerTopic::Processes as u8], &message.encode_to_vec()[..]].concat()
 }
 
 pub(super) fn decode<M: prost::Message + Default>(bytes: &Bytes) -> Option<M> {
-    bytes.starts_with(&[PROCESSES]).then(|| M::decode(bytes.slice(1..)).ok())?
+    bytes.starts_with(&[PeerTopic::Processes as u8]).then(|| M::decode(bytes.slice(1..)).ok())?
 }

@@ -10,9 +10,7 @@ use forebay_store::SlotCursor;
 
 use super::Audit;
 use crate::node::Node;
-
-/// The first byte of a request to an owner. The name of the group and the slots follow as JSON.
-pub const AUDIT: u8 = 0x87;
+use crate::peer_topic::PeerTopic;
 
 /// The entries that are visited under one lock.
 const STEP: usize = 256;
@@ -32,7 +30,8 @@ pub async fn verify(node: &Node, VerifyGroups { name, slots }: VerifyGroups) -> 
         let audited = match owner.zip(node.cluster.as_ref()) {
             None => verify_here(node, name.as_deref(), &slots).await,
             Some((owner, cluster)) => {
-                let request = [vec![AUDIT], serde_json::to_vec(&(&name, slots)).unwrap_or_default()].concat();
+                let request =
+                    [vec![PeerTopic::Audit as u8], serde_json::to_vec(&(&name, slots)).unwrap_or_default()].concat();
                 let answer = cluster.peers.call(owner, topology.epoch(), &request, true).await.unwrap_or_default();
                 serde_json::from_slice(&answer).map_err(|_| format!("the node at {owner} does not answer"))?
             }

@@ -12,10 +12,7 @@ use crate::hot::CopiesAge;
 use crate::node::Node;
 use crate::node::freshness::meter::sampler::SampledChange;
 use crate::node::freshness::meter::{AGES, MeterTotals, Place, Verdict};
-
-/// The first byte of a question. Forwarded requests, [`REVOKE`](crate::hot::REVOKE) and
-/// [`LISTEN`](crate::client::tracking::message::LISTEN) begin with other bytes.
-pub const LOOK: u8 = 0x82;
+use crate::peer_topic::PeerTopic;
 
 const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();
 
@@ -37,7 +34,7 @@ const HAS_COPIES: u8 = 1 << 7;
 
 pub(super) fn question<'d>(totals: &MeterTotals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
     let mut message = BytesMut::with_capacity(1 + TOTALS_BYTES + 64);
-    message.put_u8(LOOK);
+    message.put_u8(PeerTopic::Meter as u8);
     totals.numbers().for_each(|number| message.put_u64_le(number));
     for SampledChange { key, xid, .. } in changes {
         message.reserve(KEY_HEADER + key.len());

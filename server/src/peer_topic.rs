@@ -1,0 +1,27 @@
+//! The first byte of a request between nodes. Forwarded commands begin with a byte below 0x80. A node
+//! that lacks a topic takes its request for a broken command, and sends an empty answer.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerTopic {
+    Revocation = 0x80,
+    Tracking = 0x81,
+    Meter = 0x82,
+    Sync = 0x83,
+    PubSub = 0x84,
+    Console = 0x85,
+    Reads = 0x86,
+    Audit = 0x87,
+    Processes = 0x88,
+}
+
+impl PeerTopic {
+    /// `None` for forwarded commands.
+    #[inline]
+    pub fn of(request: &[u8]) -> Option<PeerTopic> {
+        use PeerTopic::*;
+        let first = *request.first().filter(|byte| **byte >= Revocation as u8)?;
+        [Revocation, Tracking, Meter, Sync, PubSub, Console, Reads, Audit, Processes]
+            .into_iter()
+            .find(|topic| *topic as u8 == first)
+    }
+}
