@@ -32,6 +32,7 @@ mod prefetch;
 pub mod processes;
 pub mod replica_host;
 mod replica_reads;
+mod release;
 mod route;
 mod run;
 mod scan;
@@ -66,6 +67,7 @@ use flight::Flights;
 
 pub use batch::{BATCH_REQUESTS, Batch, Keys as BatchKeys, Requests};
 pub use finish::{Loads, SleepTime, Wait};
+pub use release::Withheld;
 
 /// The most runs of one request. Each run after the first follows a load of the keys that the run
 /// before it missed. If the last run misses a key, too, the client gets the error `TRYAGAIN`.
@@ -218,45 +220,7 @@ impl Engine {
         }
     }
 
-    /// True if the replies to the session's requests may be sent. False if a reply came from a slot
-    /// that this node owned, and the node's lease has ended since, so that another node may own the
-    /// slot. This happens, for example, if the process was suspended.
-    pub fn still_owns(&self, session: &mut Session) -> bool {
-        !std::mem::take(&mut session.by_lease) || self.node.has_lease()
-    }
 
-    /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
-    /// other node answers from an older copy. False if that takes too long, or if this node no
-    /// longer owns the keys: then the replies must not be sent. Also waits until other nodes have
-    /// the session's messages and subscriptions.
-    pub(crate) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
-        if replicated.messages {
-            self.node.channels.delivered().await;
-        }
-        if replicated.subscriptions
-            && tokio::time::timeout(ACKNOWLEDGE, crate::pubsub::subscriptions_known(&self.node)).await.is_err()
-        {
-            return false;
-        }
-        let Some(member) = self.node.member() else { return true };
-        let held = async {
-            let guards = &self.node.freshness.guards;
-            if guards.has(Guard::Revocations) {
-                replicated.suspensions.over_for_hot_keys().await;
-            }
-            if guards.has(Guard::Suspensions) {
-                replicated.suspensions.over_at_replicas().await;
-            }
-            if replicated.by_all
-                && guards.has(Guard::Replicas)
-                && !member.replication.held_by_all(&replicated.recorded).await
-            {
-                return false;
-            }
-            member.replication.acknowledged(&replicated.recorded, member.replication.needed_replicas()).await
-        };
-        tokio::time::timeout(ACKNOWLEDGE.max(2 * member.settings.node_timeout), held).await.unwrap_or(false)
-    }
 
     /// From now on, the loads that this thread's requests need wait for [`Engine::send_loads`].
     pub fn gather_loads_on_this_thread(&self) {

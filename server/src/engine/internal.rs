@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use forebay_resp::{Args, Reply};
 
+use super::Withheld;
 use super::Engine;
 use crate::client::clients::Client;
 use crate::client::session::{EntryPort, Session};
@@ -21,16 +22,11 @@ impl Engine {
         session.now = self.node.clock.unix_millis();
         let mut reply = Reply::new();
         let _step = self.execute(&mut session, Args::from(args), &mut reply).await;
-        while let Some(unacknowledged) = session.take_unacknowledged() {
-            if !self.acknowledged(&unacknowledged).await {
-                return Err("the replicas do not respond".to_owned());
-            }
-        }
-        match (self.still_owns(&mut session), reply.chunk().split_first()) {
-            (true, Some((b'-', line))) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
-            (true, Some(_)) => Ok(reply.copy_to_bytes(reply.remaining())),
-            (true, None) => Err("there is no reply".to_owned()),
-            (false, _) => Err("this node has lost its lease".to_owned()),
+        self.release(&mut session).await.map_err(Withheld::error)?;
+ match reply.chunk().split_first() {
+ Some((b'-', line)) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
+ Some(_) => Ok(reply.copy_to_bytes(reply.remaining())),
+ None => Err("there is no reply".to_owned()),
         }
     }
 }

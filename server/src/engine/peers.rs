@@ -12,6 +12,7 @@ use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler, worker_here, 
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
+use super::Withheld;
 use crate::peer_topic::PeerTopic;
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
@@ -175,8 +176,7 @@ let Some(mut bundle) = self.bundle(caller, epoch, request) else {
             // connection.
             Progress::Done | Progress::Broken => None,
         };
-        if waits.is_none() && !bundle.session.has_unacknowledged() {
-            bundle.send(&self.engine, answer);
+        if waits.is_none() && let Some(released) = self.engine.release_now(&mut bundle.session) { bundle.send(&self.engine, released, answer);
             return bundle.buffers.recycle();
         }
         let engine = Arc::clone(&self.engine);
@@ -195,13 +195,8 @@ let Some(mut bundle) = self.bundle(caller, epoch, request) else {
                     finished.await;
                 }
             }
-            if let Some(recorded) = bundle.session.take_unacknowledged()
-                && !engine.acknowledged(&recorded).await
-            {
-                // Answer as if this node had crashed: it is unknown whether the writes will last.
-                return answer.send(&[]);
-            }
-            bundle.send(&engine, answer);
+            let released = engine.release(&mut bundle.session).await;
+bundle.send(&engine, released, answer);
         };
         // Most such bundles only wait for a replica's acknowledgement. Waking another thread for
         // that would cost more than their requests.
@@ -374,12 +369,12 @@ impl Bundle {
         }
     }
 
-    fn send(&mut self, engine: &Engine, answer: Answer) {
+    fn send(&mut self, engine: &Engine, released: Result<(), Withheld>, answer: Answer) {
         if self.is_of_frontend {
             engine.node().telemetry.from_frontends.fetch_add(self.next.into(), Relaxed);
         }
-        if !engine.still_owns(&mut self.session) {
-            // Answer as if this node had crashed: another node may own the slots by now.
+        if released.is_err() {
+            // Answer as if this node had crashed: it is unknown whether the writes will last.
             return answer.send(&[]);
         }
         match self.buffers.answers.take_large() {

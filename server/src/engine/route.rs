@@ -42,7 +42,7 @@ pub(super) fn choose<'t>(
     if keys.iter().all(serves) {
         // An owner serves its slots only while it has its lease. If an earlier request of the batch
         // has checked the lease, no check is needed here, because
-        // [`Engine::still_owns`](super::Engine::still_owns) checks it before the replies are sent.
+        // `Engine::release` checks it before the replies are sent.
         return Ok(if session.by_lease || node.has_lease() { Route::Here } else { unsettled() });
     }
     if from_replicas && has_complete_replicas(node, topology, command, keys) {

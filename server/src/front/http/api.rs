@@ -187,14 +187,7 @@ pub(super) async fn run_in(engine: &Engine, mut session: Session, arguments: &[&
     let mut reply = Reply::new();
     // The step only says whether to close the client's RESP connection, and there is none.
     let _step = engine.execute(&mut session, Args::from(arguments), &mut reply).await;
-    if let Some(recorded) = session.take_unacknowledged()
-        && !engine.acknowledged(&recorded).await
-    {
-        return ParsedReply::Error(unsure::TOO_FEW_REPLICAS.to_owned());
-    }
-    match engine.still_owns(&mut session) {
-        true => ParsedReply::read(reply),
-        false => ParsedReply::Error(unsure::NO_LEASE.to_owned()),
+    match engine.release(&mut session).await { Ok(()) => ParsedReply::read(reply), Err(withheld) => ParsedReply::Error(withheld.error().to_owned()),
     }
 }
 

@@ -26,7 +26,7 @@ use super::buffers::READ_BYTES;
 use super::connection::{End, TURN_BYTES};
 use crate::client::clients::{Client, Order};
 use crate::client::session::Session;
-use crate::engine::{Engine, unsure};
+use crate::engine::{Engine, Withheld};
 use crate::node::identity::OnUnsure;
 use crate::system::memory;
 
@@ -61,16 +61,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     pub(super) async fn send(&mut self, reply: &mut Reply, bulk: &Semaphore) -> Result<(), End> {
         // Changes leave before their replies, because the client may read a replica next.
         inline::run();
-        let are_held =
-            !self.session.has_unacknowledged() || Box::pin(await_conditions(self.engine, self.session, reply)).await?;
-        let has_lost_lease = self.session.by_lease && !self.engine.still_owns(self.session);
-        let error = match (has_lost_lease, are_held) {
-            (true, _) => Some(unsure::NO_LEASE),
-            (false, false) => Some(unsure::TOO_FEW_REPLICAS),
-            (false, true) => None,
+        let released = match self.engine.release_now(self.session) {
+            Some(released) => released,
+            None => Box::pin(self.engine.release(self.session)).await,
         };
-        if let Some(error) = error {
-            self.withhold(reply, error);
+        if let Err(withheld) = released {
+            self.withhold(reply, withheld)?;
         }
         if self.session.is_unsure {
             self.end_if_chosen(reply)?;
@@ -94,14 +90,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
         Ok(())
     }
 
-    /// Replaces each reply by this error, because the client must not get the reply.
+    /// Replaces each reply by an error, because the client must not get the reply.
     #[cold]
-    fn withhold(&mut self, reply: &mut Reply, error: &str) {
+    fn withhold(&mut self, reply: &mut Reply, withheld: Withheld) -> Result<(), End> {
+        if withheld == Withheld::Subscription {
+            self.engine.node().channels.cut_off.fetch_add(1, Relaxed);
+            reply.clear();
+            return Err(End::Unanswered);
+        }
+        let error = withheld.error();
         self.session.note_error(error.as_bytes());
         debug!(id = self.session.client.id, "the client gets an error in place of each reply: {error}");
         for _ in 0..reply.withhold(error) {
             self.engine.node().telemetry.errors.count("UNSURE");
         }
+        Ok(())
     }
 
     /// Writes all of `reply`. Only one connection of a thread at a time may write many bytes in one
@@ -221,19 +224,6 @@ impl Drop for ReadAhead {
     fn drop(&mut self) {
         self.engine.node().clients.read_ahead.fetch_sub(self.bytes, Relaxed);
     }
-}
-
-/// Returns false if the replies must be withheld. No error can replace the confirmation of a
-/// subscription, so the connection ends instead.
-async fn await_conditions(engine: &Engine, session: &mut Session, reply: &mut Reply) -> Result<bool, End> {
-    let Some(conditions) = session.take_unacknowledged() else { return Ok(true) };
-    let are_met = engine.acknowledged(&conditions).await;
-    if !are_met && conditions.subscriptions {
-        engine.node().channels.cut_off.fetch_add(1, Relaxed);
-        reply.clear();
-        return Err(End::Unanswered);
-    }
-    Ok(are_met)
 }
 
 /// Makes one system call to write at most `most` bytes. A reply in one piece takes the plain call,

@@ -1,0 +1,78 @@
+//! Decides when replies may leave the node. Every listener, and the node's own requests, ask here.
+
+use super::{ACKNOWLEDGE, Engine, unsure};
+use crate::client::session::{Session, Unacknowledged};
+use crate::guards::Guard;
+
+/// The reason why the replies of requests that have run must not be sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Withheld {
+    TooFewReplicas,
+    /// As [`Self::TooFewReplicas`], and a reply confirms a subscription. No error can replace that.
+    Subscription,
+    /// A reply came from this node's slots, and another node may own them by now.
+    NoLease,
+}
+
+impl Withheld {
+    pub fn error(self) -> &'static str {
+        if self == Withheld::NoLease { unsure::NO_LEASE } else { unsure::TOO_FEW_REPLICAS }
+    }
+}
+
+impl Engine {
+    /// Waits for the acknowledgements that the session's replies need, and then checks the lease.
+    pub(crate) async fn release(&self, session: &mut Session) -> Result<(), Withheld> {
+        let held = match session.take_unacknowledged() {
+            Some(conditions) if self.acknowledged(&conditions).await => Ok(()),
+            Some(conditions) if conditions.subscriptions => return Err(Withheld::Subscription),
+            Some(_) => Err(Withheld::TooFewReplicas),
+            None => Ok(()),
+        };
+        self.check_lease(session).and(held)
+    }
+
+    /// As [`Self::release`], but `None` if that would wait. So a hit needs no future.
+    #[inline]
+    pub(crate) fn release_now(&self, session: &mut Session) -> Option<Result<(), Withheld>> {
+        (!session.has_unacknowledged()).then(|| self.check_lease(session))
+    }
+
+    #[inline]
+    fn check_lease(&self, session: &mut Session) -> Result<(), Withheld> {
+        if std::mem::take(&mut session.by_lease) && !self.node.has_lease() { Err(Withheld::NoLease) } else { Ok(()) }
+    }
+
+    /// Waits until enough replicas hold all that the session's requests wrote or read, and until no
+    /// other node answers from an older copy. False if that takes too long, or if this node no
+    /// longer owns the keys: then the replies must not be sent. Also waits until other nodes have
+    /// the session's messages and subscriptions.
+    pub(super) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
+        if replicated.messages {
+            self.node.channels.delivered().await;
+        }
+        if replicated.subscriptions
+            && tokio::time::timeout(ACKNOWLEDGE, crate::pubsub::subscriptions_known(&self.node)).await.is_err()
+        {
+            return false;
+        }
+        let Some(member) = self.node.member() else { return true };
+        let held = async {
+            let guards = &self.node.freshness.guards;
+            if guards.has(Guard::Revocations) {
+                replicated.suspensions.over_for_hot_keys().await;
+            }
+            if guards.has(Guard::Suspensions) {
+                replicated.suspensions.over_at_replicas().await;
+            }
+            if replicated.by_all
+                && guards.has(Guard::Replicas)
+                && !member.replication.held_by_all(&replicated.recorded).await
+            {
+                return false;
+            }
+            member.replication.acknowledged(&replicated.recorded, member.replication.needed_replicas()).await
+        };
+        tokio::time::timeout(ACKNOWLEDGE.max(2 * member.settings.node_timeout), held).await.unwrap_or(false)
+    }
+}
