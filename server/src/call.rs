@@ -19,7 +19,7 @@ use crate::error::CommandError;
 use crate::events::Classes;
 use crate::node::Node;
 use command::Command;
-use spec::Run;
+use spec::{Merge, Run};
 
 /// One run of a command.
 pub struct Call<'c> {
@@ -73,6 +73,24 @@ pub enum Flow {
     Close,
     /// Run no more requests until this time has passed (`DEBUG SLEEP`).
     Sleep(Duration),
+    /// Let the engine finish the request.
+Errand(Errand),
+/// Run the queued commands (`EXEC`), or get the versions of keys (`WATCH`).
+    Transaction,
+    /// Run the command again later, because a slot of this node is moving, or the node has no
+    /// lease.
+    Unsettled,
+    /// The reply is written. For a monitor of the whole cluster, it waits until all processes
+    /// record their commands.
+    Transcripts,
+    /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
+    Scripts,
+}
+
+/// Work that needs other nodes, the disk or time. It ends with the reply or an error, so the request
+/// does not run again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Errand {
     /// Wait for replicas, then reply with the number of them that hold the connection's writes
     /// (`WAIT`).
     Replicas(ReplicaWait),
@@ -82,20 +100,10 @@ pub enum Flow {
     /// Reply OK when the other nodes know the prefixes that the clients of this node track, or
     /// after a time limit (`CLIENT TRACKING`).
     TrackingReady,
-    /// Run the queued commands (`EXEC`), or get the versions of keys (`WATCH`).
-    Transaction,
     /// Wait until a key has an element (`BLPOP`).
     Element,
-    /// Run the command again later, because a slot of this node is moving, or the node has no
-    /// lease.
-    Unsettled,
     /// Forward the request, because this process is a frontend (`PUBLISH`).
     AtMember,
-    /// The reply is written. For a monitor of the whole cluster, it waits until all processes
-    /// record their commands.
-    Transcripts,
-    /// Do the task about scripts that the session has (`SCRIPT LOAD`, `FUNCTION LOAD`).
-    Scripts,
     /// Reply OK when a snapshot is on the disk (`SAVE`).
     Save,
     /// Shut down when a snapshot is on the disk, or reply with the reason why it is not (`SHUTDOWN`).
@@ -104,6 +112,16 @@ pub enum Flow {
     ShareClasses(Classes),
     /// Let the cluster agree on other users (`ACL SETUSER`).
     Users(UsersEdit),
+/// Let each owner run the part with its own keys.
+Split(Merge),
+/// Run one request for each key, because some of the keys are written to the origin.
+KeyByKey(Merge),
+/// Let each node run the request on its own keys.
+Everywhere(Merge),
+/// Let each node and frontend run the request on its own clients.
+Processes,
+/// Ask the owner of a transaction's keys (`EXEC`), or of watched keys (`WATCH`).
+Transaction,
 }
 
 /// A change of the users, or of their file. The request has its arguments.

@@ -13,6 +13,7 @@ mod batch;
 mod blocking;
 mod commit;
 mod commits;
+mod errands;
 mod everywhere;
 mod finish;
 pub mod flight;

@@ -18,7 +18,7 @@ use super::list::transfer as list_transfer;
 use super::sorted_set::pop as sorted_set_pop;
 use super::stream::read::StreamRead;
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::waiting::{Awaited, Ticket};
 use crate::error::CommandError;
 use crate::member::level::{COLLECTIONS, MESSAGING};
@@ -130,21 +130,21 @@ const fn row(name: &'static str, arity: i16, flags: Flags, of: Categories, keys:
 }
 
 fn wait(_: &mut Call<'_>) -> Result<Flow, CommandError> {
-    Ok(Flow::Element)
+    Ok(Flow::Errand(Errand::Element))
 }
 
 fn wait_for_elements(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let end = 3 + call.number_of_keys(2)?;
     lists::End::parse(call, end)?;
     call.pop_count(end + 1)?;
-    Ok(Flow::Element)
+    Ok(Flow::Errand(Errand::Element))
 }
 
 fn wait_for_members(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let end = 3 + call.number_of_keys(2)?;
     sorted_set_pop::End::parse(call, end)?;
     call.pop_count(end + 1)?;
-    Ok(Flow::Element)
+    Ok(Flow::Errand(Errand::Element))
 }
 
 /// A request that may have to wait.

@@ -12,7 +12,7 @@ use forebay_store::Keyspace;
 use serde::Serialize;
 
 use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::error::CommandError;
 use crate::freshness::{self, ReportedChange};
 use crate::writes::behind;
@@ -211,8 +211,8 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn sync(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     match call.args.len() {
-        1 => Ok(Flow::Sync(SYNC_TIMEOUT)),
-        2 => call.time_limit(1).map(Flow::Sync),
+        1 => Ok(Flow::Errand(Errand::Sync(SYNC_TIMEOUT))),
+        2 => call.time_limit(1).map(Errand::Sync).map(Flow::Errand),
         _ => Err(CommandError::Syntax),
     }
 }

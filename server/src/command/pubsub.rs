@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use forebay_resp::{Protocol, Reply};
 
+use crate::call::Errand;
 use super::acl::agreed::has_lost_channel;
 use super::table::help;
 use crate::call::command::Command;
@@ -163,7 +164,7 @@ pub fn check_while_subscribed(speaks_resp2: bool, command: &Command) -> Result<(
 
 fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
     if call.node.is_frontend() {
-        return Ok(Flow::AtMember);
+        return Ok(Flow::Errand(Errand::AtMember));
     }
     if !call.node.has_lease() {
         return Ok(Flow::Unsettled);
@@ -272,7 +273,7 @@ fn numpat(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// Cluster clients add up the replies of all nodes, so the cluster port reports only this node.
 fn describe(call: &mut Call<'_>, write: impl FnOnce(&mut Call<'_>, Reach)) -> Result<Flow, CommandError> {
     if call.node.is_frontend() {
-        return Ok(Flow::AtMember);
+        return Ok(Flow::Errand(Errand::AtMember));
     }
     write(call, if call.session.entry_port == EntryPort::Direct { Reach::Process } else { Reach::Cluster });
     Ok(Flow::Continue)

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::cluster::Role;
 use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::session::EntryPort;
 use crate::error::CommandError;
 use crate::node::Node;
@@ -178,7 +178,7 @@ fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         snapshots::require_directory(call)?;
     }
     if !options.force && !options.does_not_save && must_save_first(call.node, options.saves) {
-        return Ok(Flow::SaveAndShutDown);
+        return Ok(Flow::Errand(Errand::SaveAndShutDown));
     }
     if options.saves || options.does_not_save {
         let saves = options.saves && call.node.snapshots.path.is_some();

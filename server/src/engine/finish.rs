@@ -8,6 +8,7 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
+use crate::call::Errand;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
@@ -43,41 +44,18 @@ pub enum Wait {
     Forward { call: PeerCall, sent: Sent },
     /// The replies to all requests that were sent ahead; this request is one of them.
     Ahead,
-    /// The owners of its keys: each runs the part with its own keys.
-    Split(Merge),
-    /// All nodes: each runs the request on its own keys.
-    Everywhere(Merge),
-    /// All nodes and frontends: each runs the request on its own clients.
-    Processes,
     /// The write of its key to the origin, or to the journal if the group is write-behind. The
     /// cache changes after that.
     Origin,
-    /// One request for each key, because some of the keys are written to the origin.
-    KeyByKey(Merge),
-    /// Replicas that hold the session's writes (`WAIT`), up to a time limit.
-    Replicas(ReplicaWait),
-    /// The effect of the database's commits (`FOREBAY.SYNC`), up to a time limit.
-    Sync(std::time::Duration),
-    /// The same for a request with keys of a group with `reads = "current"`. It then runs again.
+    Errand(Errand),
+/// The effect of the database's commits, for `reads = "current"`. The request then runs again.
     Commits,
-    /// An element of a list, sorted set or stream (`BLPOP`).
-    Element,
     /// A change of a key, at the owner of the keys: then an attempt to take an element is made
     /// again, unless the users are no longer of this version.
     Attempt { waiting: Box<WaitingRequest>, users: u16 },
-    /// The owner of a transaction's keys (`EXEC`), or of watched keys (`WATCH`).
-    Transaction,
-    /// The owners, which must know that the session tracks its reads (`CLIENT TRACKING`).
-    TrackingReady,
-    /// The reply of a member, to which a frontend forwards a request without keys.
-    Member,
     /// The session's task about scripts, if it has one. A request that runs a script then runs
     /// again.
     Scripts,
-    /// All nodes, which must publish these keyspace events (`CONFIG SET`).
-    SharedClasses(Classes),
-    /// All nodes, which must use the edited users (`ACL SETUSER`).
-    Users(UsersEdit),
     /// A change in the cluster. For example, a slot is moving, its owner cannot be reached, or
     /// another node has forwarded the request by a newer topology than this node's. The request is
     /// routed again when the topology reaches this epoch, or after a short time.
@@ -85,8 +63,6 @@ pub enum Wait {
     /// Replicas, because a write's slot has too few for `--min-acks`. Otherwise as
     /// [`Wait::Unsettled`].
     NoReplicas { epoch: u64 },
-    /// The end of a save (`SAVE`, `SHUTDOWN`).
-    Save { shuts_down: bool },
     /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
     SaveStep,
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
@@ -157,7 +133,6 @@ impl Engine {
                 Wait::Loads(loads) => {
                     session.client.has_loaded.store(true, Relaxed);
                     load_results.extend(self.flights.wait_for(loads.flights).await);
-                    session.now = self.node.clock.unix_millis();
                     self.run_again(session, args, reply, &load_results)
                 }
                 elsewhere => self.finish_remote(session, args, reply, elsewhere, &load_results, &mut patience).await,
@@ -213,79 +188,26 @@ impl Engine {
                 }
             }
             Wait::Forward { call, sent } => self.forwarded(session, args, reply, call.await, sent),
-            // Few requests are split, written to the origin, or run on all nodes. The futures of
-            // these steps are boxed, so that the future of every other request stays small.
-            Wait::Split(merge) => {
-                let split = Box::pin(self.split(session, args, reply, merge, patience)).await;
-                self.end(session, command, args, reply, split, &mut clock)
-            }
+            Wait::Errand(errand) => self.run_errand(session, args, reply, errand, patience).await,
             Wait::Origin => {
                 session.commits.forget();
                 Box::pin(self.write_to_origin(session, args, reply)).await
             }
-            Wait::Sync(limit) => {
-                let done = Box::pin(self.sync(session, limit, reply)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
             Wait::Commits => match Box::pin(self.await_commits(session, args)).await {
                 Ok(()) => {
-                    session.now = self.node.clock.unix_millis();
                     self.run_again(session, args, reply, load_results)
                 }
                 failed => self.end(session, command, args, reply, failed, &mut clock),
             },
-            Wait::KeyByKey(merge) => {
-                session.commits.forget();
-                let done = self.key_by_key(session, args, reply, merge).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
-            Wait::Everywhere(merge) => {
-                let done = Box::pin(self.everywhere(session, args, reply, merge, patience)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
-            Wait::Processes => {
-                let (done, step) = Box::pin(self.run_in_all_processes(session, args, reply)).await;
-                let _done = self.end(session, command, args, reply, done, &mut clock);
-                step
-            }
-            Wait::Replicas(goal) => {
-                let held = self.count_replicas(session, args, goal).await;
-                reply.integer(held as i64);
-                self.end(session, command, args, reply, Ok(()), &mut clock)
-            }
-            Wait::Member => {
-                let done = Box::pin(self.ask_a_member(session, args, reply, patience)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
             Wait::Scripts => match Box::pin(self.do_script_task(session, reply, patience)).await {
                 Ok(true) => {
                     // A further key needs its own wait for commits, and its own loads.
                     session.commits.are_awaited = false;
                     patience.reset_runs();
-                    session.now = self.node.clock.unix_millis();
                     self.run_again(session, args, reply, load_results)
                 }
                 done => self.end(session, command, args, reply, done.map(drop), &mut clock),
             },
-            Wait::SharedClasses(classes) => {
-                let done = Box::pin(self.share_classes(session, classes, reply, patience)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
-            Wait::Users(edit) => {
-                let done = Box::pin(self.edit_users(session, (edit, args), reply)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
-            Wait::Transaction => {
-                let done = Box::pin(self.finish_transaction(session, args, reply)).await;
-                self.end(session, command, args, reply, done, &mut clock)
-            }
-            Wait::Element => {
-                // An element may announce a commit, which the next request of the pipeline reads.
-                session.commits.forget();
-                let done = Box::pin(self.finish_blocking(session, args, reply)).await;
-                // The time of waiting does not count.
-                self.end(session, command, args, reply, done, &mut self.node.clock.instant())
-            }
             Wait::Attempt { waiting, users } => {
                 let may_take = Box::pin(self.hold_attempt(*waiting, patience.attempt_ends())).await;
                 session.now = self.node.clock.unix_millis();
@@ -296,31 +218,9 @@ impl Engine {
                 reply.error(CommandError::NoElement.line());
                 Step::Done
             }
-            Wait::Save { shuts_down: true } => {
-                let Err(reason) = Box::pin(self.node.snapshots.save()).await else {
-                    self.node.snapshots.saves_at_the_end.store(true, std::sync::atomic::Ordering::Relaxed);
-                    self.node.gates.request_shutdown();
-                    return Step::Close;
-                };
-                let refusal = format!(
-                    "ERR Errors trying to SHUTDOWN. No snapshot was saved: {reason}. SHUTDOWN NOSAVE gives up the unsaved keys"
-                );
-                self.end(session, command, args, reply, Err(refusal.into()), &mut clock)
-            }
-            Wait::Save { shuts_down: false } => {
-                let saved = Box::pin(self.node.snapshots.save()).await.map(|()| reply.ok());
-                let done = saved.map_err(|reason| format!("ERR no snapshot was saved: {reason}").into());
-                self.end(session, command, args, reply, done, &mut clock)
-            }
             Wait::SaveStep => {
                 Box::pin(tokio::time::sleep(crate::node::snapshots::WRITE_PAUSE)).await;
-                session.now = self.node.clock.unix_millis();
                 self.run_again(session, args, reply, load_results)
-            }
-            Wait::TrackingReady => {
-                self.node.tracking.subscriptions.wait_until_ready().await;
-                reply.ok();
-                self.end(session, command, args, reply, Ok(()), &mut clock)
             }
             here @ (Wait::Sleep(_) | Wait::Gate | Wait::Loads(_)) => Step::Wait(here),
         }
@@ -381,7 +281,7 @@ impl Engine {
     }
 
     /// Ends a request that involved other nodes or the origin, and writes its error if it failed.
-    fn end(
+    pub(super) fn end(
         &self,
         session: &mut Session,
         command: &'static Command,
@@ -452,7 +352,7 @@ impl Engine {
             ahead::Next::Queued => Some(Step::Done),
             ahead::Next::Executed(sent, outcome, by) => match self.conclude_exec(session, sent, (outcome, by), reply) {
                 Some(done) => Some(self.end(session, command, args, reply, done, clock)),
-                None => Some(Step::Wait(Wait::Transaction)),
+                None => Some(Step::Wait(Wait::Errand(Errand::Transaction))),
             },
             ahead::Next::Wait => Some(Step::Wait(Wait::Ahead)),
             ahead::Next::Replied { by, failed } => {
@@ -476,7 +376,8 @@ impl Engine {
     /// Runs a request again after it has waited.
     fn run_again(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, load_results: &[LoadResult]) -> Step {
         let command = self.resolved(args);
-        let further = session.further_keys();
+        session.now = self.node.clock.unix_millis();
+let further = session.further_keys();
         let keys = self.keys_with(session.db, args, &further);
         let topology = self.node.topology.load();
         // After the topology, so that the rules are at least as new as the request's epoch.

@@ -7,6 +7,7 @@ use forebay_store::{Key, Keyspace};
 use super::forward::Target;
 use super::route::{self, Route};
 use super::{Engine, Request, Step, Wait, forward};
+use crate::call::Errand;
 use crate::call::command::Command;
 use crate::call::spec::Flags;
 use crate::client::session::Session;
@@ -179,10 +180,12 @@ impl Engine {
                 let target = self.replica_for(session, request, keys).unwrap_or(Target::owner(owner));
                 self.forward(session, request, keys, target, reply).map(Some)
             }
-            Route::Nowhere(step @ Step::Wait(Wait::Split(_))) => match self.replica_for(session, request, keys) {
-                Some(target) => self.forward(session, request, keys, target, reply).map(Some),
-                None => Ok(Some(step)),
-            },
+            Route::Nowhere(step @ Step::Wait(Wait::Errand(Errand::Split(_)))) => {
+                match self.replica_for(session, request, keys) {
+                    Some(target) => self.forward(session, request, keys, target, reply).map(Some),
+                    None => Ok(Some(step)),
+                }
+            }
             Route::Nowhere(step) => Ok(Some(step)),
         }
     }

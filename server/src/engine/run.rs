@@ -8,6 +8,7 @@ use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, ReadOptions};
 
+use crate::call::Errand;
 use super::keys::Keys;
 use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
 use crate::call::spec::{Flags, Load, Run};
@@ -52,14 +53,14 @@ impl Engine {
             session.client.last_command.store(command.id as u32, Relaxed);
         }
         let ran = match command.spec.run {
-            Run::Keys(_) if command.spec.is_waiting(request.args) => return Step::Wait(Wait::Element),
+            Run::Keys(_) if command.spec.is_waiting(request.args) => return Step::Wait(Wait::Errand(Errand::Element)),
             Run::Keys(_) => self.run_on_keys(session, request, reply, load_results),
             Run::Node(handler) => match command.spec.everywhere.filter(|_| self.has_others(session, request)) {
-                Some(merge) => return Step::Wait(Wait::Everywhere(merge)),
+                Some(merge) => return Step::Wait(Wait::Errand(Errand::Everywhere(merge))),
                 None if command.spec.flags.contains(Flags::ALL_PROCESSES)
                     && self.node.reach_of(session) == Reach::Cluster =>
                 {
-                    return Step::Wait(Wait::Processes);
+                    return Step::Wait(Wait::Errand(Errand::Processes));
                 }
                 None => match self.run_on_node(handler, session, request, reply) {
                     // The reply is written, and is sent after the pause.
@@ -110,17 +111,9 @@ impl Engine {
         let step = flow.and_then(|flow| match flow {
             Flow::Continue | Flow::Sleep(_) | Flow::Transcripts => Ok(Step::Done),
             Flow::Close => Ok(Step::Close),
-            Flow::Replicas(goal) => Ok(Step::Wait(Wait::Replicas(goal))),
-            Flow::Sync(limit) => Ok(Step::Wait(Wait::Sync(limit))),
-            Flow::TrackingReady => Ok(Step::Wait(Wait::TrackingReady)),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
-            Flow::Save => Ok(Step::Wait(Wait::Save { shuts_down: false })),
-            Flow::SaveAndShutDown => Ok(Step::Wait(Wait::Save { shuts_down: true })),
-            Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
-            Flow::AtMember => Ok(Step::Wait(Wait::Member)),
-            Flow::ShareClasses(classes) => Ok(Step::Wait(Wait::SharedClasses(classes))),
-            Flow::Users(edit) => Ok(Step::Wait(Wait::Users(edit))),
-            Flow::Element => Ok(Step::Wait(Wait::Element)),
+            Flow::Errand(errand) => Ok(Step::Wait(Wait::Errand(errand))),
+Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
             Flow::Unsettled => Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })),
         });
         if !matches!(step, Ok(Step::Wait(_))) && !session.is_queueing && !request.command.keeps_caching {

@@ -17,6 +17,7 @@ use forebay_cluster::state::Incarnation;
 use forebay_cluster::{Topology, slot_of};
 use forebay_resp::{Args, Reply};
 
+use crate::call::Errand;
 use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
 use super::merge::{unexpected_reply};
@@ -98,7 +99,7 @@ impl Engine {
     }
 
     /// Runs EXEC on this node, if the transaction can be one request and this node serves its keys.
-    /// Returns [`Wait::Transaction`] otherwise. WATCH also comes here, and always gets that result.
+    /// Returns [`Errand::Transaction`] otherwise. WATCH also comes here, and always gets that result.
     /// If the result is a wait, nothing has run, and the session still has its transaction.
     #[inline(never)]
     pub(super) fn exec_here(
@@ -109,7 +110,7 @@ impl Engine {
         load_results: &[LoadResult],
     ) -> Result<Step, CommandError> {
         let Some(transaction) = session.transaction.as_deref().filter(|_| session.is_queueing) else {
-            return Ok(Step::Wait(Wait::Transaction));
+            return Ok(Step::Wait(Wait::Errand(Errand::Transaction)));
         };
         // Run as a peer's request, because such a request is never forwarded. If the slot has
         // moved, `exec` takes over.
@@ -121,7 +122,7 @@ impl Engine {
                 ended
             }
             Some(Ok(loads @ Step::Wait(Wait::Loads(_)))) => Ok(loads),
-            Some(Ok(_)) | None => Ok(Step::Wait(Wait::Transaction)),
+            Some(Ok(_)) | None => Ok(Step::Wait(Wait::Errand(Errand::Transaction))),
         }
     }
 

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
+use crate::call::Errand;
 use super::finish::Wait;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
@@ -86,7 +87,7 @@ impl Engine {
         match keys.iter().enumerate().find(|(at, key)| is_written(*at) && has_origin_writes(key)) {
             None => Ok(None),
             Some((_, key)) => match command.spec.split {
-                Some(merge) => Ok(Some(Wait::KeyByKey(merge))),
+                Some(merge) => Ok(Some(Wait::Errand(Errand::KeyByKey(merge)))),
                 None => Err(CommandError::from(format!(
                     "ERR {} is not possible with '{}', whose group is written to the origin",
                     match (command.is_internal(), command.spec.flags.contains(Flags::BLOCKING)) {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::call::options::OptionParser;
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::clients::id::ClientId;
 use crate::client::tracking::{Mode, ReaderId, Terms, Tracks};
 use crate::error::CommandError;
@@ -28,7 +28,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         options.check(call)?;
         begin(call, options);
         if !call.node.topology.load().is_alone() {
-            return Ok(Flow::TrackingReady);
+            return Ok(Flow::Errand(Errand::TrackingReady));
         }
     } else {
         return Err(CommandError::Syntax);

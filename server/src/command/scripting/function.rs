@@ -10,7 +10,7 @@ use forebay_script::{Library, LuaHost, Stop};
 use super::host;
 use super::script::{ALL_SHARDS, ONE_SHARD, hand_over, has_flush_options, kill, row};
 use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::scripting::{LibraryEdit, RestorePolicy, ScriptKind, ScriptTask};
 use crate::command::key::dump::bad_payload;
 use crate::command::table::help;
@@ -100,7 +100,7 @@ struct LoadingHost<'l> {
 }
 
 fn edit(call: &mut Call<'_>, edit: LibraryEdit) -> Flow {
-    if call.node.is_frontend() { Flow::AtMember } else { hand_over(call, ScriptTask::Edit(edit)) }
+    if call.node.is_frontend() { Flow::Errand(Errand::AtMember) } else { hand_over(call, ScriptTask::Edit(edit)) }
 }
 
 fn flush(call: &mut Call<'_>) -> Result<Flow, CommandError> {
@@ -134,7 +134,7 @@ fn load_library(node: &Node, source: &[u8], deadline: Instant) -> Result<Arc<Lib
 
 fn dump(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.node.is_frontend() {
-        return Ok(Flow::AtMember);
+        return Ok(Flow::Errand(Errand::AtMember));
     }
     let libraries = call.node.scripts.libraries.load();
     call.reply.bulk(&payload::of_functions(libraries.all.iter().map(|library| &library.source[..])));
@@ -162,7 +162,7 @@ fn restore(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn list(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.node.is_frontend() {
-        return Ok(Flow::AtMember);
+        return Ok(Flow::Errand(Errand::AtMember));
     }
     let (mut with_code, mut pattern, mut rest) = (false, None, call.args.iter().skip(2));
     while let Some(option) = rest.next() {
@@ -207,7 +207,7 @@ fn describe(reply: &mut Reply, library: &Library, with_code: bool) {
 
 fn stats(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.node.is_frontend() {
-        return Ok(Flow::AtMember);
+        return Ok(Flow::Errand(Errand::AtMember));
     }
     let (scripts, reply) = (&call.node.scripts, &mut *call.reply);
     reply.map(2);

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use forebay_resp::Args;
 
 use crate::call::spec::{Categories, Flags, Positions, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::session::EntryPort;
 use crate::command::table::help;
 use crate::error::CommandError;
@@ -128,7 +128,7 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         // Earlier releases accept the empty value, so it must not finish an upgrade.
         let is_new = !(classes | call.node.channels.classes()).is_empty();
         if call.node.cluster.as_ref().is_some_and(|cluster| is_new || cluster.state().borrow().level() >= MESSAGING) {
-            return Ok(Flow::ShareClasses(classes));
+            return Ok(Flow::Errand(Errand::ShareClasses(classes)));
         }
         call.node.channels.set_classes(classes);
     }

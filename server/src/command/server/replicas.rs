@@ -1,7 +1,7 @@
 //! Commands about replicas.
 
 use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow, ReplicaWait, permission};
+use crate::call::{Call, Errand, Flow, ReplicaWait, permission};
 use crate::error::CommandError;
 
 pub(crate) static TABLE: &[Spec] = &[
@@ -45,7 +45,7 @@ pub(crate) static TABLE: &[Spec] = &[
 
 fn wait(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let wanted = usize::try_from(call.integer(1)?).unwrap_or_default();
-    Ok(Flow::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)? }))
+    Ok(Flow::Errand(Errand::Replicas(ReplicaWait { wanted, limit: call.time_limit(2)? })))
 }
 
 fn waitaof(call: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -1,7 +1,7 @@
 //! SAVE, BGSAVE and LASTSAVE.
 
 use crate::call::spec::{Categories, Flags, Merge, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::error::CommandError;
 use crate::member::level::MOVING_IN;
 use crate::snapshot::save::SaveError;
@@ -50,7 +50,7 @@ fn lastsave(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn save(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    require_directory(call).map(|()| Flow::Save)
+    require_directory(call).map(|()| Flow::Errand(Errand::Save))
 }
 
 pub(super) fn require_directory(call: &Call<'_>) -> Result<(), CommandError> {

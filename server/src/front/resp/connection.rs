@@ -1,14 +1,13 @@
 //! One client connection. It reads the bytes that have arrived, answers all complete requests in
 //! them, and writes all replies at once.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::task::Poll;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::{BufMut, Bytes};
 use forebay_cluster::peer::CallError;
@@ -24,6 +23,7 @@ use super::pending::Pending;
 use super::pipeline::{Progress, after_request, run_batch};
 use super::send::{ReadAhead, Sender, unless_killed};
 use super::socket::ClientSocket;
+use crate::call::Errand;
 use crate::client::clients::{Client, Order};
 use crate::client::session::Session;
 use crate::client::session::ahead::Sent;
@@ -370,7 +370,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         // Earlier replies are sent before the first wait for loads, and before a wait for the end
         // of a pause or for an element. They are not sent before `DEBUG SLEEP` sleeps, because its
         // own reply is already written behind them.
-        let may_last = matches!(wait, Wait::Gate | Wait::Element);
+        let may_last = matches!(wait, Wait::Gate | Wait::Errand(Errand::Element));
         if begins_loads || may_last {
             self.flush().await?;
         }

@@ -4,6 +4,7 @@ use forebay_cluster::{TopologyNode as Member, slot_of};
 use forebay_resp::{Args, Reply};
 
 use super::{Batch, Plan};
+use crate::call::Errand;
 use crate::call::spec::Flags;
 use crate::client::session::ahead::{RequestState, SentTransaction};
 use crate::client::session::{EntryPort, Session};
@@ -26,7 +27,7 @@ impl Batch<'_, '_> {
         if session.ahead.is_none() {
             self.send_ahead(at, session, reply.protocol());
         }
-        Step::Wait(if session.is_queueing { Wait::Transaction } else { Wait::Ahead })
+        Step::Wait(if session.is_queueing { Wait::Errand(Errand::Transaction) } else { Wait::Ahead })
     }
 
     fn has_flag(&self, at: usize, flag: Flags) -> bool {

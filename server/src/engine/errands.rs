@@ -1,0 +1,74 @@
+//! Runs the [`Errand`] with which a request ends.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use forebay_resp::{Args, Reply};
+
+use super::patience::Patience;
+use super::{Engine, Step};
+use crate::call::Errand;
+use crate::client::session::Session;
+
+impl Engine {
+    /// Large futures are boxed, so that the future of every other request stays small.
+    pub(super) async fn run_errand(
+        &self,
+        session: &mut Session,
+        args: Args<'_>,
+        reply: &mut Reply,
+        errand: Errand,
+        patience: &mut Patience,
+    ) -> Step {
+        let (mut clock, mut closes) = (self.node.clock.instant(), false);
+        let done = match errand {
+            Errand::Split(merge) => Box::pin(self.split(session, args, reply, merge, patience)).await,
+            Errand::Everywhere(merge) => Box::pin(self.everywhere(session, args, reply, merge, patience)).await,
+            Errand::Sync(limit) => Box::pin(self.sync(session, limit, reply)).await,
+            Errand::AtMember => Box::pin(self.ask_a_member(session, args, reply, patience)).await,
+            Errand::ShareClasses(classes) => Box::pin(self.share_classes(session, classes, reply, patience)).await,
+            Errand::Users(edit) => Box::pin(self.edit_users(session, (edit, args), reply)).await,
+            Errand::Transaction => Box::pin(self.finish_transaction(session, args, reply)).await,
+            Errand::KeyByKey(merge) => {
+                session.commits.forget();
+                self.key_by_key(session, args, reply, merge).await
+            }
+            Errand::Processes => {
+                let (done, step) = Box::pin(self.run_in_all_processes(session, args, reply)).await;
+                closes = matches!(step, Step::Close);
+                done
+            }
+            Errand::Replicas(goal) => {
+                reply.integer(self.count_replicas(session, args, goal).await as i64);
+                Ok(())
+            }
+            Errand::Element => {
+                // An element may announce a commit, which the next request of the pipeline reads.
+                session.commits.forget();
+                let done = Box::pin(self.finish_blocking(session, args, reply)).await;
+                // The time of waiting does not count.
+                clock = self.node.clock.instant();
+                done
+            }
+            Errand::Save => {
+                let saved = Box::pin(self.node.snapshots.save()).await.map(|()| reply.ok());
+                saved.map_err(|reason| format!("ERR no snapshot was saved: {reason}").into())
+            }
+            Errand::SaveAndShutDown => {
+                let Err(reason) = Box::pin(self.node.snapshots.save()).await else {
+                    self.node.snapshots.saves_at_the_end.store(true, Relaxed);
+                    self.node.gates.request_shutdown();
+                    return Step::Close;
+                };
+                let hint = "SHUTDOWN NOSAVE gives up the unsaved keys";
+                Err(format!("ERR Errors trying to SHUTDOWN. No snapshot was saved: {reason}. {hint}").into())
+            }
+            Errand::TrackingReady => {
+                self.node.tracking.subscriptions.wait_until_ready().await;
+                reply.ok();
+                Ok(())
+            }
+        };
+        let step = self.end(session, self.resolved(args), args, reply, done, &mut clock);
+        if closes { Step::Close } else { step }
+    }
+}
