@@ -74,8 +74,8 @@ pub enum Flow {
     /// Run no more requests until this time has passed (`DEBUG SLEEP`).
     Sleep(Duration),
     /// Let the engine finish the request.
-Errand(Errand),
-/// Run the queued commands (`EXEC`), or get the versions of keys (`WATCH`).
+    Errand(Errand),
+    /// Run the queued commands (`EXEC`), or get the versions of keys (`WATCH`).
     Transaction,
     /// Run the command again later, because a slot of this node is moving, or the node has no
     /// lease.
@@ -112,16 +112,16 @@ pub enum Errand {
     ShareClasses(Classes),
     /// Let the cluster agree on other users (`ACL SETUSER`).
     Users(UsersEdit),
-/// Let each owner run the part with its own keys.
-Split(Merge),
-/// Run one request for each key, because some of the keys are written to the origin.
-KeyByKey(Merge),
-/// Let each node run the request on its own keys.
-Everywhere(Merge),
-/// Let each node and frontend run the request on its own clients.
-Processes,
-/// Ask the owner of a transaction's keys (`EXEC`), or of watched keys (`WATCH`).
-Transaction,
+    /// Let each owner run the part with its own keys.
+    Split(Merge),
+    /// Run one request for each key, because some of the keys are written to the origin.
+    KeyByKey(Merge),
+    /// Let each node run the request on its own keys.
+    Everywhere(Merge),
+    /// Let each node and frontend run the request on its own clients.
+    Processes,
+    /// Ask the owner of a transaction's keys (`EXEC`), or of watched keys (`WATCH`).
+    Transaction,
 }
 
 /// A change of the users, or of their file. The request has its arguments.
@@ -254,7 +254,7 @@ impl<'c> Call<'c> {
     pub fn replicate_as(&mut self, keyspace: &Keyspace<'_>, command: &[&[u8]]) {
         if keyspace.lists_changes() {
             let db = self.session.db;
-            self.session.changes.get_or_insert_default().replay_as(db, command.iter().copied());
+            self.session.run.changes.get_or_insert_default().replay_as(db, command.iter().copied());
         }
     }
 

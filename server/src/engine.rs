@@ -31,9 +31,9 @@ pub mod peers;
 mod place;
 mod prefetch;
 pub mod processes;
+mod release;
 pub mod replica_host;
 mod replica_reads;
-mod release;
 mod route;
 mod run;
 mod scan;
@@ -47,7 +47,6 @@ mod users;
 mod wait;
 mod writing;
 
-
 use std::sync::Arc;
 
 use forebay_cluster::Topology;
@@ -56,11 +55,10 @@ use forebay_store::Key;
 
 use crate::call::command::Command;
 use crate::call::spec::InvalidKeyCount;
+use crate::client::session::Session;
 use crate::client::session::ahead::RequestState;
-use crate::client::session::{Session, Unacknowledged};
 use crate::command::acl::screen;
 use crate::command::table::Table;
-use crate::guards::Guard;
 use crate::node::Node;
 use crate::replication::read_leases::LeaseTime;
 use crate::system::clock::Instant;
@@ -185,7 +183,7 @@ impl Engine {
                 }
             },
             // This node's pause or long script must not hold up reads that their owners can answer.
-            _ if session.is_relayed => Step::Misplaced { epoch: 0 },
+            _ if session.caller.is_relayed => Step::Misplaced { epoch: 0 },
             Ok(false) => {
                 // The request begins again after the wait, and must not take the next one's state.
                 if let Some(ahead) = &mut session.ahead {
@@ -220,8 +218,6 @@ impl Engine {
             done => done,
         }
     }
-
-
 
     /// From now on, the loads that this thread's requests need wait for [`Engine::send_loads`].
     pub fn gather_loads_on_this_thread(&self) {

@@ -30,7 +30,7 @@ impl Call<'_> {
     /// Adds an event of a key that has just changed. If a collection is gone, adds `del`, too.
     #[inline]
     pub fn notify(&mut self, keyspace: &mut Keyspace<'_>, class: Classes, name: &'static str, key: &Key<'_>) {
-        if let Some(events) = &mut self.session.events {
+        if let Some(events) = &mut self.session.run.events {
             add(&mut events.of_keys, keyspace, class, name, key);
         }
     }
@@ -72,9 +72,9 @@ impl KeyedRequest<'_> {
         }
         let is_missing = |key: &&Key<'_>| classes.contains(of_missing) && keyspace.peek(key).is_none();
         let missing: SmallVec<[_; 2]> = self.keys.iter().filter(is_missing).collect();
-        let (first, changes) = (session.events.get_or_insert_default().of_keys.len(), keyspace.changes());
+        let (first, changes) = (session.run.events.get_or_insert_default().of_keys.len(), keyspace.changes());
         self.run(node, session, keyspace, reply)?;
-        let events = &mut session.events.get_or_insert_default().of_keys;
+        let events = &mut session.run.events.get_or_insert_default().of_keys;
         if events.len() == first && keyspace.changes() > changes {
             self.add_usual_event(events, keyspace);
         }

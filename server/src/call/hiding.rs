@@ -102,7 +102,7 @@ impl Spec {
 /// The group whose row a write of `key` would hide, or an error if that group is read-only.
 fn admit(node: &Node, session: &Session, key: &Key<'_>) -> Result<Option<CacheOnlyGroup>, CommandError> {
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
-    let origin = node.origin.as_ref().filter(|_| key.db() == 0 && !session.is_replaying);
+    let origin = node.origin.as_ref().filter(|_| key.db() == 0 && !session.caller.is_replaying);
     match origin.and_then(|origin| origin.cache_only_group(key.bytes())) {
         Some(group) if group.is_read_only() => {
             group.count_refusal();

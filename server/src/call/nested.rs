@@ -41,18 +41,18 @@ impl Call<'_> {
         if keyspace.has_changed_others() {
             // These changes are the outer command's own.
             let keys = keyspace.take_changed_keys(None);
-            self.session.changes.get_or_insert_default().end_command(self.command.full_name, keys, None);
+            self.session.run.changes.get_or_insert_default().end_command(self.command.full_name, keys, None);
         }
         let mark = self.reply.mark();
         let result = request.run_guarded(self.node, self.session, keyspace, self.reply);
-        if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.changes.is_some()) {
+        if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.run.changes.is_some()) {
             // A single node saves the copy. If a replica arrives meanwhile, it gets the whole
             // value. So does a replica that may not know the command, which a script can call.
             let is_copied = command.has_one_key
                 && !self.node.topology.load().is_alone()
                 && command.spec.level.is_none_or(|level| self.node.has_level(level));
             let repeatable = is_copied.then(|| (args, &keys[0]));
-            let changes = self.session.changes.get_or_insert_default();
+            let changes = self.session.run.changes.get_or_insert_default();
             changes.end_command(command.full_name, keyspace.take_changed_keys(None), repeatable);
             changes.shorten_if_long(keyspace);
         }

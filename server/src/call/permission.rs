@@ -108,7 +108,7 @@ fn is_disabled(node: &Node, command: &Command) -> bool {
 /// open port if the client should see a single server.
 fn check_restricted(node: &Node, session: &Session, command: &Command) -> Result<(), CommandError> {
     let flags = command.spec.flags;
-    if flags.contains(Flags::INTERNAL) && !session.is_internal {
+    if flags.contains(Flags::INTERNAL) && !session.caller.is_internal {
         return Err(CommandError::from(format!("ERR unknown command '{}'", command.full_name)));
     }
     if flags.contains(Flags::CLUSTER_MODE) && session.entry_port == EntryPort::Open && node.is_single_server() {

@@ -37,8 +37,6 @@ pub struct Session {
     pub authenticated: bool,
     /// `None` for the default user.
     pub(crate) account: Option<Arc<Account>>,
-    /// For an attempt, EXEC or WATCH as a part: the version of the users that has allowed it.
-    pub(crate) allowed_by: Option<u16>,
     /// True if the connection has subscribed to a channel.
     pub(crate) is_subscribed: bool,
     pub replies: Replies,
@@ -54,25 +52,10 @@ pub struct Session {
     pub entry_port: EntryPort,
     /// True between MULTI and EXEC: commands are queued.
     pub(crate) is_queueing: bool,
-    /// True while EXEC runs a command without keys.
-    pub(crate) is_in_exec: bool,
     /// The member to which a frontend forwards the requests without keys.
     pub(crate) member: Option<NodeNumber>,
-    /// True while a script calls commands.
-    pub(crate) is_in_script: bool,
-    /// The results of the earlier runs of a request about scripts. `None` between requests.
-    pub(crate) script: Option<Box<ScriptRequest>>,
     /// The commands since MULTI, and the watched keys. `None` if there are none.
     pub(crate) transaction: Option<Box<Transaction>>,
-    /// The requests come from this node itself, or from another node.
-    pub(crate) is_internal: bool,
-    /// Another process has sent these reads to this node's replicas. The node forwards those that
-    /// it cannot answer.
-    pub(crate) is_relayed: bool,
-    /// The requests repeat an owner's writes on its replica.
-    pub(crate) is_replaying: bool,
-    /// True for a session from [`Self::for_a_part`], and for preloading. No user's rules apply.
-    pub(crate) is_part: bool,
     /// Requests of a pipeline that were sent to the owners of their keys before their turn. `None`
     /// if there are none.
     pub(crate) ahead: Option<Box<Ahead>>,
@@ -82,6 +65,43 @@ pub struct Session {
     /// Data that replicas must have before replies are sent or WAIT returns. `None` if there is
     /// none, and always on a node without a cluster.
     pub(crate) replicated: Option<Box<ReplicatedWork>>,
+    /// How the session's reads are tracked (`CLIENT TRACKING`). `None` for nearly all sessions.
+    pub(crate) tracks: Option<Box<Tracks>>,
+    /// True once the connection has received messages of channels or of client tracking. Such a
+    /// message uses up the registered waker, so the task must register it again before each wait.
+    pub(crate) had_pushes: bool,
+    /// True if an unsent reply is `UNSURE`. `--on-unsure` can reset the connection instead.
+    pub(crate) is_unsure: bool,
+    pub(crate) commits: AwaitedCommits,
+    pub(crate) caller: CallerKind,
+    pub(crate) run: RunState,
+}
+
+/// The ways in which the caller differs from a client. They are set before the first request.
+#[derive(Default)]
+pub(crate) struct CallerKind {
+    /// The requests come from this node itself, or from another node.
+    pub(crate) is_internal: bool,
+    /// Another process has sent these reads to this node's replicas. The node forwards those that
+    /// it cannot answer.
+    pub(crate) is_relayed: bool,
+    /// The requests repeat an owner's writes on its replica.
+    pub(crate) is_replaying: bool,
+    /// True for a session from [`Session::for_a_part`], and for preloading. No user's rules apply.
+    pub(crate) is_part: bool,
+}
+
+/// The arguments and results of the request under way, besides its words and its reply.
+#[derive(Default)]
+pub(crate) struct RunState {
+    /// For an attempt, EXEC or WATCH as a part: the version of the users that has allowed it.
+    pub(crate) allowed_by: Option<u16>,
+    /// True while EXEC runs a command without keys.
+    pub(crate) is_in_exec: bool,
+    /// True while a script calls commands.
+    pub(crate) is_in_script: bool,
+    /// The results of the earlier runs of a request about scripts. `None` between requests.
+    pub(crate) script: Option<Box<ScriptRequest>>,
     /// The changes of the run under way. `None` between runs, and for most runs.
     pub(crate) changes: Option<Box<RunChanges>>,
     /// The keyspace events of the run under way. `None` between runs, and without notifications.
@@ -91,14 +111,6 @@ pub struct Session {
     pub(crate) asker: Option<Asker>,
     /// How long that node may cache the reply.
     pub(crate) lease_millis: Option<u32>,
-    /// How the session's reads are tracked (`CLIENT TRACKING`). `None` for nearly all sessions.
-    pub(crate) tracks: Option<Box<Tracks>>,
-    /// True once the connection has received messages of channels or of client tracking. Such a
-    /// message uses up the registered waker, so the task must register it again before each wait.
-    pub(crate) had_pushes: bool,
-    /// True if an unsent reply is `UNSURE`. `--on-unsure` can reset the connection instead.
-    pub(crate) is_unsure: bool,
-    pub(crate) commits: AwaitedCommits,
 }
 
 /// Data that a session has written or read. Its replies and WAIT wait until enough replicas have
@@ -188,35 +200,25 @@ impl Session {
             db: 0,
             authenticated,
             account: None,
-            allowed_by: None,
             is_subscribed: false,
             is_queueing: false,
-            is_in_exec: false,
             member: None,
-            is_in_script: false,
-            script: None,
             transaction: None,
             replies: Replies::On,
             no_touch: false,
             worker,
             now: 0,
             entry_port,
-            is_internal: entry_port == EntryPort::Peer,
-            is_relayed: false,
-            is_replaying: false,
             readonly: false,
             ahead: None,
             by_lease: false,
             replicated: None,
-            changes: None,
-            events: None,
-            asker: None,
-            lease_millis: None,
             tracks: None,
             had_pushes: false,
             is_unsure: false,
-            is_part: false,
             commits: AwaitedCommits::default(),
+            caller: CallerKind { is_internal: entry_port == EntryPort::Peer, ..CallerKind::default() },
+            run: RunState::default(),
         }
     }
 
@@ -285,8 +287,8 @@ impl Session {
     /// that tracks or watches keys, and the node's own requests are meant for owners.
     #[inline]
     pub(crate) fn reads_replicas(&self) -> bool {
-        let is_plain_client = self.entry_port == EntryPort::Open && !self.is_internal && !self.is_part;
-        (is_plain_client || self.is_relayed) && self.tracks.is_none() && self.transaction.is_none()
+        let is_plain_client = self.entry_port == EntryPort::Open && !self.caller.is_internal && !self.caller.is_part;
+        (is_plain_client || self.caller.is_relayed) && self.tracks.is_none() && self.transaction.is_none()
     }
 
     /// Makes the next replies wait for earlier changes of these keys. If too few replicas held a
@@ -345,9 +347,10 @@ impl Session {
             // The part's changes must not be shown before the session's earlier ones.
             part.replicated.get_or_insert_default().unacknowledged.suspensions.absorb(suspensions);
         }
-        let is_internal = self.is_internal || part.is_internal;
+        part.caller.is_internal |= self.caller.is_internal;
+        part.caller.is_part = true;
         let (tracks, account) = (self.tracks.clone(), self.account.clone());
-        Session { db: self.db, no_touch: self.no_touch, is_internal, is_part: true, now, tracks, account, ..part }
+        Session { db: self.db, no_touch: self.no_touch, now, tracks, account, ..part }
     }
 
     /// Changes the session's user.
@@ -372,12 +375,12 @@ impl Session {
 
     /// True if this thread counts the commands that the session's scripts call.
     pub(crate) fn is_counted(&self) -> bool {
-        !self.is_internal || self.is_own_part()
+        !self.caller.is_internal || self.is_own_part()
     }
 
     /// The undeclared keys that a script needs.
     pub(crate) fn further_keys(&self) -> Vec<Bytes> {
-        self.script.as_ref().map(|request| request.further_keys.clone()).unwrap_or_default()
+        self.run.script.as_ref().map(|request| request.further_keys.clone()).unwrap_or_default()
     }
 
     /// Ends the effect of READONLY.
@@ -417,7 +420,7 @@ impl Session {
     #[inline]
     pub(crate) fn sends_ahead(&self) -> bool {
         let allows = |tracks: &Tracks| !matches!(tracks.mode, Mode::OptIn | Mode::OptOut);
-        let forwards = self.entry_port == EntryPort::Open || self.is_relayed;
+        let forwards = self.entry_port == EntryPort::Open || self.caller.is_relayed;
         forwards && self.ahead.is_none() && !self.is_queueing && self.tracks.as_deref().is_none_or(allows)
     }
 

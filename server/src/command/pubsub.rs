@@ -3,12 +3,11 @@
 use bytes::{Buf, Bytes};
 use forebay_resp::{Protocol, Reply};
 
-use crate::call::Errand;
 use super::acl::agreed::has_lost_channel;
 use super::table::help;
 use crate::call::command::Command;
 use crate::call::spec::{Categories, ChannelArguments, Flags, KeySpec, KeyUse, Spec};
-use crate::call::{Call, Flow};
+use crate::call::{Call, Errand, Flow};
 use crate::client::channels::ChannelKind::{self, Pattern, Plain, Sharded};
 use crate::client::channels::{Reach, is_shared};
 use crate::client::session::{EntryPort, Replies};
@@ -169,10 +168,10 @@ fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError>
     if !call.node.has_lease() {
         return Ok(Flow::Unsettled);
     }
-    if call.session.is_in_script {
+    if call.session.run.is_in_script {
         let message =
             HeldMessage { is_sharded: kind == Sharded, channel: call.arg(1).into(), payload: call.arg(2).into() };
-        call.session.events.get_or_insert_default().messages.push(message);
+        call.session.run.events.get_or_insert_default().messages.push(message);
         call.reply.integer(call.node.channels.receivers(kind, call.arg(1)) as i64);
         return Ok(Flow::Continue);
     }
@@ -185,7 +184,7 @@ fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError>
 }
 
 fn subscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
-    if call.session.is_internal {
+    if call.session.caller.is_internal {
         return Err(CommandError::text("ERR only a client's own connection can subscribe"));
     }
     if call.args.iter().skip(1).any(|name| is_shared(kind, name)) {
@@ -208,7 +207,7 @@ fn unsubscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandEr
     for name in &names {
         let is_shared = call.node.channels.unsubscribe(&call.session.client, kind, name);
         // After the confirmation, a RESP2 client would take a message for its next reply.
-        if call.session.replies == Replies::On && !call.session.is_in_exec {
+        if call.session.replies == Replies::On && !call.session.run.is_in_exec {
             call.session.client.write_messages(call.reply);
         }
         confirm(call, kind, Some(name), is_shared);

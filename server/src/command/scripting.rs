@@ -85,10 +85,10 @@ pub(super) fn require_scripts<'a>(
         _ => Sha::parse(&args[1]).map(MissingScript::Named),
     };
     let wanted: Vec<MissingScript> = requests.into_iter().filter_map(lacks).collect();
-    if wanted.is_empty() || call.session.script.as_ref().is_some_and(|request| request.has_sought) {
+    if wanted.is_empty() || call.session.run.script.as_ref().is_some_and(|request| request.has_sought) {
         return Ok(());
     }
-    call.session.script.get_or_insert_default().task = Some(ScriptTask::Obtain(wanted));
+    call.session.run.script.get_or_insert_default().task = Some(ScriptTask::Obtain(wanted));
     Err(CommandError::Restart)
 }
 

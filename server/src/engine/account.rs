@@ -24,14 +24,14 @@ impl Engine {
     ) {
         // The node that the client is connected to counts a forwarded request. Requests that nodes
         // make for themselves are not counted.
-        if !session.is_internal {
+        if !session.caller.is_internal {
             statistics::count(&self.node, session, command, args, clock, failed);
         }
     }
 
     /// Writes the error for a request that was refused before it ran, and counts it.
     pub(super) fn reject(&self, session: &mut Session, command: &Command, error: &CommandError, reply: &mut Reply) {
-        if session.entry_port == EntryPort::Peer || !session.is_internal {
+        if session.entry_port == EntryPort::Peer || !session.caller.is_internal {
             self.node.telemetry.workers.of(session.worker).rejected(command.id);
         }
         if !command.spec.flags.contains(Flags::ENDS_TRANSACTION) {

@@ -126,7 +126,7 @@ impl Engine {
             Awaited::Entries => self.session_for_reads(session),
             _ => self.internal_session(session),
         };
-        own.allowed_by = Some(self.node.users.short_version());
+        own.run.allowed_by = Some(self.node.users.short_version());
         own
     }
 

@@ -36,15 +36,15 @@ impl Engine {
         if keyspace.lists_changes() {
             self.commit_listed(session, request, keyspace);
         }
-        if session.events.take().is_some_and(|events| self.node.channels.notify_all(&events)) {
+        if session.run.events.take().is_some_and(|events| self.node.channels.notify_all(&events)) {
             session.replicated.get_or_insert_default().unacknowledged.messages = true;
         }
     }
 
     fn commit_listed(&self, session: &mut Session, request: &Request<'_>, keyspace: &mut Keyspace<'_>) {
         let event = request.command.full_name;
-        if keyspace.has_changed_others() || session.changes.is_some() {
-            let mut changes = session.changes.take().unwrap_or_default();
+        if keyspace.has_changed_others() || session.run.changes.is_some() {
+            let mut changes = session.run.changes.take().unwrap_or_default();
             changes.end_command(event, keyspace.take_changed_keys(request.single_key()), None);
             let mut list = changes.list();
             for KeyChange { key, event, .. } in &list {

@@ -97,7 +97,7 @@ impl Engine {
     /// way, and the next load reads the primary.
     async fn drop_entries(&self, session: &mut Session, keys: &[&[u8]]) -> Result<(), CommandError> {
         let mut own = session.for_a_part(EntryPort::Open, self.node.clock.unix_millis());
-        (own.is_internal, own.tracks) = (true, None);
+        (own.caller.is_internal, own.tracks) = (true, None);
         let args = [&[&b"FOREBAY.CHANGED"[..], b"-", b"-"], keys].concat();
         content_of(self.run_part(&mut own, Args::from(&args[..]), Protocol::Resp2).await)?;
         // This node may be a replica, which must have removed the entries before it reads.

@@ -91,7 +91,7 @@ impl Engine {
     pub async fn finish(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, wait: Wait) -> Step {
         let step = self.finish_waits(session, args, reply, wait).await;
         session.commits.are_awaited = false;
-        session.script = None;
+        session.run.script = None;
         step
     }
 
@@ -165,7 +165,7 @@ impl Engine {
                 session.now = self.node.clock.unix_millis();
                 match (is_settled, session.entry_port) {
                     // The client's own process screens the read again, and asks the owner.
-                    (true, _) if session.is_relayed => Step::Misplaced { epoch: 0 },
+                    (true, _) if session.caller.is_relayed => Step::Misplaced { epoch: 0 },
                     (true, _) => self.run_again(session, args, reply, load_results),
                     (false, _) if matches!(wait, Wait::NoReplicas { .. }) => {
                         self.answer_error(session, &CommandError::text(NO_REPLICAS), reply);
@@ -265,7 +265,7 @@ impl Engine {
             session.wrote_at(writer);
         }
         session.end_caching();
-        if command.spec.code.is_some() && !session.is_internal {
+        if command.spec.code.is_some() && !session.caller.is_internal {
             monitor::show_script(&self.node, session, command, args);
         }
         self.account(session, command, args, clock, failed);

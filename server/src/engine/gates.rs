@@ -95,7 +95,7 @@ pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) 
         member.raise_level(level, command.full_name).await?;
     }
     // The other parts of a request may have passed the gates.
-    session.client.awaits_script.store(!session.is_part, Relaxed);
+    session.client.awaits_script.store(!session.caller.is_part, Relaxed);
     while stall::is_on() && !is_refused_as_busy(command) {
         tokio::time::sleep(STALL_CHECK).await;
     }
@@ -133,7 +133,7 @@ fn check_session(node: &Node, session: &Session, command: &Command) -> Result<()
 /// CONFIG.
 fn check_unproven_peer(command: &Command) -> Result<(), CommandError> {
     let spec = command.spec;
-    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases()  {
+    match spec.flags.contains(Flags::ADMIN) || spec.replaces_databases() {
         false => Ok(()),
         true => Err(CommandError::text(
             "NOPERM a node demands its password for this command, but other nodes may have run it: give all nodes and \

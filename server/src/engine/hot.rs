@@ -25,7 +25,7 @@ pub(super) fn offer_lease(
     keyspace: &mut Keyspace<'_>,
     reply: &Reply,
 ) {
-    let (Some(member), Some(key), Some(asker)) = (node.member(), request.only_key(), session.asker) else { return };
+    let (Some(member), Some(key), Some(asker)) = (node.member(), request.only_key(), session.run.asker) else { return };
     let threshold = node.settings.hot_key_reads.load(Relaxed);
     if threshold == 0 || !request.command.is_repeatable || reply.len() > MAX_REPLY || commits::is_current(node, key) {
         return;
@@ -53,7 +53,7 @@ pub(super) fn offer_lease(
     let second = u64::try_from(session.now / 1_000).unwrap_or_default();
     let lease = member.hot.grants.offer(place, asker, threshold, lasts, second, Instant::now);
     // Less than a second, so it fits.
-    session.lease_millis = lease.map(|lease| lease.as_millis() as u32);
+    session.run.lease_millis = lease.map(|lease| lease.as_millis() as u32);
 }
 
 /// One in this many forwarded reads is counted, and stands for all of them. Counting a read costs a

@@ -36,7 +36,7 @@ impl Engine {
             && !spec.is_wrapper()
             && spec.code.is_none()
             && spec.loads(args);
-        let is_for_client = !session.is_internal || session.entry_port == EntryPort::Peer;
+        let is_for_client = !session.caller.is_internal || session.entry_port == EntryPort::Peer;
         // No node would tell a tracking client about the row's next change.
         let may_load = session.db == 0 && session.tracks.is_none() && is_for_client && self.node.is_in_touch();
         let all_are_lost = |topology: &Topology| keys.iter().all(|key| topology.is_lost(key.slot()));

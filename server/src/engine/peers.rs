@@ -143,8 +143,8 @@ impl PeerRequests {
             Session::new(Arc::clone(&self.client), worker, caller.credentials.may_administer(), EntryPort::Peer);
         session.db = received.db;
         session.no_touch = received.no_touch;
-        session.is_relayed = received.is_for_replicas;
-        session.asker = caller.number.filter(|_| received.can_cache).map(|node| Asker { node, served: 0 });
+        session.caller.is_relayed = received.is_for_replicas;
+        session.run.asker = caller.number.filter(|_| received.can_cache).map(|node| Asker { node, served: 0 });
         session.tracks = received.tracks.and_then(|(token, quiet, remembers)| {
             let reader = self.engine.node().tracking.subscribers.reader(token)?;
             let mode = if remembers { Mode::All } else { Mode::Broadcast };
@@ -294,7 +294,7 @@ impl Bundle {
         let mut clock = engine.node().clock.instant();
         for (at, request) in requests.iter().enumerate().take(batch.count()) {
             let served = if self.next == self.received.served.0 { self.received.served.1 } else { 0 };
-            self.session.asker = self.session.asker.map(|asker| Asker { served, ..asker });
+            self.session.run.asker = self.session.run.asker.map(|asker| Asker { served, ..asker });
             let step = match self.misplaced {
                 Some(epoch) => Step::Misplaced { epoch },
                 // The answer is full. Because of epoch 0, the sender does not wait for a new
@@ -349,7 +349,7 @@ impl Bundle {
     /// The epoch of the users, if they have changed since the sender screened these reads. This
     /// node would forward them with its own epoch, which hides that from the owner.
     fn has_former_users(&self, engine: &Engine) -> Option<u64> {
-        Some(engine.node().users.changed_at()).filter(|epoch| self.session.is_relayed && self.epoch < *epoch)
+        Some(engine.node().users.changed_at()).filter(|epoch| self.session.caller.is_relayed && self.epoch < *epoch)
     }
 
     /// A write about all keys counts only if the topology did not change. Otherwise a slot may have
@@ -392,7 +392,7 @@ impl Bundle {
                 self.buffers.answers.misplaced(*epoch);
             }
             Step::Done | Step::Close | Step::Wait(_) => {
-                self.buffers.answers.reply(&mut self.buffers.reply, self.session.lease_millis.take())
+                self.buffers.answers.reply(&mut self.buffers.reply, self.session.run.lease_millis.take())
             }
         }
         self.next = self.next.wrapping_add(1);

@@ -52,7 +52,7 @@ impl Host for ReplicationHost {
         }
         let mut session = Session::new(Arc::clone(&self.client), 0, true, EntryPort::Peer);
         session.db = db;
-        session.is_replaying = true;
+        session.caller.is_replaying = true;
         session.now = keyspace.now();
         let request = KeyedRequest { command, args, keys: &keys };
         // The command succeeded at the owner, so it can fail here only if the replica has diverged.

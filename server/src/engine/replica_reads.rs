@@ -99,7 +99,7 @@ impl Engine {
         keys: &[Key<'_>],
     ) -> Option<Target<'r>> {
         // A request is forwarded twice at most.
-        began_for_replicas(session, request).filter(|_| !session.is_relayed)?;
+        began_for_replicas(session, request).filter(|_| !session.caller.is_relayed)?;
         let reads = &self.node.cluster.as_ref()?.reads;
         keys.iter().for_each(|key| reads.count(key.slot()));
         let node = reads.routes().node_for(request.topology, keys.iter().map(Key::slot))?;

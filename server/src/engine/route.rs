@@ -5,8 +5,8 @@ use std::time::Instant;
 use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_store::Key;
 
-use crate::call::Errand;
 use super::{Step, Wait, forward};
+use crate::call::Errand;
 use crate::call::command::Command;
 use crate::call::spec::Flags;
 use crate::client::session::{EntryPort, Session};
@@ -62,7 +62,7 @@ pub(super) fn choose<'t>(
     if !keys.iter().all(is_settled) {
         return Ok(split_around_lost_slots(topology, session, command, keys).unwrap_or_else(unsettled));
     }
-    let port = if session.is_relayed && command.reads_replicas { EntryPort::Open } else { session.entry_port };
+    let port = if session.caller.is_relayed && command.reads_replicas { EntryPort::Open } else { session.entry_port };
     match (port, forward::owner(topology, keys), command.spec.split) {
         // Another node considers this node the owner of the keys, but this node does not own them.
         (EntryPort::Peer, ..) => Ok(Route::Nowhere(Step::Misplaced { epoch: topology.epoch() })),

@@ -8,11 +8,10 @@ use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, ReadOptions};
 
-use crate::call::Errand;
 use super::keys::Keys;
 use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
 use crate::call::spec::{Flags, Load, Run};
-use crate::call::{Call, Flow, KeyedRequest};
+use crate::call::{Call, Errand, Flow, KeyedRequest};
 use crate::client::channels::Reach;
 use crate::client::session::{EntryPort, Session};
 use crate::client::tracking::{Tracks, Writing};
@@ -49,7 +48,7 @@ impl Engine {
     ) -> Step {
         let mark = reply.mark();
         let command = request.command;
-        if !session.is_internal {
+        if !session.caller.is_internal {
             session.client.last_command.store(command.id as u32, Relaxed);
         }
         let ran = match command.spec.run {
@@ -113,7 +112,7 @@ impl Engine {
             Flow::Close => Ok(Step::Close),
             Flow::Transaction => self.exec_here(session, request.topology, reply, load_results),
             Flow::Errand(errand) => Ok(Step::Wait(Wait::Errand(errand))),
-Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
+            Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
             Flow::Unsettled => Ok(Step::Wait(Wait::Unsettled { epoch: request.topology.epoch() + 1 })),
         });
         if !matches!(step, Ok(Step::Wait(_))) && !session.is_queueing && !request.command.keeps_caching {
@@ -179,7 +178,7 @@ Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
         self.begin_changes(request, &mut keyspace);
         let ran = self.run_locked(session, request, &mut keyspace, reply, load_results);
         self.commit(session, request, &mut keyspace);
-        if session.asker.is_some() && load_results.is_empty() && matches!(ran, Ran::Answered) {
+        if session.run.asker.is_some() && load_results.is_empty() && matches!(ran, Ran::Answered) {
             hot::offer_lease(&self.node, session, request, &mut keyspace, reply);
         }
         self.unlock(keyspace, request, session);
@@ -243,7 +242,7 @@ Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
             && !loads_all_before
             && let Some(missing) = self.missing(keyspace, session, request, keys)
         {
-            session.events = None;
+            session.run.events = None;
             debug_assert!(keyspace.changes() == 0, "{command:?} has changed something in a run that is discarded");
             return Ran::Missed(Box::new(missing));
         }
@@ -258,7 +257,7 @@ Flow::Scripts => Ok(Step::Wait(Wait::Scripts)),
     #[cold]
     fn after_error<'r>(&self, error: CommandError, session: &mut Session, request: &Request<'r>) -> Ran<'r> {
         if matches!(error, CommandError::Restart) {
-            session.events = None;
+            session.run.events = None;
             return Ran::Restarts;
         }
         let attempt = matches!(error, CommandError::NoElement).then(|| ticket_of(request.args)).flatten();

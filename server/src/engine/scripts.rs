@@ -7,9 +7,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_resp::{take_number};
 use bytes::Bytes;
-use forebay_resp::{Protocol, Reply};
+use forebay_resp::{Protocol, Reply, take_number};
 use forebay_script::{Script, Sha};
 use futures_util::future::join_all;
 
@@ -38,10 +37,10 @@ impl Engine {
         patience: &mut Patience,
     ) -> Result<bool, CommandError> {
         // Without a task, the run has found a further key.
-        let Some(task) = session.script.as_mut().and_then(|request| request.task.take()) else { return Ok(true) };
+        let Some(task) = session.run.script.as_mut().and_then(|request| request.task.take()) else { return Ok(true) };
         match task {
             ScriptTask::Obtain(wanted) => {
-                session.script.get_or_insert_default().has_sought = true;
+                session.run.script.get_or_insert_default().has_sought = true;
                 for script in wanted {
                     self.obtain(session, script).await;
                 }

@@ -11,18 +11,17 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::{take_number, take_reply};
 use bytes::{Buf, Bytes};
 use forebay_cluster::state::Incarnation;
 use forebay_cluster::{Topology, slot_of};
-use forebay_resp::{Args, Reply};
+use forebay_resp::{Args, Reply, take_number, take_reply};
 
-use crate::call::Errand;
 use super::forward::{self, ForwardOutcome};
 use super::keys::Keys;
-use super::merge::{unexpected_reply};
+use super::merge::unexpected_reply;
 use super::patience::Patience;
 use super::{Engine, Request, Step, Wait, gates, route};
+use crate::call::Errand;
 use crate::call::command::Command;
 use crate::call::spec::Flags;
 use crate::client::session::ahead::SentTransaction;
@@ -30,10 +29,9 @@ use crate::client::session::{EntryPort, Session};
 use crate::client::transaction::{Transaction, WatchedKey};
 use crate::command::acl::screen;
 use crate::command::blocking::{BlockingRequest, Phase};
-use crate::command::scripting;
 use crate::command::server::monitor;
-use crate::command::statistics;
 use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
+use crate::command::{scripting, statistics};
 use crate::error::CommandError;
 use crate::freshness::fill::LoadResult;
 use crate::system::clock::Instant;
@@ -476,7 +474,7 @@ impl Engine {
     ) -> Result<Bytes, CommandError> {
         loop {
             let mut own = self.session_for_reads(session);
-            own.allowed_by = Some(self.node.users.short_version());
+            own.run.allowed_by = Some(self.node.users.short_version());
             screening(session)?;
             let outcome = self.run_part(&mut own, Args::from(request), reply.protocol()).await;
             self.absorb(session, own);
@@ -500,7 +498,7 @@ impl Engine {
     /// A session for one internal request.
     pub(super) fn internal_session(&self, session: &Session) -> Session {
         let mut own = session.for_a_part(session.entry_port, self.node.clock.unix_millis());
-        own.is_internal = true;
+        own.caller.is_internal = true;
         own
     }
 
@@ -509,9 +507,9 @@ impl Engine {
         let mut own = Reply::new();
         own.set_protocol(reply.protocol());
         let was_caching = session.tracks().is_some_and(|tracks| tracks.caching);
-        session.is_in_exec = true;
+        session.run.is_in_exec = true;
         let _step = Box::pin(self.execute(session, queued.args(), &mut own)).await;
-        session.is_in_exec = false;
+        session.run.is_in_exec = false;
         // CLIENT CACHING lasts until the end of the transaction.
         session.tracks.iter_mut().for_each(|tracks| tracks.caching |= was_caching);
         // HELLO changes the protocol.

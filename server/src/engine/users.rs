@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
-use forebay_resp::{take_number};
 use bytes::Buf;
-use forebay_resp::{Args, Reply};
+use forebay_resp::{Args, Reply, take_number};
 use tracing::{info, warn};
 
 use super::Engine;
-use super::merge::{unexpected_reply};
+use super::merge::unexpected_reply;
 use super::patience::Patience;
 use crate::call::UsersEdit;
 use crate::client::clients::{Client, Order};
@@ -42,7 +41,7 @@ impl Engine {
         let done = self.run_edit(session, kind, args, reply).await;
         session.client.edits_users.store(false, Relaxed);
         let is_removed = self.node.users.user_of(session.account.as_deref()).is_none();
-        if !session.is_internal && (is_removed || agreed::has_lost_channel(&self.node, &session.client)) {
+        if !session.caller.is_internal && (is_removed || agreed::has_lost_channel(&self.node, &session.client)) {
             session.client.order(Order::Kill);
         }
         done
@@ -121,7 +120,7 @@ impl Engine {
         let _is_open = node.changes.subscribe().wait_for(|_| !node.users.awaits_cluster.load(Acquire)).await.is_ok();
         let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
         let mut session = Session::new(client, node.http_worker(), true, EntryPort::Open);
-        session.is_internal = true;
+        session.caller.is_internal = true;
         let digest = file::digest(&users);
         // Among several nodes, an earlier file is probably one that was not updated.
         let is_new = |known: &Directory| match known.files.iter().rev().position(|loaded| *loaded == digest) {

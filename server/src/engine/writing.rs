@@ -11,13 +11,13 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
-use crate::call::Errand;
 use super::finish::Wait;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::merge::Merged;
 use super::split::{KeyArgs, units};
 use super::{Engine, MAX_RUNS, Request, Step, unsure};
+use crate::call::Errand;
 use crate::call::command::Command;
 use crate::call::spec::{Flags, KeyUse, Merge};
 use crate::client::session::{EntryPort, Session};
@@ -111,7 +111,7 @@ impl Engine {
         }
         let done = self.write_in_turn(session, command, args, reply).await;
         session.now = self.node.clock.unix_millis();
-        if let (Some(events), Ok(None)) = (session.events.take(), &done) {
+        if let (Some(events), Ok(None)) = (session.run.events.take(), &done) {
             self.node.channels.notify_all(&events);
         }
         if let Ok(Some(step)) = done {

@@ -47,7 +47,7 @@ async fn ask(engine: &Engine, args: &[&[u8]]) -> Result<usize, String> {
     let now = node.clock.unix_millis();
     let mut session = Session::new(Arc::new(Client::of_peers(now)), node.http_worker(), true, EntryPort::Open);
     session.now = now;
-    session.is_part = true;
+    session.caller.is_part = true;
     let mut reply = Reply::new();
     let _step = engine.execute(&mut session, Args::from(args), &mut reply).await;
     match reply.chunk().split_first() {

@@ -117,7 +117,7 @@ pub fn run(
             let put = keyspace.install(&own, part.as_deref().unwrap_or(entry));
             debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
         }
-        session.events = None;
+        session.run.events = None;
         let before = value(&mut keyspace, &own);
         let result = KeyedRequest { command, args, keys: &[own] }.run_with_events(node, session, &mut keyspace, reply);
         let changed = keyspace.has_changed();

@@ -92,14 +92,14 @@ pub(crate) fn log_in(node: &Node, session: &mut Session, name: &[u8], password: 
 
 /// True for the node's own requests, and for parts of a request that was screened as a whole.
 fn is_exempt(session: &Session) -> bool {
-    session.is_internal || session.is_part
+    session.caller.is_internal || session.caller.is_part
 }
 
 #[inline(never)]
 fn screen(node: &Node, session: &Session, command: &Command, args: Args<'_>) -> Result<(), CommandError> {
     if is_exempt(session) {
         // A part can wait. After a change it ends without effect, and is screened again.
-        let is_outdated = session.allowed_by.is_some_and(|version| version != node.users.short_version());
+        let is_outdated = session.run.allowed_by.is_some_and(|version| version != node.users.short_version());
         return if is_outdated { Err(CommandError::NoElement) } else { Ok(()) };
     }
     permission::check_enabled(node, command)?;
@@ -117,7 +117,7 @@ pub(crate) fn note_denial(node: &Node, session: &Session, command: &Command, arg
         session.client.order(Order::Kill);
         return Some(CommandError::NoAuth);
     }
-    let context = if session.is_queueing || session.is_in_exec { "multi" } else { "toplevel" };
+    let context = if session.is_queueing || session.run.is_in_exec { "multi" } else { "toplevel" };
     note(node, &session.client, &denial, context);
     Some(format!("NOPERM {}", denial.sentence(false)).into())
 }

@@ -348,7 +348,7 @@ fn deadline_of(call: &Call<'_>, ExpireTime { form, amount }: ExpireTime<'_>) -> 
 fn refuse_group_key(call: &Call<'_>) -> Result<(), CommandError> {
     let key = &call.keys[0];
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
-    if key.db() != 0 || call.session.is_replaying || !call.node.may_be_row(key.bytes()) {
+    if key.db() != 0 || call.session.caller.is_replaying || !call.node.may_be_row(key.bytes()) {
         return Ok(());
     }
     Err(CommandError::from(format!(

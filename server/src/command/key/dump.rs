@@ -175,7 +175,7 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
 
 fn refuse_in_group(call: &Call<'_>, key: &Key<'_>) -> Result<(), CommandError> {
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
-    if key.db() != 0 || call.session.is_replaying || !call.node.may_be_row(key.bytes()) {
+    if key.db() != 0 || call.session.caller.is_replaying || !call.node.may_be_row(key.bytes()) {
         return Ok(());
     }
     let key = shown_key(key.bytes());
@@ -194,7 +194,7 @@ fn largest_value(call: &Call<'_>) -> usize {
     let settings = &call.node.settings;
     let expanded = settings.proto_max_bulk_len.load(Relaxed).saturating_mul(MOST_EXPANSION);
     match settings.maxmemory.load(Relaxed) {
-        _ if call.session.is_replaying => usize::MAX,
+        _ if call.session.caller.is_replaying => usize::MAX,
         0 => expanded,
         memory => expanded.min(memory as usize),
     }

@@ -196,7 +196,7 @@ fn sorted(
     options: &Options<'_>,
 ) -> Result<Vec<Option<Vec<u8>>>, CommandError> {
     let (mut elements, is_set) = elements(call, keyspace)?;
-    let is_fixed = options.stores || call.session.is_in_script;
+    let is_fixed = options.stores || call.session.run.is_in_script;
     if options.keeps_order && is_set && is_fixed {
         // The order of a set's members can differ between runs, but a stored list and a script's
         // result must not.

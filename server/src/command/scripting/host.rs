@@ -60,7 +60,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
         (command, args, declared): (&'static Command, Args<'h>, &'h [Key<'h>]),
         (kind, flags): (ScriptKind, ScriptFlags),
     ) -> Self {
-        session.is_in_script = true;
+        session.run.is_in_script = true;
         ScriptHost {
             db: session.db,
             has_written: false,
@@ -82,7 +82,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
 
     /// Restores the session, and returns the result of the run.
     pub(super) fn end(self, result: Result<(), CommandError>) -> Result<(), CommandError> {
-        self.session.is_in_script = false;
+        self.session.run.is_in_script = false;
         if self.session.db != self.db {
             self.session.select(self.db);
         }

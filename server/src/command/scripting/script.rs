@@ -95,7 +95,7 @@ const fn of_nodes(name: &'static str, arity: i16, summary: &'static str, syntax:
 
 /// Leaves the rest of the request, and its reply, to the engine.
 pub(super) fn hand_over(call: &mut Call<'_>, task: ScriptTask) -> Flow {
-    call.session.script.get_or_insert_default().task = Some(task);
+    call.session.run.script.get_or_insert_default().task = Some(task);
     Flow::Scripts
 }
 

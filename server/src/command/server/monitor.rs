@@ -24,7 +24,7 @@ pub(crate) const TABLE: &[Spec] = &[Spec::new("monitor", 1, FLAGS, Categories::e
     .docs("server", "1.0.0", "", "Shows each command that clients send, without passwords.", "")];
 
 fn monitor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    if call.session.is_in_exec || call.session.is_internal {
+    if call.session.run.is_in_exec || call.session.caller.is_internal {
         return Err(CommandError::text("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
     call.node.channels.monitors.add(&call.session.client, call.node.reach_of(call.session));
@@ -60,7 +60,7 @@ fn send(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
     let (now, secrets) = (node.clock.unix().as_micros() as u64, BTreeSet::from_iter((command.spec.secrets)(args)));
     let shown = (0..).zip(args.iter()).map(|(at, arg)| Quoted(if secrets.contains(&at) { b"(redacted)" } else { arg }));
     let shown = shown.map(|arg| arg.to_string()).collect::<Vec<_>>().join(" ");
-    let from = if session.is_in_script { "lua".to_owned() } else { session.client.peer.to_string() };
+    let from = if session.run.is_in_script { "lua".to_owned() } else { session.client.peer.to_string() };
     let line = |micros: u64| {
         Bytes::from(format!("+{}.{:06} [{} {from}] {shown}\r\n", micros / 1_000_000, micros % 1_000_000, session.db))
     };

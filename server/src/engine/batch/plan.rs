@@ -144,7 +144,7 @@ impl<'p> Plan<'p, '_, '_> {
     fn place(&mut self, at: usize, session: &mut Session) -> Option<RequestState> {
         let batch = self.batch;
         let ((command, keys), args) = (batch.keyed(at)?, batch.requests[at].args);
-        if !batch.may_run(at, session) || session.is_relayed && !command.reads_replicas {
+        if !batch.may_run(at, session) || session.caller.is_relayed && !command.reads_replicas {
             return None;
         }
         if keys.iter().all(|key| batch.topology.is_here(key.slot())) {
@@ -237,7 +237,7 @@ impl<'p> Lanes<'p> {
     fn leave(&mut self, batch: &'p Batch<'_, '_>, key: &Key<'_>, session: &Session) -> Option<Target<'p>> {
         self.have_left.insert(self.of(key));
         // A request is forwarded twice at most.
-        if session.is_relayed {
+        if session.caller.is_relayed {
             return None;
         }
         self.reads.count(key.slot());

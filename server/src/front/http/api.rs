@@ -47,7 +47,7 @@ use crate::client::clients::Client;
 use crate::client::session::{self, Session};
 use crate::command::acl::screen;
 use crate::command::table::Table;
-use crate::engine::{Engine, unsure};
+use crate::engine::Engine;
 use crate::freshness::horizon;
 
 /// How long a client may take to send a value.
@@ -187,7 +187,9 @@ pub(super) async fn run_in(engine: &Engine, mut session: Session, arguments: &[&
     let mut reply = Reply::new();
     // The step only says whether to close the client's RESP connection, and there is none.
     let _step = engine.execute(&mut session, Args::from(arguments), &mut reply).await;
-    match engine.release(&mut session).await { Ok(()) => ParsedReply::read(reply), Err(withheld) => ParsedReply::Error(withheld.error().to_owned()),
+    match engine.release(&mut session).await {
+        Ok(()) => ParsedReply::read(reply),
+        Err(withheld) => ParsedReply::Error(withheld.error().to_owned()),
     }
 }
 
@@ -230,7 +232,7 @@ async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], valu
 /// Asks as a part of the request, because a user that may read a key may not be allowed to explain it.
 async fn explain(engine: &Engine, connection: &Connection, key: &[u8]) -> ParsedReply {
     let mut session = session(engine, connection);
-    session.is_part = true;
+    session.caller.is_part = true;
     run_in(engine, session, &[b"FOREBAY.EXPLAIN", key]).await
 }
 

@@ -82,7 +82,7 @@ impl ScriptHost<'_, '_> {
     }
 
     fn is_prepared(&self, key: &Key<'_>) -> bool {
-        let further = self.session.script.iter().flat_map(|request| &request.further_keys);
+        let further = self.session.run.script.iter().flat_map(|request| &request.further_keys);
         self.declared.iter().any(|declared| declared.is_same(key))
             || self.admitted.contains(key.bytes())
             || further.into_iter().any(|further| further == key.bytes())
@@ -114,7 +114,7 @@ impl ScriptHost<'_, '_> {
     }
 
     fn restart_with(&mut self, key: &Key<'_>) -> CommandError {
-        let further = &mut self.session.script.get_or_insert_default().further_keys;
+        let further = &mut self.session.run.script.get_or_insert_default().further_keys;
         let reason = if self.db != 0 {
             let key = shown_key(key.bytes());
             return format!(

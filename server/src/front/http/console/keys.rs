@@ -1,9 +1,8 @@
 //! The views of keys. They run as commands, so that the engine finds the owners.
 
-use forebay_origin::JsonText;
 use axum::http::StatusCode;
 use bytes::Bytes;
-use forebay_origin::KeyPattern;
+use forebay_origin::{JsonText, KeyPattern};
 use serde::Serialize;
 
 use super::views::{Refusal, ViewRequest};
@@ -86,7 +85,7 @@ fn glob(prefix: &[u8]) -> Vec<u8> {
 /// Runs a command as the node's own, so that it stays out of INFO and the slow log.
 async fn run(request: &ViewRequest<'_>, arguments: &[&[u8]]) -> Result<ParsedReply, Refusal> {
     let mut session = api::session(request.engine, request.connection);
-    session.is_internal = true;
+    session.caller.is_internal = true;
     session.db = request.number("db")?;
     let databases = request.engine.node().identity.databases;
     if session.db >= databases {
