@@ -1,7 +1,7 @@
 //! Hot keys: other nodes cache the replies to reads that they forward often.
 //!
 //! When a node forwards many reads of one key, the owner grants it a *key lease* with the reply.
-//! The lease allows the node to cache that reply for a fraction of a second ([`LONGEST`]). Until
+//! The lease allows the node to cache that reply for a fraction of a second at most. Until
 //! the lease ends, the node answers the same request from its cache, without asking the owner
 //! ([`copies`]). The owner counts the forwarded reads ([`sketch`]). For each hot key it knows which
 //! nodes have a lease, and until when ([`grants`]). When the key changes, the owner *revokes* the
@@ -21,9 +21,7 @@
 //!    that it requests later was made after the change. The node compares only times of its own
 //!    clock. Numbered leases would do the same, but their numbers would have to stay unique after
 //!    restarts and changes of owners. The noted times take a fixed amount of memory ([`copies`]).
-//! 3. *A lease ends at its node before it ends at the owner.* The node counts from the time when it
-//!    *sent* its request, and shortens the lease by the possible difference in speed of two clocks.
-//!    The owner counts from its reply, which is later.
+//! 3. *A lease ends at its node before it ends at the owner* ([`crate::replication::copy_lease`]).
 //! 4. *No key lease outlives the owner's own lease of its slots.* It ends before that, and before
 //!    the key's deadline. So nothing has to be done when an owner dies or is cut off: no other node
 //!    becomes the owner before the old owner's lease has ended.
@@ -49,23 +47,14 @@ mod sketch;
 #[cfg(test)]
 mod tests;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use copies::{CachedReplies, CopiesAge, Found, Wanted};
 pub use grants::{Asker, Grants, Revocation};
-pub use message::{answer_revocation};
-
-/// The longest key lease. It is shorter than the owner's own lease of its slots, because a key
-/// lease must end before that one. It is also the longest time that a write waits for a node that
-/// does not confirm a revocation.
-pub const LONGEST: Duration = Duration::from_millis(400);
+pub use message::answer_revocation;
 
 /// The shortest key lease that is granted. A shorter one would save less than it costs.
 const SHORTEST: Duration = Duration::from_millis(20);
-
-/// The clocks of two nodes may differ in speed by one part in this many; see `Timing` in the crate
-/// `forebay-cluster`.
-const DRIFT: u32 = 20;
 
 /// The time after a change of a key in which no lease is granted for it. Without this pause, each
 /// write of a key that is written often would wait for a revocation.
@@ -89,20 +78,4 @@ const MAX_BYTES: usize = 16 << 20;
 pub struct Hot {
     pub grants: std::sync::Arc<Grants>,
     pub copies: CachedReplies,
-}
-
-/// A key lease: permission to cache the reply to a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
-    /// The time at which the request was sent, by the clock of the node that caches the reply.
-    pub sent: Instant,
-    /// The length of the lease, which begins at `sent`. It is measured by the owner's clock.
-    pub lasts: Duration,
-}
-
-impl Grant {
-    /// The time at which the lease ends, by the clock of the node that caches the reply.
-    fn end(&self) -> Instant {
-        self.sent + self.lasts - self.lasts / DRIFT
-    }
 }

@@ -46,6 +46,7 @@ mod clock_steps;
 pub mod clocks;
 pub mod effect;
 mod feed;
+pub mod copy_lease;
 mod frames;
 mod full_sync;
 mod huge;

@@ -76,7 +76,7 @@ impl Default for Timing {
 impl Timing {
     /// The tolerated difference of two clocks over the time of a lease: one part in twenty, a
     /// hundred times the error of real oscillators.
-    const DRIFT: u32 = 20;
+    pub const DRIFT: u32 = 20;
 
     /// The limits for a longer `down_after`. Heartbeats and renewals stay as frequent, so that nodes
     /// with different limits work together.

@@ -9,11 +9,12 @@ use forebay_cluster::NodeNumber;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
+use crate::hot::Hot;
 use crate::hot::grants::DueRevocation;
 use crate::hot::message::{read_confirmation, revocation_message};
-use crate::hot::{Hot, LONGEST};
 use crate::member::Cluster;
 use crate::node::Node;
+use crate::replication::copy_lease::LONGEST;
 
 /// The longest time between two checks for leases that have ended.
 const MAX_PAUSE: Duration = Duration::from_millis(500);

@@ -14,7 +14,7 @@ use forebay_resp::Reply;
 use super::forward::{self, ForwardOutcome};
 use crate::call::command::Command;
 use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState, SentTransaction};
-use crate::hot::Grant;
+use crate::replication::copy_lease::CopyLease;
 
 /// The engine's next step for a request.
 pub(super) enum Next {
@@ -27,9 +27,9 @@ pub(super) enum Next {
     /// reply.
     Replied { by: Option<Incarnation>, failed: bool },
     /// Handle this outcome: a reply that was not added to the client's replies yet, or the reason
-    /// why there is none. With a [`Grant`], this node may cache the reply. The last field is the
+    /// why there is none. With a [`CopyLease`], this node may cache the reply. The last field is the
     /// node that the request was sent to. It is `None` if the reply comes from this node's cache.
-    Ended(ForwardOutcome, Option<Grant>, Option<Incarnation>),
+    Ended(ForwardOutcome, Option<CopyLease>, Option<Incarnation>),
     /// Nothing is left to do: the command's transaction was sent, and the client has `QUEUED`.
     Queued,
     /// Answer EXEC with the outcome of its transaction at this node.
@@ -71,7 +71,7 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
             }
             match forward::take_with_lease(answers) {
                 Some((outcome, lasts)) => {
-                    Next::Ended(outcome, lasts.map(|lasts| Grant { sent: sent.at, lasts }), Some(by))
+                    Next::Ended(outcome, lasts.map(|lasts| CopyLease { sent: sent.at, lasts }), Some(by))
                 }
                 // An unreadable answer does not show which requests were run.
                 None => Next::Ended(forward::unanswered(&CallError::Broken, command, epoch()), None, Some(by)),

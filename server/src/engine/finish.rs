@@ -8,23 +8,21 @@ use forebay_cluster::state::Incarnation;
 use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use crate::call::Errand;
 use super::flight::Joined;
 use super::forward::{self, ForwardOutcome};
 use super::patience::Patience;
 use super::{Engine, FirstRun, Request, Step, ahead, gates};
+use crate::call::Errand;
 use crate::call::command::Command;
-use crate::call::spec::{Flags, Merge};
-use crate::call::{ReplicaWait, UsersEdit};
+use crate::call::spec::Flags;
 use crate::client::session::ahead::Sent;
 use crate::client::session::{EntryPort, Session};
 use crate::client::waiting::WaitingRequest;
 use crate::command::acl::screen;
 use crate::command::server::monitor;
 use crate::error::CommandError;
-use crate::events::Classes;
 use crate::freshness::fill::{self, LoadResult};
-use crate::hot::Grant;
+use crate::replication::copy_lease::CopyLease;
 use crate::system::clock::Instant;
 
 /// Begins as Redis' reply does.
@@ -41,28 +39,38 @@ pub enum Wait {
     /// ([`gates`]). The request then starts over.
     Gate,
     /// The reply of the keys' owner, which the request was forwarded to.
-    Forward { call: PeerCall, sent: Sent },
+    Forward {
+        call: PeerCall,
+        sent: Sent,
+    },
     /// The replies to all requests that were sent ahead; this request is one of them.
     Ahead,
     /// The write of its key to the origin, or to the journal if the group is write-behind. The
     /// cache changes after that.
     Origin,
     Errand(Errand),
-/// The effect of the database's commits, for `reads = "current"`. The request then runs again.
+    /// The effect of the database's commits, for `reads = "current"`. The request then runs again.
     Commits,
     /// A change of a key, at the owner of the keys: then an attempt to take an element is made
     /// again, unless the users are no longer of this version.
-    Attempt { waiting: Box<WaitingRequest>, users: u16 },
+    Attempt {
+        waiting: Box<WaitingRequest>,
+        users: u16,
+    },
     /// The session's task about scripts, if it has one. A request that runs a script then runs
     /// again.
     Scripts,
     /// A change in the cluster. For example, a slot is moving, its owner cannot be reached, or
     /// another node has forwarded the request by a newer topology than this node's. The request is
     /// routed again when the topology reaches this epoch, or after a short time.
-    Unsettled { epoch: u64 },
+    Unsettled {
+        epoch: u64,
+    },
     /// Replicas, because a write's slot has too few for `--min-acks`. Otherwise as
     /// [`Wait::Unsettled`].
-    NoReplicas { epoch: u64 },
+    NoReplicas {
+        epoch: u64,
+    },
     /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
     SaveStep,
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
@@ -194,9 +202,7 @@ impl Engine {
                 Box::pin(self.write_to_origin(session, args, reply)).await
             }
             Wait::Commits => match Box::pin(self.await_commits(session, args)).await {
-                Ok(()) => {
-                    self.run_again(session, args, reply, load_results)
-                }
+                Ok(()) => self.run_again(session, args, reply, load_results),
                 failed => self.end(session, command, args, reply, failed, &mut clock),
             },
             Wait::Scripts => match Box::pin(self.do_script_task(session, reply, patience)).await {
@@ -247,7 +253,7 @@ impl Engine {
             },
             Err(error) => (forward::unanswered(&error, command, self.node.topology.load().epoch()), None),
         };
-        let grant = lasts.map(|lasts| Grant { sent: sent.at, lasts });
+        let grant = lasts.map(|lasts| CopyLease { sent: sent.at, lasts });
         self.conclude(session, command, args, reply, (outcome, grant, Some(sent.to)), &mut clock)
     }
 
@@ -308,7 +314,7 @@ impl Engine {
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply,
-        (outcome, grant, by): (ForwardOutcome, Option<Grant>, Option<Incarnation>),
+        (outcome, grant, by): (ForwardOutcome, Option<CopyLease>, Option<Incarnation>),
         clock: &mut Instant,
     ) -> Step {
         match outcome {
@@ -377,7 +383,7 @@ impl Engine {
     fn run_again(&self, session: &mut Session, args: Args<'_>, reply: &mut Reply, load_results: &[LoadResult]) -> Step {
         let command = self.resolved(args);
         session.now = self.node.clock.unix_millis();
-let further = session.further_keys();
+        let further = session.further_keys();
         let keys = self.keys_with(session.db, args, &further);
         let topology = self.node.topology.load();
         // After the topology, so that the rules are at least as new as the request's epoch.

@@ -12,8 +12,9 @@ use forebay_store::Keyspace;
 use super::{Engine, Request, commits};
 use crate::call::command::Command;
 use crate::client::session::{EntryPort, Session};
-use crate::hot::{Asker, Found, Grant, LONGEST, MAX_REPLY, Wanted};
+use crate::hot::{Asker, Found, MAX_REPLY, Wanted};
 use crate::node::Node;
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 use crate::telemetry::sampling;
 
 /// Called after a successful run, while its keys are still locked. If the request came from another
@@ -104,7 +105,7 @@ impl Engine {
         args: Args<'_>,
         protocol: Protocol,
         reply: &[u8],
-        grant: Grant,
+        grant: CopyLease,
     ) {
         if let (Some(member), Some(key), true) = (self.node.member(), args.get(1), command.is_repeatable) {
             member.hot.copies.keep(&Wanted { db: session.db, key, args, protocol }, reply, grant);

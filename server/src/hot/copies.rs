@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,7 +12,8 @@ use forebay_resp::{Args, Protocol};
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 
-use super::{Grant, LONGEST, MAX_BYTES, MAX_COPIES_OF_KEY, MAX_KEYS, MAX_REPLY};
+use super::{MAX_BYTES, MAX_COPIES_OF_KEY, MAX_KEYS, MAX_REPLY};
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 use crate::system::budget;
 
 /// The number of revocation times that are remembered. Each key has an index that follows from its
@@ -140,11 +142,11 @@ impl CachedReplies {
 
     /// Caches a reply, unless its lease is void or over, the reply is longer than [`MAX_REPLY`], or
     /// there is no room for it.
-    pub fn keep(&self, wanted: &Wanted<'_>, reply: &[u8], grant: Grant) {
+    pub fn keep(&self, wanted: &Wanted<'_>, reply: &[u8], grant: CopyLease) {
         self.keep_at(wanted, reply, grant, Instant::now());
     }
 
-    pub(super) fn keep_at(&self, wanted: &Wanted<'_>, reply: &[u8], grant: Grant, now: Instant) {
+    pub(super) fn keep_at(&self, wanted: &Wanted<'_>, reply: &[u8], grant: CopyLease, now: Instant) {
         let (hash, end) = (self.hash(wanted.db, wanted.key), grant.end());
         if end <= now || reply.len() > MAX_REPLY {
             return;
@@ -241,7 +243,7 @@ impl CachedReplies {
 }
 
 impl Cache {
-    fn is_void(&self, hash: u64, grant: &Grant) -> bool {
+    fn is_void(&self, hash: u64, grant: &CopyLease) -> bool {
         self.voided[index_of(hash)].is_some_and(|revoked_at| grant.sent <= revoked_at)
     }
 }
@@ -288,8 +290,8 @@ mod tests {
         Wanted { db: 0, key: args[1], args: Args::from(args), protocol: Protocol::Resp2 }
     }
 
-    fn grant(sent: Instant) -> Grant {
-        Grant { sent, lasts: Duration::from_millis(400) }
+    fn grant(sent: Instant) -> CopyLease {
+        CopyLease { sent, lasts: Duration::from_millis(400) }
     }
 
     #[test]

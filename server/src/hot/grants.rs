@@ -13,7 +13,8 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use super::sketch::Sketch;
-use super::{LONGEST, MAX_KEYS, PAUSE, SHORTEST};
+use super::{MAX_KEYS, PAUSE, SHORTEST};
+use crate::replication::copy_lease::LONGEST;
 
 /// A node that has forwarded a read to this node, and could cache the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::peer_topic::PeerTopic;
 use super::CachedReplies;
 use super::grants::DueRevocation;
-
+use crate::peer_topic::PeerTopic;
 
 pub(crate) fn revocation_message<'d>(keys: impl Iterator<Item = &'d DueRevocation>) -> BytesMut {
     let mut message = BytesMut::with_capacity(128);
@@ -48,8 +47,9 @@ mod tests {
     use forebay_resp::{Args, Protocol};
     use proptest::prelude::*;
 
-    use super::super::{Found, Grant, LONGEST, Wanted};
+    use super::super::{Found, Wanted};
     use super::*;
+    use crate::replication::copy_lease::{CopyLease, LONGEST};
 
     fn due(db: u16, name: &[u8]) -> DueRevocation {
         DueRevocation { holder: NodeNumber(1), number: 1, hash: 0, db, name: name.into() }
@@ -61,7 +61,7 @@ mod tests {
         let wanted = |db, key| Wanted { db, key, args: Args::from(&[]), protocol: Protocol::Resp2 };
         let keys: [(u16, &[u8]); 4] = [(0, b"a"), (0, b""), (3, b"a"), (0, b"b")];
         for (db, key) in keys {
-            copies.keep(&wanted(db, key), b"", Grant { sent: Instant::now(), lasts: LONGEST });
+            copies.keep(&wanted(db, key), b"", CopyLease { sent: Instant::now(), lasts: LONGEST });
         }
         assert!(matches!(copies.find(&wanted(3, b"a")), Found::Reply(_)));
         let asked = [due(0, b"a"), due(0, b""), due(3, b"a")];

@@ -10,7 +10,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::grants::DueRevocation;
-use super::{Asker, CachedReplies, Found, Grant, Grants, LONGEST, Revocation, Wanted};
+use super::{Asker, CachedReplies, Found, Grants, Revocation, Wanted};
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 
 const KEY: (u16, u16, &[u8]) = (7, 0, b"key");
 const HOLDERS: usize = 3;
@@ -248,12 +249,12 @@ impl World {
             Message::Answer { read, value, lasts } => {
                 if let Some(lasts) = lasts {
                     let now = self.clock_of(read.holder);
-                    let mut grant = Grant { sent: read.sent, lasts };
+                    let mut grant = CopyLease { sent: read.sent, lasts };
                     if self.without == Some(Rule::Void) {
                         // The lease ends at the same time, but the reply seems to have been
                         // requested just now.
                         let left = grant.end().saturating_duration_since(now);
-                        grant = Grant { sent: now, lasts: left.mul_f64(20.0 / 19.0) };
+                        grant = CopyLease { sent: now, lasts: left.mul_f64(20.0 / 19.0) };
                     }
                     let copies = &self.holders[read.holder].copies;
                     let before = copies.keys();

@@ -61,11 +61,7 @@ pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
 
-/// The longest read lease. A write waits at most twice as long for a replica that does not answer.
-pub const LONGEST: Duration = Duration::from_millis(400);
 
 /// The time between two renewals. A lease survives two late ones.
 const RENEWAL: Duration = Duration::from_millis(100);
 
-/// The clocks of two nodes may differ in speed by one part in this many, as for a member's lease.
-const DRIFT: u32 = 20;

@@ -10,8 +10,9 @@ use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::{LONGEST, ReadLease, Suspensions};
+use super::{ReadLease, Suspensions};
 use crate::guards::Guard;
+use crate::replication::copy_lease::LONGEST;
 use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;
 use crate::replication::{Host, Replication};

@@ -3,9 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use forebay_cluster::membership::Timing;
 use forebay_cluster::state::SlotSet;
 
-use super::{DRIFT, LONGEST, LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
+use crate::replication::copy_lease::CopyLease;
+use super::{LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
+use crate::replication::copy_lease::{LONGEST};
 use crate::guards::Guard;
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
 use crate::replication::slot_log::ReplicaState;
@@ -16,7 +19,7 @@ use crate::system::beat;
 const IDLE_RENEWALS: u32 = 10;
 
 /// The error of an owner's time as the replica computes it: the drift during a lease, and rounding.
-const CLOCK_MARGIN: i64 = (LONGEST.as_millis() as u32 / DRIFT) as i64 + 2;
+const CLOCK_MARGIN: i64 = (LONGEST.as_millis() as u32 / Timing::DRIFT) as i64 + 2;
 
 /// The length of a lease while [`Guard::ReadLease`] is off.
 const ENDLESS: Duration = Duration::from_secs(24 * 60 * 60);
@@ -140,7 +143,7 @@ impl<'r> LeaseHolder<'r> {
         slots.set_offsets(self.feed, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
         let lasts = terms.lasts.min(LONGEST);
         let end = match guards.has(Guard::ReadLease) {
-            true => (self.renewed_at + lasts - lasts / DRIFT).min(now + host.lease_left().min(LONGEST)),
+            true => CopyLease { sent: self.renewed_at, lasts }.end().min(now + host.lease_left().min(LONGEST)),
             false => now + ENDLESS,
         };
         for slot in self.held.iter() {
