@@ -6,8 +6,8 @@
 //! outbox of each node with a replica ([`outbox`]). So all replicas see the same changes in the
 //! same order, and two of them at the same [`Position`] have the same content.
 //!
-//! One *feed* to each peer carries the effects of all slots that the peer replicates. It is a pair
-//! of ordered streams ([`feed`]). When a peer is assigned a replica, or a feed begins, the owner
+//! One *stream* to each peer carries the effects of all slots that the peer replicates. It is a pair
+//! of ordered streams ([`stream`]). When a peer is assigned a replica, or a stream begins, the owner
 //! sends the position of each slot (`Follow`). A replica at another position requests a full sync:
 //! the slot's entries arrive a few at a time, in the same stream as the effects of that time
 //! ([`full_sync`]). If an entry changes meanwhile, the change is also sent as an effect. The effect
@@ -44,9 +44,8 @@ pub mod ack;
 mod audit;
 mod clock_steps;
 pub mod clocks;
-pub mod effect;
-mod feed;
 pub mod copy_lease;
+pub mod effect;
 mod frames;
 mod full_sync;
 mod huge;
@@ -61,10 +60,12 @@ mod replica;
 mod restore;
 mod resync;
 mod slot_log;
+mod stream;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,8 +84,8 @@ use slot_log::SlotLog;
 
 pub use ack::Recorded;
 pub use effect::Shortage;
-pub use feed::Opener;
 pub use slot_log::{Duty, Missed};
+pub use stream::Opener;
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of
 /// a cluster has one.
@@ -107,9 +108,9 @@ pub struct Replication {
     /// Notified when this node has a request for the owners: it is short of memory, or wants read
     /// leases.
     has_request: Notify,
-    last_feed: AtomicU64,
-    /// The number of the latest feed that each peer has opened to this node.
-    latest_feeds: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
+    last_stream: AtomicU64,
+    /// The number of the latest stream that each peer has opened to this node.
+    latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
     /// Notified of every change of this node's keys, because other nodes may have leases on hot
     /// keys.
     grants: Arc<Grants>,
@@ -243,8 +244,8 @@ impl Replication {
             clock_steps: Default::default(),
             completed: Notify::new(),
             has_request: Notify::new(),
-            last_feed: AtomicU64::new(slot_log::NO_FEED),
-            latest_feeds: Mutex::default(),
+            last_stream: AtomicU64::new(slot_log::NO_FEED),
+            latest_streams: Mutex::default(),
             grants,
             sends_together: AtomicBool::new(false),
             sends_joint: AtomicBool::new(false),
@@ -331,8 +332,8 @@ impl Replication {
         self.peers.read().get(&number).map(Arc::clone)
     }
 
-    fn next_feed(&self) -> u64 {
-        self.last_feed.fetch_add(1, Relaxed) + 1
+    fn next_stream(&self) -> u64 {
+        self.last_stream.fetch_add(1, Relaxed) + 1
     }
 }
 

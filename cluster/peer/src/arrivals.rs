@@ -1,11 +1,11 @@
 //! Lets a read from a replica wait for changes that have arrived at another worker thread.
 //!
 //! An owner sends a change before its reply to the writer ([`inline`]). So the change is at the
-//! replica's node before that client's next read. But the feed and the client may belong to two
+//! replica's node before that client's next read. But the stream and the client may belong to two
 //! workers, and the client's worker may wake up first.
 //!
-//! **Invariant.** *A change that arrived before a read is either in the feed's socket, or the
-//! feed's phase is odd, or its worker has finished the round that read it.* The worker makes the
+//! **Invariant.** *A change that arrived before a read is either in the stream's socket, or the
+//! stream's phase is odd, or its worker has finished the round that read it.* The worker makes the
 //! phase odd before it reads, and even at the end of the round. So a reader looks at the socket
 //! first, and then at the phase.
 
@@ -31,9 +31,9 @@ use crate::{inline, worker};
 const LONGEST_WAIT: Duration = Duration::from_micros(500);
 
 thread_local! {
-    /// The feeds that this thread has read in its present round.
+    /// The streams that this thread has read in its present round.
     static READ: RefCell<Vec<Arc<Inflow>>> = const { RefCell::new(Vec::new()) };
-    /// True if [`READ`] has feeds. It is checked in each round, and is cheaper than the list.
+    /// True if [`READ`] has streams. It is checked in each round, and is cheaper than the list.
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -43,7 +43,7 @@ pub struct Arrivals {
     inflows: RwLock<Vec<Arc<Inflow>>>,
 }
 
-/// A connection with a feed, as other workers see it.
+/// A connection with a stream, as other workers see it.
 struct Inflow {
     socket: TcpStream,
     worker: Option<usize>,
@@ -51,11 +51,11 @@ struct Inflow {
     phase: AtomicU64,
 }
 
-/// An accepted connection. It is listed in [`Arrivals`] from its first feed on.
+/// An accepted connection. It is listed in [`Arrivals`] from its first stream on.
 pub(crate) struct Watched<S> {
     stream: S,
     arrivals: Arc<Arrivals>,
-    has_feed: Arc<AtomicBool>,
+    has_stream: Arc<AtomicBool>,
     inflow: Option<Arc<Inflow>>,
 }
 
@@ -74,7 +74,7 @@ impl Arrivals {
     }
 }
 
-/// Ends when each feed is idle or has reached its phase. The task stays runnable, because a wake-up
+/// Ends when each stream is idle or has reached its phase. The task stays runnable, because a wake-up
 /// from the other worker would take longer than the wait, and would cost each write a system call.
 fn applied(mut awaited: Vec<(Arc<Inflow>, u64)>, deadline: Instant) -> impl Future<Output = ()> {
     poll_fn(move |context| {
@@ -106,7 +106,7 @@ impl Inflow {
         self.phase.load(SeqCst) % 2 == 1
     }
 
-    /// The phase at the end of the first round that begins after now. A feed under load may never
+    /// The phase at the end of the first round that begins after now. A stream under load may never
     /// be idle, but that round has read all earlier changes.
     fn phase_after_next_round(&self) -> u64 {
         self.phase.load(SeqCst).next_multiple_of(2) + 2
@@ -126,12 +126,12 @@ impl Inflow {
 }
 
 impl<S: AsFd> Watched<S> {
-    /// Watches `stream` once `has_feed` is true.
-    pub(crate) fn new(stream: S, arrivals: Arc<Arrivals>, has_feed: Arc<AtomicBool>) -> Watched<S> {
-        Watched { stream, arrivals, has_feed, inflow: None }
+    /// Watches `stream` once `has_stream` is true.
+    pub(crate) fn new(stream: S, arrivals: Arc<Arrivals>, has_stream: Arc<AtomicBool>) -> Watched<S> {
+        Watched { stream, arrivals, has_stream, inflow: None }
     }
 
-    /// Without a free descriptor, the feed works all the same, and the next read tries again.
+    /// Without a free descriptor, the stream works all the same, and the next read tries again.
     fn list(&mut self) {
         let Ok(socket) = self.stream.as_fd().try_clone_to_owned().map(TcpStream::from) else { return };
         let inflow = Arc::new(Inflow { socket, worker: worker::number(), phase: AtomicU64::new(0) });
@@ -154,7 +154,7 @@ impl<S: AsyncRead + AsFd + Unpin> AsyncRead for Watched<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.inflow.is_none() && self.has_feed.load(Relaxed) {
+        if self.inflow.is_none() && self.has_stream.load(Relaxed) {
             self.list();
         }
         self.inflow.iter().for_each(Inflow::begin_reading);
@@ -197,8 +197,8 @@ mod tests {
 
     use super::*;
 
-    /// The feed of another worker, which the test plays, and the owner's end of it.
-    fn feed(arrivals: &Arrivals) -> (Arc<Inflow>, TcpStream) {
+    /// The stream of another worker, which the test plays, and the owner's end of it.
+    fn stream(arrivals: &Arrivals) -> (Arc<Inflow>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let owner = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (socket, _) = listener.accept().unwrap();
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_change_counts_from_its_arrival_until_the_end_of_its_round() {
         let arrivals = Arrivals::default();
-        let (inflow, mut owner) = feed(&arrivals);
+        let (inflow, mut owner) = stream(&arrivals);
         inline::begin_round(true);
         assert!(arrivals.unapplied().is_none());
         send(&mut owner, &inflow);
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_read_waits_neither_for_later_changes_nor_for_a_stalled_worker() {
-        let (inflow, mut owner) = feed(&Arrivals::default());
+        let (inflow, mut owner) = stream(&Arrivals::default());
         send(&mut owner, &inflow);
         assert!(has_ended(pin!(wait_for(&inflow, Duration::ZERO))));
         let mut waiting = pin!(wait_for(&inflow, Duration::from_secs(3600)));

@@ -1,4 +1,4 @@
-//! A connection to another node for one stream: a worker thread's requests, or a replication feed.
+//! A connection to another node for one stream: a worker thread's requests, or a replication stream.
 
 use std::io;
 use std::rc::Rc;

@@ -13,7 +13,7 @@ const FIRST_BOUND: Duration = Duration::from_micros(32);
 /// The number of buckets with an upper bound. The highest bound, 34 s, exceeds a call's timeout.
 const BOUNDS: usize = 21;
 
-/// The calls of this process to one node. Replication feeds and Raft are not included.
+/// The calls of this process to one node. Replication streams and Raft are not included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallCounts {
     /// Calls that got a reply, have failed, or are pending.

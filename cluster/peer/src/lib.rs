@@ -18,7 +18,6 @@ mod connection_limit;
 mod connector;
 mod counts;
 mod failed_logins;
-mod feed;
 mod hello;
 mod link;
 pub mod listener;
@@ -26,6 +25,7 @@ mod peers;
 mod queue;
 pub mod refusal;
 mod serve;
+mod stream;
 pub mod tls;
 mod worker;
 
@@ -34,7 +34,6 @@ pub use connection_limit::{Admitted, Busy, ConnectionLimit};
 pub use connector::Connector;
 pub use counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
 pub use failed_logins::FailedLogins;
-pub use feed::{FeedError, PeerFeed};
 pub use forebay_inline as inline;
 pub use forebay_platform::net::Listener;
 pub use hello::{CallerRefusal, Hello};
@@ -42,6 +41,7 @@ pub use link::{CallError, PeerCall};
 pub use peers::Peers;
 pub use queue::{gather_on_this_thread, send_gathered, send_gathered_replies};
 pub use serve::{Answer, Caller, CallerStream, PeerHandler, PeerService};
+pub use stream::{PeerStream, PeerStreamError};
 pub use tls::{PeerTls, PeerTlsError, PeerTlsFiles};
 pub use worker::{Entered, WorkerSocket, WorkerThread, enter, here as worker_here, number as worker_number};
 
@@ -56,7 +56,7 @@ pub const MAX_CALL: usize = (1024 + 128) << 20;
 /// as long as the stream is open. A node has two streams for each peer and worker thread.
 pub const MAX_PIECE: usize = 128 << 10;
 
-/// The largest content of a message that a node accepts. A frame of a [`PeerFeed`] must fit into
+/// The largest content of a message that a node accepts. A frame of a [`PeerStream`] must fit into
 /// it. Earlier releases send pieces of this size, so the limit must not be lowered.
 pub const MAX_CONTENT: usize = WINDOW as usize;
 

@@ -5,7 +5,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -29,9 +30,9 @@ use tracing::{debug, info, warn};
 use super::batch::Calls;
 use super::connection::Connection;
 use super::counts::{CallCounts, Failures, RoundTrips, TIMED_EVERY, Traffic};
-use super::feed::{self, FRAMES, FeedError, PeerFeed};
 use super::hello::{CallerRefusal, Hello};
 use super::queue::{Batches, Queue};
+use super::stream::{self, FRAMES, PeerStream, PeerStreamError};
 use super::worker::{self, WorkerThread};
 use super::{MAX_CALL, MAX_MESSAGE, WINDOW};
 use crate::access::Access;
@@ -434,27 +435,31 @@ impl Link {
         Ok(())
     }
 
-    /// Opens a replication feed to the node.
-    pub(crate) async fn open_feed(&self, to: NodeNumber) -> Result<PeerFeed, FeedError> {
-        let hello = (*self.settings.hello.lock()).ok_or(FeedError::NotYet)?;
-        let origin = self.origin().map_err(|status| FeedError::Unreachable(status.message().to_owned()))?;
+    /// Opens a replication stream to the node.
+    pub(crate) async fn open_stream(&self, to: NodeNumber) -> Result<PeerStream, PeerStreamError> {
+        let hello = (*self.settings.hello.lock()).ok_or(PeerStreamError::NotYet)?;
+        let origin = self.origin().map_err(|status| PeerStreamError::Unreachable(status.message().to_owned()))?;
         let connection = Connection::open_inline(&self.address, &self.settings.access).await;
-        let connection = connection.map_err(|error| FeedError::Unreachable(in_words(&*error)))?;
+        let connection = connection.map_err(|error| PeerStreamError::Unreachable(in_words(&*error)))?;
         let mut client = limited(PeerClient::with_origin(connection, origin));
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
         let stream =
-            client.feed(hello.request_for(to, feed::outgoing(frames))).await.map_err(|status| match status.code() {
-                Code::PermissionDenied | Code::FailedPrecondition => FeedError::Refused(status.message().to_owned()),
-                _ => FeedError::Unreachable(refusal::of(&status, self.settings.access.tls.is_some())),
+            client.feed(hello.request_for(to, stream::outgoing(frames))).await.map_err(|status| {
+                match status.code() {
+                    Code::PermissionDenied | Code::FailedPrecondition => {
+                        PeerStreamError::Refused(status.message().to_owned())
+                    }
+                    _ => PeerStreamError::Unreachable(refusal::of(&status, self.settings.access.tls.is_some())),
+                }
             })?;
         let address = self.address.clone();
         tokio::spawn(crate::inline::task(async move {
-            if let Err(status) = feed::receive(stream.into_inner(), sender).await {
-                debug!(peer = address, reason = status.message(), "a replication feed has ended");
+            if let Err(status) = stream::receive(stream.into_inner(), sender).await {
+                debug!(peer = address, reason = status.message(), "a replication stream has ended");
             }
         }));
-        Ok(PeerFeed { outgoing, incoming })
+        Ok(PeerStream { outgoing, incoming })
     }
 
     async fn channel(&self) -> Result<Channel, tonic::transport::Error> {

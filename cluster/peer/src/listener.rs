@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_platform::net::{Listener, NetStream};
@@ -53,7 +54,7 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a connection could not be accepted. If the system has no descriptor or memory
 /// for it, an attempt without a pause would fail again at once, and the loop would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// The path of the request that opens a replication feed.
+/// The path of the request that opens a replication stream.
 const FEED: &str = "/forebay.peer.v1.Peer/Feed";
 
 /// A port for other nodes, with its services.
@@ -76,7 +77,7 @@ struct Caller {
     deadline: Instant,
     /// Cancelled by the first accepted request.
     known: CancellationToken,
-    has_feed: Arc<AtomicBool>,
+    has_stream: Arc<AtomicBool>,
 }
 
 /// Passes the requests of an accepted caller to the services, and answers those of a refused one
@@ -161,8 +162,14 @@ impl PeerPort {
             Ok(credentials) if credentials.has_wrong_password() => self.note_wrong_password(address),
             Ok(_) => {}
         }
-        let caller =
-            Caller { address, decision, admitted, deadline, known: CancellationToken::new(), has_feed: Arc::default() };
+        let caller = Caller {
+            address,
+            decision,
+            admitted,
+            deadline,
+            known: CancellationToken::new(),
+            has_stream: Arc::default(),
+        };
         Some(CheckedConnection { stream, caller: Arc::new(caller) })
     }
 
@@ -171,7 +178,7 @@ impl PeerPort {
         let CheckedConnection { stream, caller } = connection;
         let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
             Ok(stream) => {
-                let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_feed));
+                let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_stream));
                 self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await
             }
             Err(error) => Err(error.into()),
@@ -250,7 +257,7 @@ impl Service<Request<Incoming>> for CheckedService {
     type Future = Answering;
 
     fn call(&self, mut request: Request<Incoming>) -> Answering {
-        let Caller { decision, admitted, known, has_feed, .. } = &*self.caller;
+        let Caller { decision, admitted, known, has_stream, .. } = &*self.caller;
         match decision {
             Err(refusal) => Either::Right(ready(Ok(Status::permission_denied(refusal.to_string()).into_http()))),
             Ok(credentials) => {
@@ -258,7 +265,7 @@ impl Service<Request<Incoming>> for CheckedService {
                     admitted.release();
                     known.cancel();
                 }
-                has_feed.fetch_or(request.uri().path() == FEED, Relaxed);
+                has_stream.fetch_or(request.uri().path() == FEED, Relaxed);
                 request.extensions_mut().insert(credentials.clone());
                 Either::Left(self.routes.call(request))
             }

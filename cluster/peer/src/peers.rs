@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::counts::CallCounts;
-use super::feed::{FeedError, PeerFeed};
 use super::hello::Hello;
 use super::link::{Link, LinkSettings, PeerCall};
+use super::stream::{PeerStream, PeerStreamError};
 use super::worker;
 use crate::access::Access;
 
@@ -86,13 +86,17 @@ impl Peers {
         }
     }
 
-    /// Opens a replication feed to the member `to` at `address`.
+    /// Opens a replication stream to the member `to` at `address`.
     ///
     /// # Errors
-    /// When the node cannot be reached, is another member, or refuses the feed. Also when this node
+    /// When the node cannot be reached, is another member, or refuses the stream. Also when this node
     /// has no identity yet ([`Self::introduce`]).
-    pub fn open_feed<'a>(&'a self, to: NodeNumber, address: &'a str) -> BoxFuture<'a, Result<PeerFeed, FeedError>> {
-        async move { self.link(&self.links, address, false).open_feed(to).await }.boxed()
+    pub fn open_stream<'a>(
+        &'a self,
+        to: NodeNumber,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<PeerStream, PeerStreamError>> {
+        async move { self.link(&self.links, address, false).open_stream(to).await }.boxed()
     }
 
     /// The statistics of the calls of all threads, by the address of the node. An address begins

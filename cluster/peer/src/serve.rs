@@ -17,23 +17,23 @@ use tracing::{debug, error};
 
 use super::access::Credentials;
 use super::batch::Calls;
-use super::feed::{self, FRAMES, PeerFeed};
 use super::hello::Hello;
 use super::queue::{Batches, Queue};
+use super::stream::{self, FRAMES, PeerStream};
 use super::{MAX_CALL, MAX_MESSAGE};
 
-/// The part of a node that handles requests and feeds of other nodes.
+/// The part of a node that handles requests and streams of other nodes.
 pub trait PeerHandler: Send + Sync + 'static {
     /// Runs a request that the caller routed by the topology of `epoch`, and answers it now or
     /// later. Must not block. The requests of one stream arrive in order. A caller may have several
     /// streams.
     fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer);
 
-    /// Handles a replication feed that another node has opened. Must not block.
+    /// Handles a replication stream that another node has opened. Must not block.
     ///
     /// # Errors
-    /// When the node refuses the feed. The text of the error is sent to the other node.
-    fn feed(&self, caller: &Caller, feed: PeerFeed) -> Result<(), String>;
+    /// When the node refuses the stream. The text of the error is sent to the other node.
+    fn stream(&self, caller: &Caller, stream: PeerStream) -> Result<(), String>;
 }
 
 /// The node or frontend that has opened a stream.
@@ -154,9 +154,9 @@ impl<H: PeerHandler> Peer for PeerService<H> {
         let caller = self.caller(&request)?;
         let (outgoing, frames) = mpsc::channel(FRAMES);
         let (sender, incoming) = mpsc::channel(FRAMES);
-        self.handler.feed(&caller, PeerFeed { outgoing, incoming }).map_err(Status::failed_precondition)?;
-        feed::start_receiving(request.into_inner(), sender, caller.number);
-        Ok(Response::new(Box::pin(feed::outgoing(frames).map(Ok))))
+        self.handler.stream(&caller, PeerStream { outgoing, incoming }).map_err(Status::failed_precondition)?;
+        stream::start_receiving(request.into_inner(), sender, caller.number);
+        Ok(Response::new(Box::pin(stream::outgoing(frames).map(Ok))))
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use forebay_peer::listener::PeerPort;
 use forebay_peer::{
-    Access, Answer, CallError, Caller, Failures, FeedError, Hello, MAX_CALL, MAX_CONTENT, PeerFeed, PeerHandler,
-    PeerService, Peers, TIMED_EVERY, Traffic,
+    Access, Answer, CallError, Caller, Failures, Hello, MAX_CALL, MAX_CONTENT, PeerHandler, PeerService, PeerStream,
+    PeerStreamError, Peers, TIMED_EVERY, Traffic,
 };
 use forebay_slots::{ClusterId, Incarnation, NodeNumber};
 use tokio::net::TcpListener;
@@ -48,13 +48,13 @@ impl PeerHandler for Echo {
         }
     }
 
-    fn feed(&self, caller: &Caller, mut feed: PeerFeed) -> Result<(), String> {
+    fn stream(&self, caller: &Caller, mut stream: PeerStream) -> Result<(), String> {
         if caller.number == Some(NodeNumber(9)) {
-            return Err("no feeds of node 9".to_owned());
+            return Err("no streams of node 9".to_owned());
         }
         tokio::spawn(async move {
-            while let Some(frame) = feed.incoming.recv().await {
-                if feed.outgoing.send(frame).await.is_err() {
+            while let Some(frame) = stream.incoming.recv().await {
+                if stream.outgoing.send(frame).await.is_err() {
                     return;
                 }
             }
@@ -216,34 +216,34 @@ async fn a_node_of_another_cluster_is_refused_with_the_reason() {
         panic!("the node answered a caller of another cluster");
     };
     assert!(reason.contains(&CLUSTER.to_string()) && reason.contains(&ClusterId([8; 16]).to_string()), "{reason}");
-    assert!(matches!(within(stranger.open_feed(SERVER, &address)).await, Err(FeedError::Refused(_))));
+    assert!(matches!(within(stranger.open_stream(SERVER, &address)).await, Err(PeerStreamError::Refused(_))));
 }
 
 #[tokio::test]
 async fn frames_arrive_in_order_and_both_ends_close_together() {
     let (address, mut server) = serve().await;
     let peers = peers(CLUSTER, 1);
-    let mut feed = within(peers.open_feed(SERVER, &address)).await.expect("a feed");
+    let mut stream = within(peers.open_stream(SERVER, &address)).await.expect("a stream");
     for number in 0..1_000u32 {
         let frame = Bytes::copy_from_slice(&number.to_le_bytes());
-        within(feed.outgoing.send(frame.clone())).await.expect("sent");
-        assert_eq!(within(feed.incoming.recv()).await, Some(frame));
+        within(stream.outgoing.send(frame.clone())).await.expect("sent");
+        assert_eq!(within(stream.incoming.recv()).await, Some(frame));
     }
     server.end();
-    assert_eq!(within(feed.incoming.recv()).await, None);
-    within(feed.outgoing.closed()).await;
+    assert_eq!(within(stream.incoming.recv()).await, None);
+    within(stream.outgoing.closed()).await;
 }
 
 #[tokio::test]
-async fn a_refused_feed_names_the_reason() {
+async fn a_refused_stream_names_the_reason() {
     let (address, _server) = serve().await;
-    let refused = within(peers(CLUSTER, 9).open_feed(SERVER, &address)).await.expect_err("refused");
-    assert_eq!(refused.to_string(), "the node refuses: no feeds of node 9");
+    let refused = within(peers(CLUSTER, 9).open_stream(SERVER, &address)).await.expect_err("refused");
+    assert_eq!(refused.to_string(), "the node refuses: no streams of node 9");
 }
 
 #[tokio::test]
-async fn a_feed_for_another_member_is_refused() {
+async fn a_stream_for_another_member_is_refused() {
     let (address, _server) = serve().await;
-    let refused = within(peers(CLUSTER, 1).open_feed(NodeNumber(77), &address)).await.expect_err("refused");
+    let refused = within(peers(CLUSTER, 1).open_stream(NodeNumber(77), &address)).await.expect_err("refused");
     assert!(refused.to_string().contains("meant for node 77"), "{refused}");
 }

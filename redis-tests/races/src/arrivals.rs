@@ -32,13 +32,13 @@ impl TcpStream {
     }
 
     fn from(_: OwnedFd) -> TcpStream {
-        unreachable!("the scene lists its feed itself")
+        unreachable!("the scene lists its stream itself")
     }
 }
 
 impl AsFd for TcpStream {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        unreachable!("the scene lists its feed itself")
+        unreachable!("the scene lists its stream itself")
     }
 }
 
@@ -56,11 +56,11 @@ copies! {
         let (stream, arrivals) = (TcpStream(Arc::new(loom::sync::Mutex::new(1))), Arc::new(Arrivals::default()));
         let inflow = Arc::new(Inflow { socket: stream.clone(), worker: Some(1), phase: AtomicU64::new(0) });
         arrivals.inflows.write().push(Arc::clone(&inflow));
-        let mut feed = Watched { stream, arrivals: Arc::default(), has_feed: Arc::default(), inflow: Some(inflow) };
+        let mut stream = Watched { stream, arrivals: Arc::default(), has_stream: Arc::default(), inflow: Some(inflow) };
         let (is_applied, context) = (Arc::new(AtomicBool::new(false)), || Context::from_waker(std::task::Waker::noop()));
         let change = Arc::clone(&is_applied);
         let worker = loom::thread::spawn(move || {
-            assert!(Pin::new(&mut feed).poll_read(&mut context(), &mut ReadBuf::new(&mut [0])).is_ready());
+            assert!(Pin::new(&mut stream).poll_read(&mut context(), &mut ReadBuf::new(&mut [0])).is_ready());
             change.store(true, Relaxed);
             end_round();
         });

@@ -21,19 +21,19 @@ copies! {
 
     pub(super) fn read_during_grant() -> bool {
         let slots = Default::default();
-        let feed = grant(&slots);
+        let stream = grant(&slots);
         let reader = loom::thread::spawn(move || {
             !slots.is_readable(0, LeaseTime(0)) || slots.owners_time(LeaseTime(0)) == (5..=7)
         });
-        feed.join().is_ok() && reader.join().unwrap()
+        stream.join().is_ok() && reader.join().unwrap()
     }
 
     pub(super) fn move_during_grant() -> bool {
         let slots = Default::default();
-        let feed = grant(&slots);
+        let stream = grant(&slots);
         slots.forget(0);
         slots.claim(0, 2);
-        feed.join().is_ok() && slots.is_claimed_by(0, 2) && !slots.is_leased(0, LeaseTime(0))
+        stream.join().is_ok() && slots.is_claimed_by(0, 2) && !slots.is_leased(0, LeaseTime(0))
     }
 }
 

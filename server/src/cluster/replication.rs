@@ -17,22 +17,22 @@ use crate::replication::{EffectStream, Opener, Replication};
 const STATE_WAIT: Duration = Duration::from_millis(20);
 
 /// Opens the streams of effects (the changes that replicas apply) to other members.
-pub struct FeedOpener {
+pub struct StreamOpener {
     node: Arc<Node>,
 }
 
-impl FeedOpener {
+impl StreamOpener {
     /// Creates an opener for `node`.
-    pub fn new(node: Arc<Node>) -> FeedOpener {
-        FeedOpener { node }
+    pub fn new(node: Arc<Node>) -> StreamOpener {
+        StreamOpener { node }
     }
 }
 
-impl Opener for FeedOpener {
+impl Opener for StreamOpener {
     async fn open(&self, to: NodeNumber) -> Option<EffectStream> {
         let address = self.node.topology.load().node(to)?.peer_address.clone();
-        match self.node.cluster.as_ref()?.peers.open_feed(to, &address).await {
-            Ok(feed) => Some(feed.into()),
+        match self.node.cluster.as_ref()?.peers.open_stream(to, &address).await {
+            Ok(stream) => Some(stream.into()),
             Err(error) => {
                 debug!(%to, %error, "no changes can be sent to the replicas on the node for now");
                 None
@@ -41,9 +41,9 @@ impl Opener for FeedOpener {
     }
 }
 
-impl From<peer::PeerFeed> for EffectStream {
-    fn from(feed: peer::PeerFeed) -> EffectStream {
-        let peer::PeerFeed { outgoing, incoming } = feed;
+impl From<peer::PeerStream> for EffectStream {
+    fn from(stream: peer::PeerStream) -> EffectStream {
+        let peer::PeerStream { outgoing, incoming } = stream;
         EffectStream { outgoing, incoming }
     }
 }

@@ -8,16 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, Bytes};
-use forebay_cluster::peer::{Answer, Caller, PeerFeed, PeerHandler, worker_here, worker_number};
+use forebay_cluster::peer::{Answer, Caller, PeerHandler, PeerStream, worker_here, worker_number};
 use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
 use tokio::runtime::Handle;
 
-use super::Withheld;
-use crate::peer_topic::PeerTopic;
 use super::batch::{BATCH_REQUESTS, Keys, Requests};
 use super::forward::{PackedAnswers, ReceivedBundle};
 use super::replica_host::ReplicationHost;
-use super::{Engine, Step};
+use super::{Engine, Step, Withheld};
 use crate::call::command::Command;
 use crate::call::spec::Flags;
 use crate::client::clients::Client;
@@ -29,6 +27,7 @@ use crate::freshness::meter::{self};
 use crate::freshness::sync::{self};
 use crate::hot::{self, Asker};
 use crate::inspect::{self};
+use crate::peer_topic::PeerTopic;
 use crate::pubsub;
 use crate::reads::{self};
 use crate::tracking::answer::answer_listener;
@@ -106,37 +105,44 @@ impl PeerRequests {
     }
 
     fn serve_topic(&self, topic: PeerTopic, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
- let (engine, is_member, may_administer) = (Arc::clone(&self.engine), caller.number.is_some(), caller.credentials.may_administer());
- let node = engine.node();
- // Such a frontend may serve a client that the present users refuse. It asks again.
- let has_former_users = !is_member && epoch < node.users.changed_at();
- match (topic, node.member()) {
- (PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes, _) if has_former_users => return answer.send(&[]),
- // These two must not wait for another thread.
- (PeerTopic::Revocation, Some(member)) => return answer.send(&hot::answer_revocation(&member.hot.copies, &request)),
- (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => return answer.send(&horizon::answer(node)),
- _ => {}
- }
- self.runtime.spawn(async move {
- let node = engine.node();
- match topic {
- PeerTopic::Revocation => answer.send(&[]),
- PeerTopic::Tracking => answer.send(&answer_listener(node, request).await),
- PeerTopic::Meter => answer.send(&meter::answer(node, request)),
- PeerTopic::PubSub => pubsub::answer(node, request, answer).await,
- PeerTopic::Console => answer.send(&inspect::answer_peer(Arc::clone(node), request, may_administer).await),
- PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
- PeerTopic::Audit => answer.send(&verify::answer(node, &request, is_member).await),
- PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,
- PeerTopic::Sync => tokio::select! {
+        let (engine, is_member, may_administer) =
+            (Arc::clone(&self.engine), caller.number.is_some(), caller.credentials.may_administer());
+        let node = engine.node();
+        // Such a frontend may serve a client that the present users refuse. It asks again.
+        let has_former_users = !is_member && epoch < node.users.changed_at();
+        match (topic, node.member()) {
+            (PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes, _) if has_former_users => {
+                return answer.send(&[]);
+            }
+            // These two must not wait for another thread.
+            (PeerTopic::Revocation, Some(member)) => {
+                return answer.send(&hot::answer_revocation(&member.hot.copies, &request));
+            }
+            (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => return answer.send(&horizon::answer(node)),
+            _ => {}
+        }
+        self.runtime.spawn(async move {
+            let node = engine.node();
+            match topic {
+                PeerTopic::Revocation => answer.send(&[]),
+                PeerTopic::Tracking => answer.send(&answer_listener(node, request).await),
+                PeerTopic::Meter => answer.send(&meter::answer(node, request)),
+                PeerTopic::PubSub => pubsub::answer(node, request, answer).await,
+                PeerTopic::Console => {
+                    answer.send(&inspect::answer_peer(Arc::clone(node), request, may_administer).await)
+                }
+                PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
+                PeerTopic::Audit => answer.send(&verify::answer(node, &request, is_member).await),
+                PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,
+                PeerTopic::Sync => tokio::select! {
                     synced = sync::answer(node, &request) => answer.send(&synced),
                     () = answer.caller_has_gone() => {}
                 },
- }
- });
- }
+            }
+        });
+    }
 
- fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
+    fn bundle(&self, caller: &Caller, epoch: u64, content: Bytes) -> Option<Bundle> {
         let received = ReceivedBundle::read(content)?;
         let worker = worker_number().unwrap_or_default();
         let mut session =
@@ -166,8 +172,10 @@ impl PeerRequests {
 
 impl PeerHandler for PeerRequests {
     fn serve(&self, caller: &Caller, epoch: u64, request: Bytes, answer: Answer) {
-        if let Some(topic) = PeerTopic::of(&request) { return self.serve_topic(topic, caller, epoch, request, answer); }
-let Some(mut bundle) = self.bundle(caller, epoch, request) else {
+        if let Some(topic) = PeerTopic::of(&request) {
+            return self.serve_topic(topic, caller, epoch, request, answer);
+        }
+        let Some(mut bundle) = self.bundle(caller, epoch, request) else {
             return answer.send(&[]);
         };
         let waits = match bundle.run(&self.engine) {
@@ -176,7 +184,10 @@ let Some(mut bundle) = self.bundle(caller, epoch, request) else {
             // connection.
             Progress::Done | Progress::Broken => None,
         };
-        if waits.is_none() && let Some(released) = self.engine.release_now(&mut bundle.session) { bundle.send(&self.engine, released, answer);
+        if waits.is_none()
+            && let Some(released) = self.engine.release_now(&mut bundle.session)
+        {
+            bundle.send(&self.engine, released, answer);
             return bundle.buffers.recycle();
         }
         let engine = Arc::clone(&self.engine);
@@ -196,7 +207,7 @@ let Some(mut bundle) = self.bundle(caller, epoch, request) else {
                 }
             }
             let released = engine.release(&mut bundle.session).await;
-bundle.send(&engine, released, answer);
+            bundle.send(&engine, released, answer);
         };
         // Most such bundles only wait for a replica's acknowledgement. Waking another thread for
         // that would cost more than their requests.
@@ -206,12 +217,12 @@ bundle.send(&engine, released, answer);
         }
     }
 
-    fn feed(&self, caller: &Caller, feed: PeerFeed) -> Result<(), String> {
+    fn stream(&self, caller: &Caller, stream: PeerStream) -> Result<(), String> {
         let (Some(from), Some(member)) = (caller.number, self.engine.node().member()) else {
             return Err("only members of the same cluster can send each other changes for their replicas".to_owned());
         };
         let (replication, host) = (Arc::clone(&member.replication), Arc::clone(&self.host));
-        let following = async move { replication.follow(&*host, from, feed.into()).await };
+        let following = async move { replication.follow(&*host, from, stream.into()).await };
         self.runtime.spawn(forebay_cluster::peer::inline::task(following));
         Ok(())
     }

@@ -1,11 +1,12 @@
 //! Huge collections in full syncs. A whole record would take as much memory again on both nodes, and
 //! so evict other keys.
 //!
-//! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the feed
+//! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the stream
 //! reaches the gap, it sends the value in pieces. So the replica gets the value as it was at that place
 //! among the effects. Writes of the key wait meanwhile, and so do others before the outbox overflows.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::peer::MAX_PIECE;
@@ -26,10 +27,10 @@ pub(super) struct Departure {
     lent: LentEntry,
 }
 
-/// The value whose pieces a feed is receiving.
+/// The value whose pieces a stream is receiving.
 pub(super) struct Arrival<'r> {
     slot: u16,
-    /// `None` once the slot has stopped taking this feed's records. Another feed may be sending the value again.
+    /// `None` once the slot has stopped taking this stream's records. Another stream may be sending the value again.
     entry: Option<ArrivingEntry>,
     superseded: Superseded<'r>,
 }
@@ -52,7 +53,7 @@ impl Departure {
         Some(Departure { slot: key.slot(), db: key.db(), key: key.bytes().to_vec(), lent: keyspace.lend_entry(key)? })
     }
 
-    /// Returns false if the value was not sent completely, so that the feed must end.
+    /// Returns false if the value was not sent completely, so that the stream must end.
     pub(super) async fn send(self, outgoing: &mpsc::Sender<Bytes>, steps: &AtomicU64) -> bool {
         let Ok(mut pieces) = pieces::produce(move |out, goes_on| self.lent.encode(out, goes_on)) else { return false };
         while let Some(Piece { bytes, is_last }) = pieces.recv().await {
@@ -79,11 +80,11 @@ impl Replication {
         self.log(slot).lock().is_pressed()
     }
 
-    /// Adds a piece to the value that is arriving in a feed, or begins one.
+    /// Adds a piece to the value that is arriving in a stream, or begins one.
     pub(super) fn take_piece<'r>(
         &'r self,
         host: &dyn Host,
-        (feed, arrival): (u64, &mut Option<Arrival<'r>>),
+        (stream, arrival): (u64, &mut Option<Arrival<'r>>),
         key: &Key<'_>,
         piece: &[u8],
     ) -> Result<(), Malformed> {
@@ -92,7 +93,7 @@ impl Replication {
             Some(Arrival { entry: Some(entry), .. }) => entry.add(host.store(), piece)?,
             Some(_) => {}
             None => {
-                let superseded = self.supersede(host, feed, key);
+                let superseded = self.supersede(host, stream, key);
                 let entry = Some(ArrivingEntry::begin(host.store(), piece)?);
                 *arrival = Some(Arrival { slot: key.slot(), entry, superseded });
             }
@@ -101,18 +102,18 @@ impl Replication {
     }
 
     /// Frees the pieces so far if the replica will refuse the value.
-    pub(super) fn review(&self, feed: u64, arrival: &mut Arrival<'_>) {
+    pub(super) fn review(&self, stream: u64, arrival: &mut Arrival<'_>) {
         let state = self.log(arrival.slot).lock().state;
-        if !matches!(state, ReplicaState::Receiving { feed: own, .. } if own == feed) {
+        if !matches!(state, ReplicaState::Receiving { stream: own, .. } if own == stream) {
             arrival.entry = None;
         }
     }
 
     /// Makes room for a new value. A replica that can be promoted must keep the old one meanwhile.
-    fn supersede(&self, host: &dyn Host, feed: u64, key: &Key<'_>) -> Superseded<'_> {
+    fn supersede(&self, host: &dyn Host, stream: u64, key: &Key<'_>) -> Superseded<'_> {
         let mut keyspace = host.store().lock(key.slot(), host.now());
         let log = self.log(key.slot()).lock();
-        if !log.is_in_sync && matches!(log.state, ReplicaState::Receiving { feed: own, .. } if own == feed) {
+        if !log.is_in_sync && matches!(log.state, ReplicaState::Receiving { stream: own, .. } if own == stream) {
             keyspace.uninstall(key);
         }
         let bytes = keyspace.peek(key).map_or(0, |old| old.memory_usage(Some(LentEntry::SAMPLES)) as u64);

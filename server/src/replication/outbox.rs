@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use crate::system::budget;
 
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
-/// and the feed to the peer ends. The next feed begins with the owner's position of each slot, and
+/// and the stream to the peer ends. The next stream begins with the owner's position of each slot, and
 /// replicas at another position request a full sync.
 pub(super) const LIMIT: usize = 64 * 1024 * 1024;
 
@@ -244,7 +244,7 @@ impl Outbox {
 
     /// Takes the next frame to send. If there is none, the next push wakes the sender. After the
     /// records were dropped ([`Self::is_cut`]), the result is `None` until [`Self::restart`]. The
-    /// reason is that the current feed still counts its records from the former [`Self::base`].
+    /// reason is that the current stream still counts its records from the former [`Self::base`].
     pub(super) fn take(&self) -> Option<Bytes> {
         let mut state = self.state.lock();
         let frame = if state.is_cut { None } else { state.take() };

@@ -5,7 +5,7 @@
 //!
 //! 1. When a request begins to wait, the owner sends [`REQUEST`] behind its record.
 //! 2. The owner omits that while the replica reports readers. Such a replica holds nothing back.
-//! 3. Nor does a replica before the first request of a feed, because earlier releases send none.
+//! 3. Nor does a replica before the first request of a stream, because earlier releases send none.
 //! 4. Only changes of keys are held back. So leases and full syncs need no requests.
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub(super) const REQUEST: Bytes = Bytes::new();
 /// each second.
 const INTERVAL: u64 = 4;
 
-/// The acknowledgements of one feed.
+/// The acknowledgements of one stream.
 #[derive(Default)]
 pub(super) struct Pacing {
     was_asked: bool,

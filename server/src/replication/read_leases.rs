@@ -2,8 +2,8 @@
 //! answer.
 //!
 //! A replica asks the owner for the slots that it reads much more often than clients write them. It
-//! renews one *read lease* for all of them, over the feed that brings their changes. Each of these
-//! slots is *resumed* or *suspended* there, by records in the same feed. The replica answers a read
+//! renews one *read lease* for all of them, over the stream that brings their changes. Each of these
+//! slots is *resumed* or *suspended* there, by records in the same stream. The replica answers a read
 //! only if its lease lasts, the slot is resumed, and it has the key ([`holding`]). It forwards all
 //! other reads. The owner suspends a slot before each change, and resumes it afterwards
 //! ([`granting`]). A suspension is *over* when the replica has acknowledged it, or when the
@@ -13,7 +13,7 @@
 //! state without that change.*
 //!
 //! 1. *A change suspends its slot at every replica where it is resumed.* The `Suspend` record
-//!    precedes the change in the feed, and the next `Resume` follows it, because both are sent
+//!    precedes the change in the stream, and the next `Resume` follows it, because both are sent
 //!    under the lock of the slot's shard. So a replica lacks a change only until it reads the
 //!    suspension.
 //! 2. *The owner shows the change only when the slot's suspensions are over.* The replies to writes
@@ -26,10 +26,10 @@
 //!    The revocations of hot keys count as suspensions here.
 //! 5. *A lease ends at the replica before it ends at the owner.* The replica counts from its
 //!    request, and subtracts the possible difference in the speed of two clocks. The owner counts
-//!    from its answer. The answer follows all earlier suspensions in the feed, so a late renewal is
+//!    from its answer. The answer follows all earlier suspensions in the stream, so a late renewal is
 //!    harmless.
 //! 6. *The owner keeps a lease until it has ended,* even if the cluster has removed the replica, or
-//!    the feed has broken. So the replica stops answering before the owner stops waiting for it.
+//!    the stream has broken. So the replica stops answering before the owner stops waiting for it.
 //! 7. *No lease outlives the owner's right to the slot.* It ends before the owner's own lease.
 //!    Before the owner hands a slot over or reports its end, it suspends the slot, and waits.
 //! 8. *A replica that has missed a record answers nothing.* A failed record, a `Follow`, a full
@@ -61,7 +61,5 @@ pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
 
-
 /// The time between two renewals. A lease survives two late ones.
 const RENEWAL: Duration = Duration::from_millis(100);
-

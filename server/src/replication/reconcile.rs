@@ -156,7 +156,7 @@ impl Replication {
         let stays_owner =
             listed.owner == Some(here) && matches!(log.duty, Duty::Owner { since, .. } if since == listed.owned_since);
         if !stays_owner {
-            // The feed may live on, and renew the lease for other slots.
+            // The stream may live on, and renew the lease for other slots.
             if self.guards.has(Guard::Handovers) {
                 self.suspend_in(log, slot);
             }
@@ -205,7 +205,7 @@ impl Replication {
         peer
     }
 
-    /// Ends the feeds to peers that no longer have replicas of this node's slots.
+    /// Ends the streams to peers that no longer have replicas of this node's slots.
     fn retire_peers(&self, here: NodeNumber, state: &ClusterState) {
         let assigned: HashSet<_> = state.to_sync(here).into_iter().map(|(number, _)| number).collect();
         let mut peers = self.peers.write();

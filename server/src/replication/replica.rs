@@ -26,7 +26,7 @@ use super::{EffectStream, Host, Replication};
 use crate::system::{budget, stall};
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
-/// After that the feed ends, and the owner opens a new one.
+/// After that the stream ends, and the owner opens a new one.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause of a record that waits for a save.
@@ -35,9 +35,9 @@ const SAVE_PAUSE: Duration = Duration::from_millis(1);
 /// The interval at which a replica checks whether it still needs a value whose sender is silent.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The reason for which a replica ends a feed.
+/// The reason for which a replica ends a stream.
 #[derive(Debug, thiserror::Error)]
-enum FeedError {
+enum PeerStreamError {
     #[error(transparent)]
     MalformedRecord(#[from] MalformedRecord),
     #[error("the cluster state of epoch {0}, which the peer uses, has not arrived here")]
@@ -61,21 +61,26 @@ enum Fault {
 }
 
 impl Replication {
-    /// Applies the records that a peer sends, until the feed ends. Called for each feed that a peer
+    /// Applies the records that a peer sends, until the stream ends. Called for each stream that a peer
     /// opens to this node.
-    pub async fn follow(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) {
-        // A panic ends the feed as a broken connection does, and the owner opens another one.
-        let error = match forebay_tasks::attempt("replica", self.follow_to_end(host, from, feed)).await {
-            Ok(Ok(()) | Err(FeedError::Disconnected | FeedError::Superseded)) | Err(_) => return,
+    pub async fn follow(&self, host: &dyn Host, from: NodeNumber, stream: EffectStream) {
+        // A panic ends the stream as a broken connection does, and the owner opens another one.
+        let error = match forebay_tasks::attempt("replica", self.follow_to_end(host, from, stream)).await {
+            Ok(Ok(()) | Err(PeerStreamError::Disconnected | PeerStreamError::Superseded)) | Err(_) => return,
             Ok(Err(error)) => error,
         };
         tracing::warn!(peer = from.0, %error, "replication with a peer was interrupted, and starts again");
     }
 
-    async fn follow_to_end(&self, host: &dyn Host, from: NodeNumber, feed: EffectStream) -> Result<(), FeedError> {
-        let EffectStream { outgoing, mut incoming } = feed;
-        let (mut assembler, mut records, (feed, latest)) = (Assembler::default(), 0, self.begin_feed(from));
-        let (mut holder, mut arrival, mut pacing) = (LeaseHolder::new(self, feed), None, Pacing::default());
+    async fn follow_to_end(
+        &self,
+        host: &dyn Host,
+        from: NodeNumber,
+        stream: EffectStream,
+    ) -> Result<(), PeerStreamError> {
+        let EffectStream { outgoing, mut incoming } = stream;
+        let (mut assembler, mut records, (stream, latest)) = (Assembler::default(), 0, self.begin_stream(from));
+        let (mut holder, mut arrival, mut pacing) = (LeaseHolder::new(self, stream), None, Pacing::default());
         let mut renewal = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let next_renewal = holder.next_renewal();
@@ -93,7 +98,7 @@ impl Replication {
                 () = async { tokio::time::sleep(REVIEW_INTERVAL).await }, if arrival.is_some() => Bytes::new(),
             };
             if let Some(arrival) = &mut arrival {
-                self.review(feed, arrival);
+                self.review(stream, arrival);
             }
             let (mut replies, time) = (Vec::new(), host.now());
             let has_readers = self.has_readers() || holder.is_active();
@@ -120,7 +125,7 @@ impl Replication {
                 }
                 // Checked first, so that the replica does not confirm a record that it cannot store.
                 if let Some(db) = record.unknown_db(&|db| host.store().has_database(db)) {
-                    return Err(FeedError::Databases { db, here: host.store().databases() });
+                    return Err(PeerStreamError::Databases { db, here: host.store().databases() });
                 }
                 while matches!(record, Record::Entry { .. } | Record::Piece { .. })
                     && host.awaits_memory(arrival.is_some())
@@ -130,16 +135,16 @@ impl Replication {
                 }
                 if let Record::Piece { slot, db, key, piece } = record {
                     let key = host.store().key(db, slot, key);
-                    self.take_piece(host, (feed, &mut arrival), &key, piece).or(Err(MalformedRecord))?;
+                    self.take_piece(host, (stream, &mut arrival), &key, piece).or(Err(MalformedRecord))?;
                     continue;
                 }
                 self.catch_up_with(&record).await?;
                 records += 1;
-                let is_latest = || latest.load(Acquire) == feed;
+                let is_latest = || latest.load(Acquire) == stream;
                 loop {
                     if let Some(keyspace) = lock_unless_saving(host, &record, now) {
-                        let (feed, record) = ((from, feed, &is_latest as _), (records, &record, &bytes));
-                        for reply in self.apply_record(host, keyspace, feed, record, &mut arrival)? {
+                        let (stream, record) = ((from, stream, &is_latest as _), (records, &record, &bytes));
+                        for reply in self.apply_record(host, keyspace, stream, record, &mut arrival)? {
                             reply.write(&mut replies);
                         }
                         break;
@@ -154,13 +159,13 @@ impl Replication {
                 // This reply comes last, so that the owner learns of failed records before it
                 // counts them as processed.
                 ReplicaReply::Processed { records, has_readers, shortage }.write(&mut replies);
-                outgoing.send(Bytes::from(replies)).await.map_err(|_| FeedError::Disconnected)?;
+                outgoing.send(Bytes::from(replies)).await.map_err(|_| PeerStreamError::Disconnected)?;
             }
             if holder.next_renewal().is_some_and(|at| at <= Instant::now()) {
                 inline::go_home().await;
                 let requests = holder.renew(host);
                 if !requests.is_empty() {
-                    outgoing.send(Bytes::from(requests)).await.map_err(|_| FeedError::Disconnected)?;
+                    outgoing.send(Bytes::from(requests)).await.map_err(|_| PeerStreamError::Disconnected)?;
                 }
             }
         }
@@ -179,7 +184,7 @@ impl Replication {
 
     /// Before a `Follow` or `Begin`, waits until this node has applied the cluster state by which
     /// the sender added the replica here.
-    async fn catch_up_with(&self, record: &Record<'_>) -> Result<(), FeedError> {
+    async fn catch_up_with(&self, record: &Record<'_>) -> Result<(), PeerStreamError> {
         let (Record::Follow { assigned_at, .. } | Record::Begin { assigned_at, .. }) = record else {
             return Ok(());
         };
@@ -190,23 +195,23 @@ impl Replication {
         let known = tokio::time::timeout(STATE_TIMEOUT, applied.wait_for(|epoch| epoch >= assigned_at)).await;
         match known {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(FeedError::Behind(*assigned_at)),
+            Ok(Err(_)) | Err(_) => Err(PeerStreamError::Behind(*assigned_at)),
         }
     }
 
-    /// Returns a number for a new feed of peer `from`, and a shared cell that always has the number
-    /// of the peer's latest feed. The owner may open a new feed before this node has noticed the
-    /// end of the old one. Late records of the old feed must not be applied after records of the
-    /// new one. So each feed compares its own number with the cell.
-    fn begin_feed(&self, from: NodeNumber) -> (u64, Arc<AtomicU64>) {
-        let mut latest_feeds = self.latest_feeds.lock();
-        let latest = Arc::clone(latest_feeds.entry(from).or_default());
-        let feed = self.next_feed();
-        latest.store(feed, Release);
-        (feed, latest)
+    /// Returns a number for a new stream of peer `from`, and a shared cell that always has the number
+    /// of the peer's latest stream. The owner may open a new stream before this node has noticed the
+    /// end of the old one. Late records of the old stream must not be applied after records of the
+    /// new one. So each stream compares its own number with the cell.
+    fn begin_stream(&self, from: NodeNumber) -> (u64, Arc<AtomicU64>) {
+        let mut latest_streams = self.latest_streams.lock();
+        let latest = Arc::clone(latest_streams.entry(from).or_default());
+        let stream = self.next_stream();
+        latest.store(stream, Release);
+        (stream, latest)
     }
 
-    /// Applies a record under the locks of its slots. `number` is the record's number in its feed.
+    /// Applies a record under the locks of its slots. `number` is the record's number in its stream.
     /// `bytes` is the memory of the record. The store keeps this memory for a large value, instead
     /// of copying the value. Returns a reply for each slot in which the record was not applied, if
     /// the owner must learn of it.
@@ -214,17 +219,17 @@ impl Replication {
         &self,
         host: &dyn Host,
         mut keyspace: Keyspace<'_>,
-        (from, feed, is_latest): (NodeNumber, u64, &dyn Fn() -> bool),
+        (from, stream, is_latest): (NodeNumber, u64, &dyn Fn() -> bool),
         (number, record, bytes): (u64, &Record<'_>, &Bytes),
         arrival: &mut Option<Arrival<'_>>,
-    ) -> Result<SmallVec<[ReplicaReply; 1]>, FeedError> {
+    ) -> Result<SmallVec<[ReplicaReply; 1]>, PeerStreamError> {
         let (arrived, superseded) = arrival.take().map(Arrival::into_parts).unzip();
         let mut arrived = arrived.flatten();
         let records = records_of_slots(record);
-        // Checked under the locks: if a newer feed begins after this check, its records of the
+        // Checked under the locks: if a newer stream begins after this check, its records of the
         // slots are applied after this record.
         if !is_latest() {
-            return Err(FeedError::Superseded);
+            return Err(PeerStreamError::Superseded);
         }
         let has_other_owner = |record: &Record<'_>| self.log(record.slot()).lock().has_other_owner(from);
         let is_refused = records.len() > 1 && records.iter().any(has_other_owner);
@@ -235,8 +240,8 @@ impl Replication {
                 true if log.has_other_owner(from) => Err(REFUSED),
                 // If the sender still owns this slot, the replica needs a full sync, because it skips
                 // a change.
-                true => log.state_in(feed).and(Err(DIVERGED)),
-                false => apply_to_slot(host, &mut keyspace, &mut log, (from, feed), record, bytes, &mut arrived),
+                true => log.state_in(stream).and(Err(DIVERGED)),
+                false => apply_to_slot(host, &mut keyspace, &mut log, (from, stream), record, bytes, &mut arrived),
             };
             match record {
                 Record::Effect { effect, .. } if done.is_ok() => self.count_writes(host, slot, effect),
@@ -247,7 +252,7 @@ impl Replication {
                 Ok(()) => None,
                 Err(ApplyError::Malformed) => return Err(MalformedRecord.into()),
                 Err(ApplyError::Fault(fault)) => {
-                    log.detach_from(feed);
+                    log.detach_from(stream);
                     Some(fault)
                 }
                 Err(ApplyError::Reported) => continue,
@@ -295,7 +300,7 @@ impl Replication {
 /// The error for a record that was not applied.
 enum ApplyError {
     Fault(Fault),
-    /// The replica has already reported to the sender that it ignores the feed's records of this
+    /// The replica has already reported to the sender that it ignores the stream's records of this
     /// slot.
     Reported,
     Malformed,
@@ -356,7 +361,7 @@ fn apply_to_slot(
     host: &dyn Host,
     keyspace: &mut Keyspace<'_>,
     log: &mut SlotLog,
-    (from, feed): (NodeNumber, u64),
+    (from, stream): (NodeNumber, u64),
     record: &Record<'_>,
     bytes: &Bytes,
     arrived: &mut Option<ArrivingEntry>,
@@ -365,7 +370,7 @@ fn apply_to_slot(
     match record {
         Record::Follow { former_epoch, position, .. } => {
             log.expect_owner(from, position.epoch)?;
-            // From here on, the replica ignores the slot's records from earlier feeds, even if the
+            // From here on, the replica ignores the slot's records from earlier streams, even if the
             // check below finds that it needs a full sync.
             log.state = ReplicaState::default();
             let inherited = Position { epoch: *former_epoch, ..*position };
@@ -373,7 +378,7 @@ fn apply_to_slot(
                 return Err(DIVERGED);
             }
             log.position = *position;
-            log.state = ReplicaState::Following { feed };
+            log.state = ReplicaState::Following { stream };
         }
         Record::Begin { position, .. } => {
             log.expect_owner(from, position.epoch)?;
@@ -383,10 +388,10 @@ fn apply_to_slot(
                 log.resync = Some(Box::default());
             }
             log.skips_digests = false;
-            log.state = ReplicaState::Receiving { feed, at: *position };
+            log.state = ReplicaState::Receiving { stream, at: *position };
         }
         Record::Entry { db, key, entry, .. } => {
-            let ReplicaState::Receiving { .. } = log.state_in(feed)? else { return Err(DIVERGED) };
+            let ReplicaState::Receiving { .. } = log.state_in(stream)? else { return Err(DIVERGED) };
             let key = host.store().key(*db, slot, key);
             match arrived.take() {
                 Some(arrived) => keyspace.install_arrived(&key, arrived)?,
@@ -396,7 +401,7 @@ fn apply_to_slot(
             budget::note_transfer();
         }
         Record::End { position, .. } => {
-            let ReplicaState::Receiving { at, .. } = log.state_in(feed)? else { return Err(DIVERGED) };
+            let ReplicaState::Receiving { at, .. } = log.state_in(stream)? else { return Err(DIVERGED) };
             let is_complete = log.resync.as_ref().is_none_or(|resync| resync.is_complete());
             if at != *position || !is_complete {
                 return Err(DIVERGED);
@@ -406,17 +411,17 @@ fn apply_to_slot(
             }
             log.position = at;
             log.lacks_effect = false;
-            log.state = ReplicaState::Following { feed };
+            log.state = ReplicaState::Following { stream };
         }
         Record::Effect { sequence, effect, .. } => {
-            log.advance(feed, *sequence)?;
+            log.advance(stream, *sequence)?;
             // The mark stays after an error, and after a panic.
             let lacked_effect = std::mem::replace(&mut log.lacks_effect, true);
             apply_effect(host, keyspace, log, slot, effect, bytes)?;
             log.lacks_effect = lacked_effect;
         }
         Record::Digest { sequence, horizon, digest, .. } => {
-            let ReplicaState::Following { .. } = log.state_in(feed)? else { return Err(DIVERGED) };
+            let ReplicaState::Following { .. } = log.state_in(stream)? else { return Err(DIVERGED) };
             if log.position.sequence != *sequence {
                 return Err(DIVERGED);
             }
@@ -426,7 +431,7 @@ fn apply_to_slot(
             }
         }
         Record::Thinned { .. } => {
-            log.state_in(feed)?;
+            log.state_in(stream)?;
             log.skips_digests = true;
         }
         // The caller applies the record of each slot, and those that change no slot.
@@ -517,14 +522,16 @@ impl SlotLog {
         }
     }
 
-    /// Returns the replica's state if the replica gets its records by this feed. After a change of
-    /// the slot's owner, this fails for every feed until the new owner sends `Follow` or `Begin`.
-    fn state_in(&self, feed: u64) -> Result<ReplicaState, ApplyError> {
+    /// Returns the replica's state if the replica gets its records by this stream. After a change of
+    /// the slot's owner, this fails for every stream until the new owner sends `Follow` or `Begin`.
+    fn state_in(&self, stream: u64) -> Result<ReplicaState, ApplyError> {
         match self.state {
-            ReplicaState::Following { feed: known } | ReplicaState::Receiving { feed: known, .. } if known == feed => {
+            ReplicaState::Following { stream: known } | ReplicaState::Receiving { stream: known, .. }
+                if known == stream =>
+            {
                 Ok(self.state)
             }
-            ReplicaState::Detached { reported } if reported == feed => Err(ApplyError::Reported),
+            ReplicaState::Detached { reported } if reported == stream => Err(ApplyError::Reported),
             ReplicaState::Detached { .. } | ReplicaState::Following { .. } | ReplicaState::Receiving { .. } => {
                 Err(REFUSED)
             }
@@ -538,21 +545,22 @@ impl SlotLog {
         }
     }
 
-    /// Notes that a record of this feed was not applied. The feed's next records of the slot are
-    /// then ignored until a `Follow` or `Begin`. A replica that follows another feed continues with
-    /// it, because this feed may belong to a former owner.
-    fn detach_from(&mut self, feed: u64) {
+    /// Notes that a record of this stream was not applied. The stream's next records of the slot are
+    /// then ignored until a `Follow` or `Begin`. A replica that follows another stream continues with
+    /// it, because this stream may belong to a former owner.
+    fn detach_from(&mut self, stream: u64) {
         match self.state {
-            ReplicaState::Following { feed: other } | ReplicaState::Receiving { feed: other, .. } if other != feed => {}
+            ReplicaState::Following { stream: other } | ReplicaState::Receiving { stream: other, .. }
+                if other != stream => {}
             ReplicaState::Detached { .. } | ReplicaState::Following { .. } | ReplicaState::Receiving { .. } => {
-                self.state = ReplicaState::Detached { reported: feed }
+                self.state = ReplicaState::Detached { reported: stream }
             }
         }
     }
 
     /// Advances the replica's position by one effect, which must be the next one.
-    fn advance(&mut self, feed: u64, sequence: u64) -> Result<(), ApplyError> {
-        let state = self.state_in(feed)?;
+    fn advance(&mut self, stream: u64, sequence: u64) -> Result<(), ApplyError> {
+        let state = self.state_in(stream)?;
         let at = match (&mut self.state, state) {
             (ReplicaState::Receiving { at, .. }, _) => at,
             (ReplicaState::Following { .. } | ReplicaState::Detached { .. }, _) => &mut self.position,

@@ -1,5 +1,5 @@
 //! A node's replication state of one slot: the node's role, the position of its data, and the
-//! replicas to which an owner sends changes. [`crate::replication`] explains effects, feeds and
+//! replicas to which an owner sends changes. [`crate::replication`] explains effects, streams and
 //! full syncs.
 
 use std::cell::Cell;
@@ -28,7 +28,7 @@ pub(super) struct SlotLog {
     /// ends, some entries are newer than `position`.
     pub(super) resync: Option<Box<Resync>>,
     /// The position counts an effect that has failed here. Only a full sync repairs the replica,
-    /// even if the feed ends before the owner learns of the failure.
+    /// even if the stream ends before the owner learns of the failure.
     pub(super) lacks_effect: bool,
     /// The epoch at which the former owner took the slot over. While it is set, replicas with all
     /// changes of the former owner need no full sync. This owner's first change sets it to `None`.
@@ -108,17 +108,17 @@ pub(super) enum Stage {
     Refused,
 }
 
-/// The state of this node's replica: the feed whose effects it applies, if any.
+/// The state of this node's replica: the stream whose effects it applies, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplicaState {
     /// The replica applies no effects until the next `Follow` or `Begin`. It has already reported
-    /// this in feed `reported`, and does not repeat the report there.
+    /// this in stream `reported`, and does not repeat the report there.
     Detached { reported: u64 },
-    /// The replica is complete and follows this feed.
-    Following { feed: u64 },
-    /// The replica gets a full sync by this feed. `at` advances with each effect, and becomes the
+    /// The replica is complete and follows this stream.
+    Following { stream: u64 },
+    /// The replica gets a full sync by this stream. `at` advances with each effect, and becomes the
     /// replica's position at the end.
-    Receiving { feed: u64, at: Position },
+    Receiving { stream: u64, at: Position },
 }
 
 impl Default for ReplicaState {
@@ -127,7 +127,7 @@ impl Default for ReplicaState {
     }
 }
 
-/// The feed number that stands for no feed.
+/// The stream number that stands for no stream.
 pub(super) const NO_FEED: u64 = 0;
 
 impl Replica {

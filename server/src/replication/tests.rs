@@ -157,7 +157,7 @@ fn a_slot_that_is_missing_at_the_peer_does_not_block_others() {
 /// One end may give up a connection before the other does. Records that are still under way can
 /// then arrive after those of the next connection.
 #[test]
-fn late_records_of_a_former_feed_are_ignored() {
+fn late_records_of_a_former_stream_are_ignored() {
     run(async {
         let (mut cluster, slot) = (TestCluster::new(2, 2), slot_of(b"{a}"));
         cluster.settle(&slots()).await;
@@ -167,7 +167,7 @@ fn late_records_of_a_former_feed_are_ignored() {
         cluster.cut(pair);
         yield_times(3_000).await;
 
-        let late = cluster.open_lagging_feed(pair).await;
+        let late = cluster.open_lagging_stream(pair).await;
         owner.execute(0, &[b"set", b"{a}1", b"one"]);
         yield_times(3_000).await;
         let held_up = late.give_up().await;
@@ -199,8 +199,8 @@ impl Opener for SlowOpener {
         let (outgoing, received) = mpsc::channel(1);
         let (replies, incoming) = mpsc::channel(1);
         let (replica, from) = (Arc::clone(&self.replica.lock()), self.from);
-        let feed = EffectStream { outgoing: replies, incoming: received };
-        tokio::spawn(async move { replica.replication.follow(&*replica, from, feed).await });
+        let stream = EffectStream { outgoing: replies, incoming: received };
+        tokio::spawn(async move { replica.replication.follow(&*replica, from, stream).await });
         Some(EffectStream { outgoing, incoming })
     }
 }
@@ -224,7 +224,7 @@ fn a_connection_to_a_removed_peer_takes_no_records() {
             allowed: tokio::sync::Semaphore::new(0),
         });
         let host = Arc::clone(&owner) as Arc<dyn Host>;
-        tokio::spawn(Arc::clone(&owner.replication).keep_feeds(host, Arc::clone(&opener)));
+        tokio::spawn(Arc::clone(&owner.replication).keep_streams(host, Arc::clone(&opener)));
         for begun in [1, 2] {
             while opener.begun.load(Relaxed) < begun {
                 yield_times(1).await;

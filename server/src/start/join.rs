@@ -20,7 +20,7 @@ use super::data_dir;
 use super::error::StartError;
 use super::listeners::ClusterListeners;
 use super::node_address::NodeAddress;
-use crate::cluster::replication::{self, FeedOpener};
+use crate::cluster::replication::{self, StreamOpener};
 use crate::cluster::revoking::revoke;
 use crate::cluster::{announcing, duties, follow, last_copies, origins, restore};
 use crate::config::{ClusterConfig, Config};
@@ -216,8 +216,8 @@ fn start_tasks(node: &Arc<Node>, is_alone: bool, tasks: &mut Tasks) {
         follow(Arc::clone(node), Arc::clone(membership), Arc::clone(replication), is_alone),
     );
     tasks.essential("handovers", duties::hand_over(Arc::clone(node), Arc::clone(membership)));
-    let opener = Arc::new(FeedOpener::new(Arc::clone(node)));
-    tasks.essential("replicas", Arc::clone(replication).keep_feeds(Arc::clone(&host), opener));
+    let opener = Arc::new(StreamOpener::new(Arc::clone(node)));
+    tasks.essential("replicas", Arc::clone(replication).keep_streams(Arc::clone(&host), opener));
 
     let member = &(Arc::clone(node), Arc::clone(membership));
     tasks.keep("replica-positions", member, |(node, membership)| duties::report(node, membership));

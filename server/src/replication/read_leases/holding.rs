@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use forebay_cluster::membership::Timing;
 use forebay_cluster::state::SlotSet;
 
-use crate::replication::copy_lease::CopyLease;
 use super::{LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
-use crate::replication::copy_lease::{LONGEST};
 use crate::guards::Guard;
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
 use crate::replication::slot_log::ReplicaState;
 use crate::replication::{Host, Replication};
@@ -24,11 +23,11 @@ const CLOCK_MARGIN: i64 = (LONGEST.as_millis() as u32 / Timing::DRIFT) as i64 + 
 /// The length of a lease while [`Guard::ReadLease`] is off.
 const ENDLESS: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The read lease of one feed. Dropping it ends the lease.
+/// The read lease of one stream. Dropping it ends the lease.
 pub(in crate::replication) struct LeaseHolder<'r> {
     replication: &'r Replication,
-    feed: u64,
-    /// The slots that the owner has offered in this feed.
+    stream: u64,
+    /// The slots that the owner has offered in this stream.
     offered: SlotSet,
     /// The slots that the owner knows to be wanted.
     held: SlotSet,
@@ -44,10 +43,10 @@ pub(in crate::replication) struct LeaseHolder<'r> {
 }
 
 impl<'r> LeaseHolder<'r> {
-    pub(in crate::replication) fn new(replication: &'r Replication, feed: u64) -> Self {
+    pub(in crate::replication) fn new(replication: &'r Replication, stream: u64) -> Self {
         LeaseHolder {
             replication,
-            feed,
+            stream,
             offered: SlotSet::new(),
             held: SlotSet::new(),
             renewed_at: Instant::now(),
@@ -57,12 +56,12 @@ impl<'r> LeaseHolder<'r> {
         }
     }
 
-    /// Reads a record of the feed. Returns true if it was only about the lease.
+    /// Reads a record of the stream. Returns true if it was only about the lease.
     #[inline]
     pub(in crate::replication) fn take(&mut self, host: &dyn Host, record: &Record<'_>) -> bool {
         match record {
-            Record::Suspend { slot } => self.slots().set_resumed(*slot, self.feed, false),
-            Record::Resume { slot } => self.slots().set_resumed(*slot, self.feed, true),
+            Record::Suspend { slot } => self.slots().set_resumed(*slot, self.stream, false),
+            Record::Resume { slot } => self.slots().set_resumed(*slot, self.stream, true),
             Record::Lease { terms } => self.extend(host, terms),
             Record::Follow { slot, .. } | Record::Begin { slot, .. } => {
                 self.offered.insert(*slot);
@@ -91,7 +90,7 @@ impl<'r> LeaseHolder<'r> {
         let may_read = host.may_hold_leases() && host.replica_reads() != ReplicaReads::Off;
         let (mut requests, mut was_read) = (Vec::new(), false);
         for slot in self.offered.clone().iter() {
-            // A former owner's feed must leave the mark to the feed that holds the slot.
+            // A former owner's stream must leave the mark to the stream that holds the slot.
             was_read |= self.review(slot, may_read, &mut requests) && self.slots().take_was_read(slot);
         }
         self.renewals_left = if was_read { IDLE_RENEWALS } else { self.renewals_left.saturating_sub(1) };
@@ -109,8 +108,8 @@ impl<'r> LeaseHolder<'r> {
     fn review(&mut self, slot: u16, may_read: bool, requests: &mut Vec<u8>) -> bool {
         let is_held = self.held.contains(slot);
         let is_wanted = may_read && self.slots().is_wanted(slot, is_held);
-        if is_held && !(is_wanted && self.slots().is_claimed_by(slot, self.feed)) {
-            self.slots().release(slot, self.feed);
+        if is_held && !(is_wanted && self.slots().is_claimed_by(slot, self.stream)) {
+            self.slots().release(slot, self.stream);
             self.held.remove(slot);
             ReplicaReply::Return { slot }.write(requests);
         } else if !is_held && is_wanted && self.claim(slot) {
@@ -120,12 +119,12 @@ impl<'r> LeaseHolder<'r> {
         self.held.contains(slot)
     }
 
-    /// False unless the replica is complete, and follows this feed.
+    /// False unless the replica is complete, and follows this stream.
     fn claim(&self, slot: u16) -> bool {
         let log = self.replication.log(slot).lock();
-        let is_following = log.state == ReplicaState::Following { feed: self.feed };
+        let is_following = log.state == ReplicaState::Following { stream: self.stream };
         if is_following {
-            self.slots().claim(slot, self.feed);
+            self.slots().claim(slot, self.stream);
         }
         is_following
     }
@@ -140,14 +139,14 @@ impl<'r> LeaseHolder<'r> {
         let owners_time = if guards.has(Guard::Clocks) { terms.owners_time } else { host.now() };
         let offset = |at| owners_time.saturating_sub(slots.time_of(at).0 as i64);
         let (least, greatest) = (offset(now), offset(self.renewed_at));
-        slots.set_offsets(self.feed, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
+        slots.set_offsets(self.stream, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
         let lasts = terms.lasts.min(LONGEST);
         let end = match guards.has(Guard::ReadLease) {
             true => CopyLease { sent: self.renewed_at, lasts }.end().min(now + host.lease_left().min(LONGEST)),
             false => now + ENDLESS,
         };
         for slot in self.held.iter() {
-            slots.set_end(slot, self.feed, slots.time_of(end));
+            slots.set_end(slot, self.stream, slots.time_of(end));
         }
     }
 
@@ -159,7 +158,7 @@ impl<'r> LeaseHolder<'r> {
 impl Drop for LeaseHolder<'_> {
     fn drop(&mut self) {
         if self.replication.guards.has(Guard::ReadLease) {
-            self.held.iter().for_each(|slot| self.slots().release(slot, self.feed));
+            self.held.iter().for_each(|slot| self.slots().release(slot, self.stream));
         }
     }
 }

@@ -17,15 +17,15 @@ use super::RENEWAL;
 pub struct ReadableSlots {
     /// The reference point of [`LeaseTime`].
     base: Instant,
-    /// For each slot: [`RESUMED`], the end of the lease, and the feed's tag. 0 if no feed has asked
-    /// for the slot. The tag keeps the feed of a former owner from renewing the next owner's lease.
+    /// For each slot: [`RESUMED`], the end of the lease, and the stream's tag. 0 if no stream has asked
+    /// for the slot. The tag keeps the stream of a former owner from renewing the next owner's lease.
     leases: Box<[AtomicU64]>,
     /// For each slot: [`WAS_READ`], and a credit that reads raise and writes lower. Threads may
     /// lose each other's updates, which only delays a decision.
     credits: Box<[AtomicU8]>,
     /// When a read last found a slot that deserves a lease and has none.
     wanted_at: AtomicU64,
-    /// For each feed, the limits of its owner's time of day minus the [`LeaseTime`], and when they
+    /// For each stream, the limits of its owner's time of day minus the [`LeaseTime`], and when they
     /// were set.
     offsets: Mutex<HashMap<u64, (RangeInclusive<i64>, Instant)>>,
     least_offset: AtomicI64,
@@ -144,7 +144,7 @@ impl ReadableSlots {
         }
     }
 
-    /// Notes that a read of the slot was not answered. Returns true if the feeds should ask for
+    /// Notes that a read of the slot was not answered. Returns true if the streams should ask for
     /// leases now.
     pub(in crate::replication) fn note_demand(&self, slot: u16, now: LeaseTime) -> bool {
         let is_due = self.credit(slot) >= ENOUGH_CREDIT
@@ -180,42 +180,42 @@ impl ReadableSlots {
         self.lease(slot).store(0, Release);
     }
 
-    /// Gives the slot to a feed, suspended and without a lease. Call it under the lock of the
-    /// slot's log, if the replica follows this feed.
-    pub(super) fn claim(&self, slot: u16, feed: u64) {
-        self.lease(slot).store(tag_of(feed), Release);
+    /// Gives the slot to a stream, suspended and without a lease. Call it under the lock of the
+    /// slot's log, if the replica follows this stream.
+    pub(super) fn claim(&self, slot: u16, stream: u64) {
+        self.lease(slot).store(tag_of(stream), Release);
     }
 
-    pub(super) fn is_claimed_by(&self, slot: u16, feed: u64) -> bool {
-        self.lease(slot).load(Relaxed) & TAG == tag_of(feed)
+    pub(super) fn is_claimed_by(&self, slot: u16, stream: u64) -> bool {
+        self.lease(slot).load(Relaxed) & TAG == tag_of(stream)
     }
 
-    pub(super) fn release(&self, slot: u16, feed: u64) {
-        self.change(slot, feed, |_| 0);
+    pub(super) fn release(&self, slot: u16, stream: u64) {
+        self.change(slot, stream, |_| 0);
     }
 
-    pub(super) fn set_resumed(&self, slot: u16, feed: u64, is_resumed: bool) {
-        self.change(slot, feed, |lease| if is_resumed { lease | RESUMED } else { lease & !RESUMED });
+    pub(super) fn set_resumed(&self, slot: u16, stream: u64, is_resumed: bool) {
+        self.change(slot, stream, |lease| if is_resumed { lease | RESUMED } else { lease & !RESUMED });
     }
 
-    pub(super) fn set_end(&self, slot: u16, feed: u64, end: LeaseTime) {
-        self.change(slot, feed, |lease| lease & (RESUMED | TAG) | (end.0 << TAG_BITS) & !RESUMED);
+    pub(super) fn set_end(&self, slot: u16, stream: u64, end: LeaseTime) {
+        self.change(slot, stream, |lease| lease & (RESUMED | TAG) | (end.0 << TAG_BITS) & !RESUMED);
     }
 
-    /// Sets the limits of a feed's clock offset. Call it before the feed's leases are extended.
-    pub(super) fn set_offsets(&self, feed: u64, offsets: RangeInclusive<i64>) {
+    /// Sets the limits of a stream's clock offset. Call it before the stream's leases are extended.
+    pub(super) fn set_offsets(&self, stream: u64, offsets: RangeInclusive<i64>) {
         let (mut all, now) = (self.offsets.lock(), Instant::now());
-        all.retain(|other, (_, set_at)| *other != feed && now - *set_at < OFFSETS_KEPT);
+        all.retain(|other, (_, set_at)| *other != stream && now - *set_at < OFFSETS_KEPT);
         let least = all.values().map(|(other, _)| *other.start()).fold(*offsets.start(), i64::min);
         let greatest = all.values().map(|(other, _)| *other.end()).fold(*offsets.end(), i64::max);
         self.least_offset.store(least, Relaxed);
         self.greatest_offset.store(greatest, Relaxed);
-        all.insert(feed, (offsets, now));
+        all.insert(stream, (offsets, now));
     }
 
-    fn change(&self, slot: u16, feed: u64, change: impl Fn(u64) -> u64) {
-        let if_own = |lease| (lease & TAG == tag_of(feed)).then(|| change(lease));
-        let _of_another_feed = self.lease(slot).fetch_update(Release, Relaxed, if_own);
+    fn change(&self, slot: u16, stream: u64, change: impl Fn(u64) -> u64) {
+        let if_own = |lease| (lease & TAG == tag_of(stream)).then(|| change(lease));
+        let _of_another_stream = self.lease(slot).fetch_update(Release, Relaxed, if_own);
     }
 
     fn credit(&self, slot: u16) -> u8 {
@@ -244,9 +244,9 @@ impl ReplicaReads {
     }
 }
 
-/// Never 0. Two feeds have the same tag only if 16 million others began between them.
-fn tag_of(feed: u64) -> u64 {
-    feed % TAG + 1
+/// Never 0. Two streams have the same tag only if 16 million others began between them.
+fn tag_of(stream: u64) -> u64 {
+    stream % TAG + 1
 }
 
 #[cfg(test)]
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_feed_of_a_former_owner_changes_nothing() {
+    fn the_stream_of_a_former_owner_changes_nothing() {
         let slots = ReadableSlots::default();
         slots.claim(SLOT, 1);
         slots.forget(SLOT);

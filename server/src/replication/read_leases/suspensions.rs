@@ -20,7 +20,7 @@ use crate::replication::peer::Peer;
 /// All that must be over before a change may be shown, because other nodes can answer without it.
 #[derive(Clone, Default)]
 pub struct Suspensions {
-    /// Each lease has one at most, because a replica reads its feed in order.
+    /// Each lease has one at most, because a replica reads its stream in order.
     of_leases: SmallVec<[Suspension; 2]>,
     /// The suspension of a hot key's cached replies is the revocation of its key leases.
     revocations: SmallVec<[Arc<Revocation>; 1]>,
@@ -33,20 +33,20 @@ struct Suspension {
     ticket: u64,
 }
 
-/// The ticket of a suspension whose feed has ended. Only the end of the lease ends it.
+/// The ticket of a suspension whose stream has ended. Only the end of the lease ends it.
 const NOT_SENT: u64 = u64::MAX;
 
-/// The read lease of one feed.
+/// The read lease of one stream.
 pub(in crate::replication) struct ReadLease {
     peer: Arc<Peer>,
-    /// The feed's generation of the peer's outbox.
+    /// The stream's generation of the peer's outbox.
     generation: u64,
     /// The reference point of `until`.
     base: Instant,
     /// The end of the lease, in microseconds.
     until: AtomicU64,
-    /// The last record that the peer has acknowledged in this feed. The peer's own count also
-    /// covers records that were dropped with a feed.
+    /// The last record that the peer has acknowledged in this stream. The peer's own count also
+    /// covers records that were dropped with a stream.
     processed: AtomicU64,
     last_suspension: AtomicU64,
     is_closed: AtomicBool,
@@ -167,7 +167,7 @@ impl Suspension {
 }
 
 impl ReadLease {
-    /// The lease of a feed that begins now. It lasts only after a renewal.
+    /// The lease of a stream that begins now. It lasts only after a renewal.
     pub(in crate::replication) fn new(peer: &Arc<Peer>) -> Arc<ReadLease> {
         Arc::new(ReadLease {
             peer: Arc::clone(peer),
@@ -187,7 +187,7 @@ impl ReadLease {
         self.peer.number
     }
 
-    /// Sends a record in this lease's feed, and returns its number. `None` if the feed has ended.
+    /// Sends a record in this lease's stream, and returns its number. `None` if the stream has ended.
     pub(super) fn push(&self, record: &Record<'_>) -> Option<u64> {
         crate::replication::recording::with_scratch(|bytes| {
             record.write(bytes);
@@ -209,7 +209,7 @@ impl ReadLease {
         Instant::now() < self.end()
     }
 
-    /// Notes the end of the feed. The lease still lasts until its time is over.
+    /// Notes the end of the stream. The lease still lasts until its time is over.
     pub(in crate::replication) fn close(&self) {
         self.is_closed.store(true, Relaxed);
         *self.due.lock() = VecDeque::new();

@@ -1,10 +1,11 @@
 //! A cluster for tests. All nodes run in one thread, and the test itself changes the cluster state.
-//! A *feed* is the connection by which an owner sends its changes to a replica. Here, feeds are
+//! A *stream* is the connection by which an owner sends its changes to a replica. Here, streams are
 //! channels in memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
 use forebay_cluster::state::{ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
@@ -165,7 +166,7 @@ impl Node {
     }
 }
 
-/// The tasks at both ends of a feed between two nodes.
+/// The tasks at both ends of a stream between two nodes.
 struct Link {
     sends: JoinHandle<()>,
     follows: JoinHandle<()>,
@@ -247,7 +248,7 @@ impl TestCluster {
         }
     }
 
-    /// Opens the missing feeds. Each node needs one to every node that replicates its slots.
+    /// Opens the missing streams. Each node needs one to every node that replicates its slots.
     pub(super) fn link(&mut self) {
         self.links.retain(|_, link| !(link.sends.is_finished() && link.follows.is_finished()));
         for from in &self.nodes {
@@ -268,8 +269,8 @@ impl TestCluster {
         Arc::clone(self.nodes.iter().find(|node| !node.owns(slot)).expect("another node"))
     }
 
-    /// Opens a feed whose frames are held back until the test calls [`Lagging::arrive`].
-    pub(super) async fn open_lagging_feed(&mut self, (from, to): (NodeNumber, NodeNumber)) -> Lagging {
+    /// Opens a stream whose frames are held back until the test calls [`Lagging::arrive`].
+    pub(super) async fn open_lagging_stream(&mut self, (from, to): (NodeNumber, NodeNumber)) -> Lagging {
         self.links.remove(&(from, to));
         let node = |number| Arc::clone(self.nodes.iter().find(|node| node.number == number).expect("a node"));
         let (owner, replica) = (node(from), node(to));
@@ -279,17 +280,17 @@ impl TestCluster {
         // channels open.
         let (replies, unheard) = mpsc::channel(1_000);
         let (silence, incoming) = mpsc::channel(1);
-        let feed = EffectStream { outgoing: replies, incoming: received };
-        let follows = tokio::spawn(async move { replica.replication.follow(&*replica, from, feed).await });
-        // Gives the replica time to register this feed. A replica applies only the records of the
-        // feed that it has registered last. So it must register this feed before the test opens
+        let stream = EffectStream { outgoing: replies, incoming: received };
+        let follows = tokio::spawn(async move { replica.replication.follow(&*replica, from, stream).await });
+        // Gives the replica time to register this stream. A replica applies only the records of the
+        // stream that it has registered last. So it must register this stream before the test opens
         // another one.
         yield_times(100).await;
         let sends = send(owner, to, EffectStream { outgoing, incoming });
         Lagging { sends: tokio::spawn(sends), follows, sent, arriving, _ends: (silence, unheard) }
     }
 
-    /// Breaks a feed, as a lost connection does.
+    /// Breaks a stream, as a lost connection does.
     pub(super) fn cut(&mut self, pair: (NodeNumber, NodeNumber)) {
         if let Some(link) = self.links.get(&pair) {
             link.follows.abort();
@@ -363,7 +364,7 @@ impl TestCluster {
     }
 }
 
-/// A feed whose frames are delayed.
+/// A stream whose frames are delayed.
 pub(super) struct Lagging {
     sends: JoinHandle<()>,
     follows: JoinHandle<()>,
@@ -402,14 +403,14 @@ fn link(from: &Arc<Node>, to: &Arc<Node>) -> Link {
     let (owner, replica) = (Arc::clone(from), Arc::clone(to));
     let (from, to) = (from.number, to.number);
     let sends = send(owner, to, EffectStream { outgoing, incoming });
-    let feed = EffectStream { outgoing: replies, incoming: received };
-    let follows = async move { replica.replication.follow(&*replica, from, feed).await };
+    let stream = EffectStream { outgoing: replies, incoming: received };
+    let follows = async move { replica.replication.follow(&*replica, from, stream).await };
     Link { sends: tokio::spawn(sends), follows: tokio::spawn(follows) }
 }
 
-async fn send(owner: Arc<Node>, to: NodeNumber, feed: EffectStream) {
+async fn send(owner: Arc<Node>, to: NodeNumber, stream: EffectStream) {
     if let Some(peer) = owner.replication.peer(to) {
-        owner.replication.send(&*owner, &peer, feed).await;
+        owner.replication.send(&*owner, &peer, stream).await;
     }
 }
 

@@ -66,7 +66,7 @@ fn a_record_of_a_dead_owner_is_refused_in_all_of_its_slots() {
         let (owner, replica) = (cluster.owner(slot), cluster.other(slot));
         cluster.cut((owner.number, replica.number));
         yield_times(3_000).await;
-        let feed = cluster.open_lagging_feed((owner.number, replica.number)).await;
+        let stream = cluster.open_lagging_stream((owner.number, replica.number)).await;
         write_pair(&owner, tags, 0, b"v");
         yield_times(1_000).await;
 
@@ -79,7 +79,7 @@ fn a_record_of_a_dead_owner_is_refused_in_all_of_its_slots() {
         but_one.apply(StateChange::Report { number: number_here, incarnation, positions, epoch });
         assert_ne!(but_one.slot(slot), dead.slot(slot));
         replica.replication.reconcile(&*replica, replica.number, Some(&but_one), &dead, &mut |_, _, _| ());
-        feed.give_up().await.arrive().await;
+        stream.give_up().await.arrive().await;
 
         for tag in tags {
             let name = format!("{tag}0");

@@ -264,7 +264,7 @@ fn a_load_while_a_replica_is_far_behind_causes_no_full_sync() {
     });
 }
 
-/// No digests are sent here, so only the new feed can start the repair.
+/// No digests are sent here, so only the new stream can start the repair.
 #[test]
 fn a_replica_that_panics_in_an_effect_gets_a_full_sync() {
     run(async {

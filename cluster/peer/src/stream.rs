@@ -1,4 +1,4 @@
-//! Replication feeds: two ordered streams of frames between the owner of slots and one of their
+//! Replication streams: two ordered streams of frames between the owner of slots and one of their
 //! replicas.
 
 use bytes::Bytes;
@@ -10,21 +10,21 @@ use tonic::{Status, Streaming};
 
 use crate::{inline, worker};
 
-/// The most frames that each end of a feed buffers in each direction. Further frames wait at their
+/// The most frames that each end of a stream buffers in each direction. Further frames wait at their
 /// sender.
 pub(crate) const FRAMES: usize = 8;
 
-/// One end of a replication feed. Dropping either end ends both. So does a frame of more than
+/// One end of a replication stream. Dropping either end ends both. So does a frame of more than
 /// [`MAX_CONTENT`](super::MAX_CONTENT) bytes.
 #[derive(Debug)]
-pub struct PeerFeed {
+pub struct PeerStream {
     pub outgoing: mpsc::Sender<Bytes>,
     pub incoming: mpsc::Receiver<Bytes>,
 }
 
-/// Why no feed could be opened.
+/// Why no stream could be opened.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum FeedError {
+pub enum PeerStreamError {
     #[error("the node cannot be reached: {0}")]
     Unreachable(String),
     #[error("the node refuses: {0}")]
@@ -33,7 +33,7 @@ pub enum FeedError {
     NotYet,
 }
 
-/// The outgoing frames of a feed, as messages.
+/// The outgoing frames of a stream, as messages.
 pub(crate) type Outgoing = futures_util::stream::Map<ReceiverStream<Bytes>, fn(Bytes) -> Frame>;
 
 pub(crate) fn outgoing(frames: mpsc::Receiver<Bytes>) -> Outgoing {
@@ -41,12 +41,12 @@ pub(crate) fn outgoing(frames: mpsc::Receiver<Bytes>) -> Outgoing {
     ReceiverStream::new(frames).map(|content| Frame { content })
 }
 
-/// Starts to pass on the frames of a feed that `caller` has opened. The task runs on the thread of
+/// Starts to pass on the frames of a stream that `caller` has opened. The task runs on the thread of
 /// the connection, so that a frame reaches its receiver without waking another thread.
 pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>, caller: Option<NodeNumber>) {
     let receiving = async move {
         if let Err(status) = receive(stream, incoming).await {
-            tracing::debug!(?caller, reason = status.message(), "a replication feed has ended");
+            tracing::debug!(?caller, reason = status.message(), "a replication stream has ended");
         }
     };
     match worker::here() {
@@ -55,7 +55,7 @@ pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<B
     }
 }
 
-/// Passes incoming frames on until either side ends the feed. A receiver that is an [`inline`] task
+/// Passes incoming frames on until either side ends the stream. A receiver that is an [`inline`] task
 /// may process them on this thread.
 pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>) -> Result<(), Status> {
     let mut closed = std::pin::pin!(incoming.closed());

@@ -16,54 +16,53 @@ use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
 use super::full_sync::FullSyncs;
 use super::outbox::FRAME;
-use super::pacing;
 use super::peer::Peer;
 use super::read_leases::ReadLease;
-use super::{EffectStream, Host, Replication};
+use super::{EffectStream, Host, Replication, pacing};
 use crate::system::pieces::LONGEST_WAIT;
 
-/// The pause before a feed is opened again, after it could not be opened or has ended. The pause
-/// doubles each time, up to the longest one. After a feed that lasted longer than
+/// The pause before a stream is opened again, after it could not be opened or has ended. The pause
+/// doubles each time, up to the longest one. After a stream that lasted longer than
 /// [`LONGEST_PAUSE`], the next pause is the shortest one again.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Opens feeds to peers.
+/// Opens streams to peers.
 pub trait Opener: Send + Sync + 'static {
-    /// Opens a feed to the peer. `None` if the peer cannot be reached.
+    /// Opens a stream to the peer. `None` if the peer cannot be reached.
     fn open(&self, to: NodeNumber) -> impl Future<Output = Option<EffectStream>> + Send;
 }
 
 impl Replication {
-    /// Keeps a feed open to every peer that has a replica of a slot of this node, or is to get one.
-    /// Runs until the future is dropped, which ends the feeds.
-    pub async fn keep_feeds(self: Arc<Self>, host: Arc<dyn Host>, opener: Arc<impl Opener>) {
+    /// Keeps a stream open to every peer that has a replica of a slot of this node, or is to get one.
+    /// Runs until the future is dropped, which ends the streams.
+    pub async fn keep_streams(self: Arc<Self>, host: Arc<dyn Host>, opener: Arc<impl Opener>) {
         let mut changes = self.peers_changed.subscribe();
-        let mut feeds = Feeds::default();
+        let mut streams = Streams::default();
         loop {
-            feeds.update(&self, &host, &opener);
+            streams.update(&self, &host, &opener);
             if changes.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// Sends records to the peer until the feed ends.
+    /// Sends records to the peer until the stream ends.
     ///
-    /// **Invariant.** *Only one feed at a time takes records out of a peer's outbox.* The replica
-    /// acknowledges how many records of a feed it has processed. If two feeds shared an outbox,
+    /// **Invariant.** *Only one stream at a time takes records out of a peer's outbox.* The replica
+    /// acknowledges how many records of a stream it has processed. If two streams shared an outbox,
     /// each would carry only some of the records, and these numbers would be wrong. So this
     /// function takes the [`Peer`] itself and not its number. When a node leaves and returns, its
-    /// number gets a new `Peer` with a feed of its own. A connection to the old `Peer` may open
+    /// number gets a new `Peer` with a stream of its own. A connection to the old `Peer` may open
     /// seconds later, and must not take records out of the new outbox.
-    pub(super) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, feed: EffectStream) {
+    pub(super) async fn send(&self, host: &dyn Host, peer: &Arc<Peer>, stream: EffectStream) {
         if peer.is_retired() {
             return;
         }
         if peer.outbox.is_cut() {
             self.restart(peer);
         }
-        let EffectStream { outgoing, incoming } = feed;
+        let EffectStream { outgoing, incoming } = stream;
         let (base, lease) = (peer.outbox.base(), ReadLease::new(peer));
         let exchanging = async {
             tokio::select! {
@@ -71,12 +70,12 @@ impl Replication {
                 ended = self.read_replies(host, peer, (base, &lease), incoming) => ended,
             }
         };
-        // A panic ends the feed as a broken connection does.
+        // A panic ends the stream as a broken connection does.
         if let Ok(Err(error)) = forebay_tasks::attempt("replication", exchanging).await {
             tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
         }
         lease.close();
-        // The outbox is restarted now, so that it collects the effects until the next feed opens. A
+        // The outbox is restarted now, so that it collects the effects until the next stream opens. A
         // replica that has missed nothing so far can then continue without a full sync.
         if !peer.is_retired() {
             self.restart(peer);
@@ -151,7 +150,7 @@ impl Replication {
         }
     }
 
-    /// Reads the peer's replies until the feed ends.
+    /// Reads the peer's replies until the stream ends.
     ///
     /// The peer repeats its shortage of memory in every reply. So after an eviction, shortages are
     /// ignored until the peer has processed the removals.
@@ -221,15 +220,15 @@ impl Replication {
     }
 }
 
-/// The feeds that are kept open.
+/// The streams that are kept open.
 #[derive(Default)]
-struct Feeds {
+struct Streams {
     tasks: JoinSet<()>,
     by_peer: HashMap<NodeNumber, Arc<Peer>>,
 }
 
-impl Feeds {
-    /// Starts feeds to new peers. Feeds to removed peers end by themselves.
+impl Streams {
+    /// Starts streams to new peers. Streams to removed peers end by themselves.
     fn update(&mut self, replication: &Arc<Replication>, host: &Arc<dyn Host>, opener: &Arc<impl Opener>) {
         while self.tasks.try_join_next().is_some() {}
         let peers = replication.peers.read();
@@ -238,19 +237,19 @@ impl Feeds {
             if self.by_peer.contains_key(number) {
                 continue;
             }
-            let feed = keep_feed(Arc::clone(replication), Arc::clone(host), Arc::clone(opener), Arc::clone(peer));
-            self.tasks.spawn(inline::task(forebay_tasks::essential("replicas", feed)));
+            let stream = keep_stream(Arc::clone(replication), Arc::clone(host), Arc::clone(opener), Arc::clone(peer));
+            self.tasks.spawn(inline::task(forebay_tasks::essential("replicas", stream)));
             self.by_peer.insert(*number, Arc::clone(peer));
         }
     }
 }
 
-async fn keep_feed(replication: Arc<Replication>, host: Arc<dyn Host>, opener: Arc<impl Opener>, peer: Arc<Peer>) {
+async fn keep_stream(replication: Arc<Replication>, host: Arc<dyn Host>, opener: Arc<impl Opener>, peer: Arc<Peer>) {
     let mut pause = SHORTEST_PAUSE;
     while !peer.is_retired() {
-        if let Some(feed) = opener.open(peer.number).await {
+        if let Some(stream) = opener.open(peer.number).await {
             let began = tokio::time::Instant::now();
-            replication.send(&*host, &peer, feed).await;
+            replication.send(&*host, &peer, stream).await;
             if began.elapsed() > LONGEST_PAUSE {
                 pause = SHORTEST_PAUSE;
             }
