@@ -2,11 +2,13 @@
 
 pub(crate) mod acl;
 pub mod argument;
+pub mod call;
 mod hash;
 mod hyperloglog;
 mod json;
 pub(crate) mod key;
 mod list;
+pub mod session;
 mod set;
 mod sorted_set;
 mod stream;
@@ -26,7 +28,7 @@ pub(crate) mod scripting;
 pub(crate) mod server;
 pub(crate) mod statistics;
 
-use crate::call::spec::Spec;
+use crate::command::call::spec::Spec;
 
 /// The rows of all families.
 pub(crate) static FAMILIES: &[&[Spec]] = &[

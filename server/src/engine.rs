@@ -1,7 +1,7 @@
 //! Runs requests. Every request enters by [`Batch::begin`], from all listeners. [`Engine::begin`]
 //! calls it for a single request.
 //!
-//! A request passes its user's rules ([`crate::users`]) and the gates ([`gates`]). The engine
+//! A request passes its user's rules ([`crate::redis::users`]) and the gates ([`gates`]). The engine
 //! decides which node runs it ([`route`]). If that is this node, the request runs under the locks
 //! of its slots. If a run finds a loadable key missing, the engine discards the run, which has
 //! changed nothing. It loads the keys outside any lock, and runs the request again
@@ -50,22 +50,29 @@ mod writing;
 use std::sync::Arc;
 
 use forebay_cluster::Topology;
-use forebay_resp::{Args, Reply};
+use forebay_resp::Args;
+use forebay_resp::Reply;
 use forebay_store::Key;
 
-use crate::call::command::Command;
-use crate::call::spec::InvalidKeyCount;
-use crate::client::session::Session;
-use crate::client::session::ahead::RequestState;
+use crate::base::clock::Instant;
 use crate::command::acl::screen;
+use crate::command::call::command::Command;
+use crate::command::call::spec::InvalidKeyCount;
+use crate::command::session::Session;
+use crate::command::session::ahead::RequestState;
 use crate::command::table::Table;
 use crate::node::Node;
+use crate::redis::clients::Client;
 use crate::replication::read_leases::LeaseTime;
-use crate::system::clock::Instant;
 use flight::Flights;
 
-pub use batch::{BATCH_REQUESTS, Batch, Keys as BatchKeys, Requests};
-pub use finish::{Loads, SleepTime, Wait};
+pub use batch::BATCH_REQUESTS;
+pub use batch::Batch;
+pub use batch::Keys as BatchKeys;
+pub use batch::Requests;
+pub use finish::Loads;
+pub use finish::SleepTime;
+pub use finish::Wait;
 pub use release::Withheld;
 
 /// The most runs of one request. Each run after the first follows a load of the keys that the run
@@ -78,10 +85,12 @@ pub(crate) const ACKNOWLEDGE: std::time::Duration = std::time::Duration::from_se
 
 /// Runs requests.
 pub struct Engine {
-    node: Arc<Node>,
+    node: Node,
     table: &'static Table,
     flights: Flights,
     frontends: processes::Frontends,
+    /// Stands for the node's own tasks.
+    own_client: Arc<Client>,
 }
 
 /// A request whose command is known.
@@ -141,13 +150,14 @@ pub enum Step {
 
 impl Engine {
     /// Creates the engine of `node`. Loads run on the runtime `background`.
-    pub fn new(node: Arc<Node>, background: tokio::runtime::Handle) -> Engine {
-        let flights = Flights::new(Arc::clone(&node), background);
-        Engine { node, table: Table::get(), flights, frontends: Default::default() }
+    pub fn new(node: Node, background: tokio::runtime::Handle) -> Engine {
+        let flights = Flights::new(node.clone(), background);
+        let own_client = Arc::new(Client::of_peers(node.clock.unix_millis()));
+        Engine { node, own_client, table: Table::get(), flights, frontends: Default::default() }
     }
 
     /// The node that requests run on.
-    pub fn node(&self) -> &Arc<Node> {
+    pub fn node(&self) -> &Node {
         &self.node
     }
 
@@ -155,7 +165,7 @@ impl Engine {
     /// request is under way.
     pub async fn close(&self) {
         self.flights.close().await;
-        if let Some(origin) = &self.node.origin {
+        if let Some(origin) = &self.node.cache.origin {
             origin.close().await;
         }
     }

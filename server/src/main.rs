@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use forebay::system::memory::CountingAllocator;
+use forebay::base::memory::CountingAllocator;
 
 const _: () = assert!(forebay_cluster::SLOT_COUNT == 16384, "the feature `few-slots` is only for the simulator");
 
@@ -10,6 +10,6 @@ const _: () = assert!(forebay_cluster::SLOT_COUNT == 16384, "the feature `few-sl
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
-    forebay::system::memory::begin_with_small_pages();
-    forebay::program::main()
+    forebay::base::memory::begin_with_small_pages();
+    forebay::app::program::main()
 }

@@ -1,290 +1,62 @@
-//! The state of one node, which command handlers and tasks share.
+//! The topics of one node. Commands, the engine and the listeners see them all. A topic itself holds
+//! only the topics that it needs.
 
-pub mod census;
-pub mod compactions;
-pub mod evictions;
-pub mod exports;
-pub mod freshness;
-pub mod gates;
-pub mod groups;
-pub mod identity;
-pub mod preset;
-pub mod roles;
-pub mod scripts;
-pub mod settings;
-pub mod snapshots;
-pub mod writes;
-
+use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use forebay_cluster::peer::arrivals::Arrivals;
-use forebay_cluster::state::SETTINGS_SINCE;
-use forebay_cluster::{Release, SLOT_COUNT, Topology};
-use forebay_origin::{KeyKind, Origin};
-use forebay_store::{EvictionPolicy, Store, UnixMillis};
+use forebay_cluster::SLOT_COUNT;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
 
-use crate::client::channels::Channels;
-use crate::client::clients::Clients;
-use crate::client::tracking::Tracking;
-use crate::client::waiting::Waiting;
-use crate::guards::Guard;
-use crate::member::{Cluster, LocalMember, Participant};
-use crate::node::identity::Identity;
-use crate::node::roles::Roles;
-use crate::node::settings::Settings;
-use crate::replication::read_leases::ReplicaReads;
-use crate::system::clock::Clock;
-use crate::system::reclaim::Reclaimer;
-use crate::telemetry::Telemetry;
-use crate::users::Users;
-use census::Census;
-use compactions::Compactions;
-use evictions::Evictions;
-use freshness::Freshness;
-use gates::Gates;
-use groups::Agreement;
-use scripts::Scripts;
-use writes::Writes;
+use crate::cache::Cache;
+use crate::core::Core;
+use crate::keyspace::census::Census;
+use crate::keyspace::exports::Exports;
+use crate::keyspace::snapshot::Snapshots;
+use crate::keyspace::upkeep::Upkeep;
+use crate::redis::clients::Clients;
+use crate::redis::pubsub::PubSub;
+use crate::redis::scripts::Scripts;
+use crate::redis::tracking::Tracking;
+use crate::redis::users::Users;
+use crate::redis::waiting::Waiting;
+use crate::writes::Writes;
 
-/// The state of a node. Each field has its own locks, and there is no lock around all of them.
+/// A handle: all clones share their state.
+#[derive(Clone)]
 pub struct Node {
-    pub identity: Identity,
-    pub settings: Settings,
-    pub clock: Clock,
-    pub store: Store,
-    pub reclaimer: Reclaimer,
-    /// None for a plain cache without a database.
-    pub origin: Option<Arc<Origin>>,
-    pub groups: Agreement,
-    pub freshness: Freshness,
-    pub writes: Writes,
-    pub snapshots: snapshots::Snapshots,
-    pub topology: ArcSwap<Topology>,
-    pub roles: Roles,
-    /// None for a node without a cluster, which has no peer port.
-    pub cluster: Option<Cluster>,
-    /// The epoch (version of the cluster's agreed state) whose roles this node uses. Tasks
-    /// subscribe to wait for a later epoch.
-    pub changes: watch::Sender<u64>,
-    /// The connections on which this node's replicas receive changes.
-    pub arrivals: Arc<Arrivals>,
-    pub clients: Clients,
-    pub users: Users,
-    pub channels: Channels,
-    pub scripts: Scripts,
-    pub gates: Gates,
-    pub telemetry: Telemetry,
-    pub tracking: Tracking,
-    pub census: Mutex<Census>,
-    pub compactions: Compactions,
-    pub evictions: Evictions,
-    pub exports: exports::Exports,
-    /// Notified when an entry will expire soon.
-    pub expiry_due: Notify,
-    /// Requests that wait for an element of a list or sorted set.
+    pub core: Arc<Core>,
+    pub clients: Arc<Clients>,
+    pub users: Arc<Users>,
     pub waiting: Arc<Waiting>,
+    pub pubsub: Arc<PubSub>,
+    pub tracking: Arc<Tracking>,
+    pub scripts: Arc<Scripts>,
+    pub cache: Arc<Cache>,
+    pub upkeep: Arc<Upkeep>,
+    pub snapshots: Arc<Snapshots>,
+    pub exports: Arc<Exports>,
+    pub writes: Arc<Writes>,
+    pub census: Arc<Mutex<Census>>,
 }
 
 impl Node {
-    /// True if this node runs without a cluster. In a cluster, true if this node is a member, has a
-    /// lease, and has applied a cluster state that lists it.
-    pub fn is_taking_part(&self) -> bool {
-        self.member().is_none_or(LocalMember::is_ready) && self.topology.load().here().is_some()
-    }
-
     /// True if this process can answer requests. A frontend must receive the cluster's states, and
     /// know an owner of some slot.
     pub fn is_ready(&self) -> bool {
         if !self.is_frontend() {
-            return self.is_taking_part() && !self.snapshots.is_loading.load(Relaxed);
+            return self.is_taking_part() && !self.snapshots.is_loading();
         }
         let topology = self.topology.load();
         self.is_in_touch() && (0..SLOT_COUNT).any(|slot| topology.owner_of(slot).is_some())
     }
+}
 
-    /// The eviction policy that INFO and CONFIG GET report. Without a memory limit, nothing is
-    /// evicted, so the default is `noeviction` then. Queue and cache libraries check this.
-    pub fn reported_policy(&self) -> EvictionPolicy {
-        let is_unset = self.settings.memory_budget().is_none() && !self.settings.is_policy_chosen.load(Relaxed);
-        if is_unset { EvictionPolicy::NoEviction } else { self.store.settings().policy() }
-    }
+/// Nearly every command needs the store or the settings.
+impl Deref for Node {
+    type Target = Core;
 
-    /// The files with damaged content that this node has kept aside.
-    pub fn damaged_files(&self) -> u64 {
-        self.identity.damaged_files as u64 + self.snapshots.damaged.load(Relaxed)
-    }
-
-    /// Checks that a command may add data. Removals may always run, because they can be invalidations.
-    ///
-    /// # Errors
-    /// The reply, if `stop-writes-on-bgsave-error` is set and the saves of `--save` fail.
     #[inline]
-    pub fn check_last_save(&self) -> Result<(), String> {
-        if self.settings.stops_writes_if_unsaved.load(Relaxed) { self.snapshots.check_last_save() } else { Ok(()) }
-    }
-
-    /// True if there is a group, so that missing keys may be loaded.
-    #[inline]
-    pub fn reads_through(&self) -> bool {
-        self.origin.as_ref().is_some_and(|origin| !origin.is_empty())
-    }
-
-    /// True if some group writes its keys to the origin.
-    #[inline]
-    pub fn writes_to_origin(&self) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.writes())
-    }
-
-    /// True if some group has `reads = "current"`.
-    #[inline]
-    pub fn has_current_reads(&self) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
-    }
-
-    /// True if changes can name parts of some group.
-    #[inline]
-    pub fn has_parts(&self) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.has_parts())
-    }
-
-    /// True if this node may serve its slots. False when its lease has ended, because other nodes
-    /// may own them by then.
-    #[inline]
-    pub fn has_lease(&self) -> bool {
-        self.member().is_none_or(LocalMember::has_lease) || !self.freshness.guards.has(Guard::Lease)
-    }
-
-    /// False with `--replica-reads off`.
-    #[inline]
-    pub fn reads_replicas(&self) -> bool {
-        self.settings.replica_reads.load() != ReplicaReads::Off
-    }
-
-    /// True if replicas may answer the reads of this node's slot, as far as its role and the groups
-    /// are concerned. Call it under the lock of the slot's shard.
-    pub fn is_settled(&self, slot: u16) -> bool {
-        let may_have_former = self.roles.needs_revalidation(slot) && self.freshness.guards.has(Guard::Revalidations);
-        self.roles.get(slot).serves() && !may_have_former && !self.gates.is_draining()
-    }
-
-    /// True if all nodes understand what this release has added.
-    #[inline]
-    pub fn has_level(&self, level: Release) -> bool {
-        self.member().is_none_or(|member| member.has_level(level))
-    }
-
-    /// True if this process has contact with its cluster ([`Cluster::is_in_touch`]), or has no
-    /// cluster.
-    pub fn is_in_touch(&self) -> bool {
-        self.cluster.as_ref().is_none_or(Cluster::is_in_touch)
-    }
-
-    /// The time since this process lost contact with its cluster. `None` if it has contact, or has
-    /// no cluster.
-    pub fn out_of_touch_for(&self) -> Option<Duration> {
-        self.cluster.as_ref().and_then(Cluster::out_of_touch_for)
-    }
-
-    /// True if this process is a frontend: it forwards requests and owns no slots.
-    pub fn is_frontend(&self) -> bool {
-        matches!(self.cluster.as_ref().map(|cluster| &cluster.participant), Some(Participant::Frontend(_)))
-    }
-
-    /// The state of a cluster member. `None` for a node without a cluster, and for a frontend.
-    #[inline]
-    pub fn member(&self) -> Option<&LocalMember> {
-        self.cluster.as_ref()?.member()
-    }
-
-    /// True if this node lists the key in SCAN, KEYS and the like. If another node owns the key,
-    /// that node lists it.
-    pub fn lists(&self, key: &[u8]) -> bool {
-        self.cluster.is_none() || self.roles.get(forebay_cluster::slot_of(key)).owns()
-    }
-
-    /// The number of this node's own keys in the database.
-    pub fn len(&self, db: u16) -> usize {
-        if (0..SLOT_COUNT).all(|slot| self.roles.is_owned_alone(slot)) {
-            return self.store.len(db);
-        }
-        let own = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
-        own.map(|slot| self.store.count_in_slot(db, slot)).sum()
-    }
-
-    /// The entries in this node's own slots. Unlike [`Self::len`], this visits no entry, so its time
-    /// does not grow with the data.
-    pub fn owned_entries(&self) -> usize {
-        let in_database = |db: u16| -> usize {
-            let owned = (0..SLOT_COUNT).filter(|slot| self.roles.get(*slot).owns());
-            owned.map(|slot| self.store.entries_in_slot(db, slot)).sum()
-        };
-        (0..self.identity.databases).filter(|db| *db == 0 || !self.store.is_empty(*db)).map(in_database).sum()
-    }
-
-    /// A random one of this node's own keys in the database. All keys are about equally likely.
-    /// `None` if no key was found. This can happen even if there is one, when nearly all keys in
-    /// the store belong to other nodes.
-    pub fn random_key(&self, db: u16, now: UnixMillis) -> Option<Vec<u8>> {
-        /// One try is not enough, because it may find a key of which this node has only a replica.
-        const TRIES: usize = 256;
-        let draw = || self.store.random_key(db, now, &mut rand::random::<u64>);
-        (0..TRIES).map_while(|_| draw()).find(|key| self.lists(key))
-    }
-
-    /// True if the data must not change without a request: during CLIENT PAUSE, and while
-    /// housekeeping is switched off by DEBUG PAUSE-CRON.
-    pub fn is_upkeep_paused(&self, now: UnixMillis) -> bool {
-        !self.settings.housekeeping.load(Relaxed) || self.gates.paused(now).is_some()
-    }
-
-    /// True if expired entries stay until a request finds them.
-    pub fn expires_nothing(&self, now: UnixMillis) -> bool {
-        !self.settings.active_expire.load(Relaxed) || self.is_upkeep_paused(now)
-    }
-
-    /// The time by which the entries of other owners expire here.
-    pub fn time_of_replicas(&self, now: UnixMillis) -> UnixMillis {
-        self.member().map_or(now, |member| member.replication.clocks.earliest(now))
-    }
-
-    /// Records the time that an event took, if it is long enough for the latency monitor.
-    #[inline]
-    pub fn note_latency(&self, event: &'static str, took: Duration, now: UnixMillis) {
-        if self.settings.is_spike(took.as_millis() as u64) {
-            self.telemetry.latency.add(event, now / 1000, took.as_millis() as u64);
-        }
-    }
-
-    /// True if the key belongs to a group.
-    pub fn is_in_group(&self, key: &[u8]) -> bool {
-        self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
-    }
-
-    /// True if the key belongs to a group, unless it is known that no row can have it.
-    pub fn may_be_row(&self, key: &[u8]) -> bool {
-        matches!(self.kind_of(key), Some(KeyKind::Row | KeyKind::Unknown))
-    }
-
-    /// False while a member of an earlier release would serve a table that the others hold back.
-    pub fn may_hold_tables(&self) -> bool {
-        let oldest = |member: &LocalMember| Some(member.membership.state().borrow().oldest_member()?.release());
-        self.member().and_then(oldest).is_none_or(|oldest| oldest >= SETTINGS_SINCE)
-    }
-
-    /// `None` if the key belongs to no group.
-    pub fn kind_of(&self, key: &[u8]) -> Option<KeyKind> {
-        self.origin.as_ref()?.kind_of(key)
-    }
-
-    /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write
-    /// them. The node's own background tasks use this index for their sessions, too, but their
-    /// requests are not counted.
-    pub fn http_worker(&self) -> usize {
-        self.identity.worker_threads
+    fn deref(&self) -> &Core {
+        &self.core
     }
 }

@@ -28,11 +28,84 @@
 //! 4. *A client that disconnects leaves nothing half done.* The statement and all later steps run
 //!    in a task of their own, which continues when the client's connection ends.
 //!
-//! [`Turns`]: crate::node::writes::turns::Turns
-//! [`Turns::quiet`]: crate::node::writes::turns::Turns::quiet
+//! [`Turns`]: crate::writes::turns::Turns
+//! [`Turns::quiet`]: crate::writes::turns::Turns::quiet
 
 pub mod behind;
 pub mod change;
 pub mod fields;
 pub mod scratch;
 pub mod store;
+mod turns;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use behind::state::Behind;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::OwnedEntry;
+use turns::Turns;
+
+use crate::cache::Cache;
+use crate::cache::UnfinishedWrites;
+use crate::core::Core;
+use crate::keyspace::upkeep::Upkeep;
+
+/// The state of this node's writes to the origin.
+pub struct Writes {
+    core: Arc<Core>,
+    cache: Arc<Cache>,
+    upkeep: Arc<Upkeep>,
+    pub turns: Turns,
+    pub behind: Arc<Behind>,
+    pub counts: WriteCounts,
+}
+
+/// The part of [`Writes`] that exists before the cache, because the cache asks it.
+#[derive(Clone)]
+pub struct OpenWrites {
+    turns: Turns,
+    behind: Arc<Behind>,
+}
+
+impl Writes {
+    pub fn new(
+        core: Arc<Core>,
+        cache: Arc<Cache>,
+        upkeep: Arc<Upkeep>,
+        OpenWrites { turns, behind }: OpenWrites,
+    ) -> Writes {
+        Writes { core, cache, upkeep, turns, behind, counts: WriteCounts::default() }
+    }
+}
+
+impl From<Behind> for OpenWrites {
+    fn from(behind: Behind) -> OpenWrites {
+        OpenWrites { turns: Turns::default(), behind: Arc::new(behind) }
+    }
+}
+
+impl UnfinishedWrites for OpenWrites {
+    fn is_pending(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        self.behind.is_pending(keyspace, key)
+    }
+
+    fn offer_entry(&self, key: &[u8], take: &mut dyn FnMut() -> Option<OwnedEntry>) {
+        self.turns.offer_entry(key, take);
+    }
+}
+
+/// Counters of the writes with `through` and `around` that this node has made as the keys' owner,
+/// since its start.
+#[derive(Debug, Default)]
+pub struct WriteCounts {
+    /// Writes that the database accepted.
+    pub written: AtomicU64,
+    /// Writes that the database refused.
+    pub refused: AtomicU64,
+    /// Writes that were not made, for example because the database was not available.
+    pub failed: AtomicU64,
+    /// Writes that may or may not have been made.
+    pub unsure: AtomicU64,
+}

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay::cluster::duties;
-use forebay::config::{Config, Invocation};
-use forebay::groups::GroupsService;
-use forebay::node::roles::Role;
-use forebay::start::app::App;
+use forebay::app::cluster::duties;
+use forebay::app::config::{Config, Invocation};
+use forebay::cache::groups::GroupsService;
+use forebay::core::roles::Role;
+use forebay::app::start::app::App;
 use forebay_cluster::membership::groups::{ApplyGroups, GroupsHandler};
 use forebay_origin::EmbeddedDatabase;
 use futures_util::FutureExt;
@@ -185,8 +185,8 @@ async fn a_node_that_shows_a_version_of_the_groups_serves_no_older_definition() 
     const VERSIONS: u64 = 30;
     let node = TestNode::start(&[]).await;
     wait_until(|| node.app.node().member().is_some_and(|member| member.is_ready())).await;
-    let origin = node.app.node().origin.clone().expect("an origin");
-    let service = Arc::new(GroupsService::new(Arc::clone(node.app.engine())));
+    let origin = node.app.node().cache.origin.clone().expect("an origin");
+    let service = Arc::new(GroupsService::new(node.app.engine().cache_driver()));
     let mut client = node.resp().await.into_std().expect("a socket");
     client.set_nonblocking(false).expect("a blocking socket");
     for version in 1..=VERSIONS {
@@ -378,7 +378,7 @@ async fn a_shutdown_waits_for_a_paused_client_until_a_second_signal() {
     paused.read_exact(&mut ok).await.expect("a reply");
     paused.write_all(b"PING\r\n").await.expect("sent");
     wait_until(|| node.app.node().clients.all().iter().any(|client| client.blocked.load(Relaxed))).await;
-    let (http, parts) = (node.http(), Arc::clone(node.app.node()));
+    let (http, parts) = (node.http(), node.app.node().clone());
     let (hurry, hurried) = oneshot::channel::<()>();
     let drain = tokio::spawn(node.app.drain(DEADLINE, async move { drop(hurried.await) }.boxed()));
     wait_until(|| parts.gates.is_draining()).await;
@@ -509,7 +509,7 @@ async fn invalid_tls_files_are_reported_with_their_flags() {
         async move {
             let config = config(&[&FREE_PORTS[..], &["--tls-cert", &files[0], "--tls-key", &files[1]]].concat());
             let config =
-                Config { identity: forebay::config::IdentityConfig { data_dir: None, ..config.identity }, ..config };
+                Config { identity: forebay::app::config::IdentityConfig { data_dir: None, ..config.identity }, ..config };
             App::start(&config, &Handle::current()).await.err().expect("an error").to_string()
         }
     };

@@ -20,7 +20,7 @@ def server_metrics() -> set[str]:
 
 def server_code() -> str:
     """The code that defines the metrics, without its tests."""
-    folder = ROOT / "server/src/report"
+    folder = ROOT / "server/src/observe/report"
     files = [folder / "metrics.rs", *(folder / "metrics").glob("*.rs")]
     return "".join(file.read_text().split("#[cfg(test)]")[0] for file in files)
 

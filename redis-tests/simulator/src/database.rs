@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use forebay::config::Config;
+use forebay::app::config::Config;
 use forebay_origin::model::{ModelCommit, ModelReply, ModelRequest};
 use forebay_origin::{OriginConfig, Snapshot, Xid, parse_groups};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

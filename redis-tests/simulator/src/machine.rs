@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay::config::{Config, Invocation};
+use forebay::app::config::{Config, Invocation};
 use forebay::node::Node;
-use forebay::start::app::App;
+use forebay::app::start::app::App;
 use forebay_platform::SimulatedMachine;
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -39,7 +39,7 @@ pub(crate) struct Machine {
     pub(crate) platform: RefCell<SimulatedMachine>,
     crash: Cell<Option<Remains>>,
     process: RefCell<Option<Process>>,
-    node: RefCell<Option<Arc<Node>>>,
+    node: RefCell<Option<Node>>,
 }
 
 struct Process {
@@ -68,7 +68,7 @@ impl Machine {
     }
 
     /// The node, unless it has crashed.
-    pub(crate) fn node(&self) -> Option<Arc<Node>> {
+    pub(crate) fn node(&self) -> Option<Node> {
         self.node.borrow().clone().filter(|_| self.crash.get().is_none())
     }
 
@@ -119,7 +119,7 @@ impl Machine {
     async fn serve(&self, config: Config, terminating: CancellationToken) {
         let started = App::start(&config, &Handle::current()).await;
         let app = started.unwrap_or_else(|error| run::fail(format!("{} does not start: {error}", self.name)));
-        self.node.replace(Some(Arc::clone(app.node())));
+        self.node.replace(Some(app.node().clone()));
         let mut failure = app.node().member().expect("a member").membership.failure();
         tokio::select! {
             Ok(reason) = failure.wait_for(Option::is_some) => warn!("the node exits: {:?}", *reason),

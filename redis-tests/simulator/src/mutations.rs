@@ -1,7 +1,7 @@
 //! The guards that the simulator notices when they are off. The other guards belong to derived
 //! rules, which need SQL.
 
-use forebay::guards::Guard;
+use forebay::base::guards::Guard;
 
 use crate::clients::Request;
 use crate::faults::Fault::{self, *};

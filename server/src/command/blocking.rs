@@ -2,14 +2,17 @@
 //!
 //! The node of the client sends `FOREBAY.TAKE` to the owner of the keys, again and again, until it
 //! returns an element or the time is over ([`crate::engine`]). Between two attempts, the owner
-//! holds the request until one of the keys changes ([`crate::client::waiting`]).
+//! holds the request until one of the keys changes ([`crate::redis::waiting`]).
 
 use std::borrow::Cow;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::DefaultHasher;
+use std::hash::Hasher;
 use std::time::Duration;
 
 use forebay_resp::Args;
-use forebay_store::{Keyspace, ObjectType, parse_integer};
+use forebay_store::Keyspace;
+use forebay_store::ObjectType;
+use forebay_store::parse_integer;
 
 use super::argument::scores;
 use super::key::look_to_write;
@@ -17,11 +20,20 @@ use super::list as lists;
 use super::list::transfer as list_transfer;
 use super::sorted_set::pop as sorted_set_pop;
 use super::stream::read::StreamRead;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::client::waiting::{Awaited, Ticket};
-use crate::error::CommandError;
-use crate::member::level::{COLLECTIONS, MESSAGING};
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::COLLECTIONS;
+use crate::core::member::level::MESSAGING;
+use crate::redis::waiting::Awaited;
+use crate::redis::waiting::Ticket;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
 const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
@@ -371,8 +383,10 @@ enum Operation {
 
 impl Operation {
     fn parse(call: &Call<'_>, at: usize) -> Result<Operation, CommandError> {
-        use lists::End::{Left, Right};
-        use sorted_set_pop::End::{Max, Min};
+        use lists::End::Left;
+        use lists::End::Right;
+        use sorted_set_pop::End::Max;
+        use sorted_set_pop::End::Min;
         Ok(match call.args.get(at).ok_or(CommandError::Syntax)? {
             b"LPOP" => Operation::PopElements(Left, None),
             b"RPOP" => Operation::PopElements(Right, None),

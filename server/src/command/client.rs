@@ -8,10 +8,13 @@ mod tracking;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::table::help;
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::client::session::Replies;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
+use crate::command::session::Replies;
 
 pub(crate) use kill::NO_SUCH_CLIENT;
 pub(super) use tracking::end as end_tracking;

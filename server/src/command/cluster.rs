@@ -14,14 +14,19 @@ mod role;
 mod shards;
 mod slots;
 
-use forebay_cluster::{TopologyNode, slot_of};
+use forebay_cluster::TopologyNode;
+use forebay_cluster::slot_of;
 
 use super::table::help;
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::client::session::EntryPort;
-use crate::error::CommandError;
-use layout::{Layout, Replicas};
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
+use crate::command::session::EntryPort;
+use layout::Layout;
+use layout::Replicas;
 
 pub(super) use role::Role;
 

@@ -2,17 +2,22 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::{Args, Protocol};
+use forebay_resp::Args;
+use forebay_resp::Protocol;
 
 use super::acl::screen;
 use super::cluster::Role;
-use crate::call::options::OptionParser;
-use crate::call::spec::{Categories, Flags, Positions, Spec};
-use crate::call::{Call, Flow};
-use crate::client::session::Replies;
-use crate::error::CommandError;
-use crate::node::identity::REDIS_VERSION;
-use crate::users::user::DEFAULT;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::options::OptionParser;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Positions;
+use crate::command::call::spec::Spec;
+use crate::command::session::Replies;
+use crate::core::identity::REDIS_VERSION;
+use crate::redis::users::user::DEFAULT;
 
 /// Flags of commands that may always run, even before the connection has authenticated, and while
 /// data is loading.
@@ -133,7 +138,7 @@ fn quit(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 
 fn reset(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     super::client::end_tracking(call);
-    call.node.channels.leave(&call.session.client);
+    call.node.pubsub.channels.leave(&call.session.client);
     call.session.client.write_messages(call.reply);
     let session = &mut *call.session;
     session.is_subscribed = false;

@@ -3,18 +3,28 @@
 mod explain;
 mod preview;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
-use forebay_cluster::{SLOT_COUNT, TopologyNode};
+use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::TopologyNode;
 use forebay_origin::Xid;
 use forebay_resp::Reply;
 use forebay_store::Keyspace;
 use serde::Serialize;
 
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::error::CommandError;
-use crate::freshness::{self, ReportedChange};
+use crate::base::error::CommandError;
+use crate::cache::freshness;
+use crate::cache::freshness::ReportedChange;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
 use crate::writes::behind;
 
 /// The flags of commands that nodes send to each other. Clients cannot call these commands.
@@ -177,14 +187,14 @@ fn changed(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
         xid: transaction(call)?,
         committed_at: if call.is(2, "-") { None } else { Some(call.integer(2)?) },
     };
-    let dropped = call.keys.iter().filter(|key| freshness::apply(call.node, keyspace, key, change)).count();
+    let dropped = call.keys.iter().filter(|key| freshness::apply(&call.node.cache, keyspace, key, change)).count();
     call.reply.integer(dropped as i64);
     Ok(())
 }
 
 fn parts(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let parts: Vec<&[u8]> = call.args.iter().skip(2).collect();
-    freshness::parts::list(call.node, transaction(call)?, &parts, call.reply)?;
+    freshness::parts::list(&call.node.cache, transaction(call)?, &parts, call.reply)?;
     Ok(Flow::Continue)
 }
 
@@ -193,7 +203,7 @@ fn transaction(call: &Call<'_>) -> Result<Option<Xid>, CommandError> {
 }
 
 fn pending(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    let answer = behind::take_from_a_journal(call.node, keyspace, &call.keys[0], call.arg(2));
+    let answer = behind::take_from_a_journal(&call.node.writes, keyspace, &call.keys[0], call.arg(2));
     call.reply.integer(answer);
     Ok(())
 }
@@ -218,8 +228,8 @@ fn sync(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn invalidate(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
-    for key in call.keys.iter().filter(|key| call.node.is_in_group(key.bytes())) {
-        call.node.freshness.memory.invalidated(key.slot(), Instant::now());
+    for key in call.keys.iter().filter(|key| call.node.cache.is_in_group(key.bytes())) {
+        call.node.cache.freshness.memory.invalidated(key.slot(), Instant::now());
     }
     let removed = call.keys.iter().filter(|key| keyspace.remove(key)).count();
     call.reply.integer(removed as i64);
@@ -227,12 +237,12 @@ fn invalidate(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Co
 }
 
 fn groups(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    let Some(origin) = &call.node.origin else {
+    let Some(origin) = &call.node.cache.origin else {
         call.reply.array(0);
         return Ok(Flow::Continue);
     };
     let groups = origin.groups();
-    let agreed = call.node.groups.agreed();
+    let agreed = call.node.cache.groups.agreed();
     call.reply.array(groups.len());
     for (group, status) in groups.with_status() {
         let mut facts = Facts::new();

@@ -10,16 +10,30 @@ mod sparse;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::Args;
-use forebay_store::{Expiry, Key, Keyspace, StringMut};
+use forebay_store::Expiry;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::StringMut;
 
 use super::string::current;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
-use crate::events::Classes;
-use crate::member::level::MOVING_IN;
-use counter::{CACHE, Counter, CounterRef, HEADER};
-use estimate::{Observation, REGISTERS, Registers};
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::MOVING_IN;
+use counter::CACHE;
+use counter::Counter;
+use counter::CounterRef;
+use counter::HEADER;
+use estimate::Observation;
+use estimate::REGISTERS;
+use estimate::Registers;
 
 const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const CHANGED: KeyUse = KeyUse::RW.union(KeyUse::ACCESS);
@@ -168,7 +182,7 @@ fn may_cache(call: &Call<'_>, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> boo
     let node = call.node;
     node.roles.get(key.slot()).serves()
         && node.member().is_none_or(|member| !member.replication.lacks_replicas(key.slot()))
-        && !(key.db() == 0 && node.is_in_group(key.bytes()))
+        && !(key.db() == 0 && node.cache.is_in_group(key.bytes()))
         && keyspace.peek(key).is_some_and(|entry| entry.fill().is_none())
 }
 

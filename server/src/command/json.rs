@@ -10,14 +10,22 @@ mod select;
 mod text;
 
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace};
+use forebay_store::Key;
+use forebay_store::Keyspace;
 
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
 use path::JsonPath;
-use printer::{Printer, Style};
+use printer::Printer;
+use printer::Style;
 use select::Selection;
 use text::Json;
 

@@ -1,20 +1,34 @@
-//! Pub/sub commands. [`crate::pubsub`] explains how messages reach the subscribers of other nodes.
+//! Pub/sub commands. [`crate::redis::pubsub`] explains how messages reach the subscribers of other nodes.
 
-use bytes::{Buf, Bytes};
-use forebay_resp::{Protocol, Reply};
+use bytes::Buf;
+use bytes::Bytes;
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
 
 use super::acl::agreed::has_lost_channel;
 use super::table::help;
-use crate::call::command::Command;
-use crate::call::spec::{Categories, ChannelArguments, Flags, KeySpec, KeyUse, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::client::channels::ChannelKind::{self, Pattern, Plain, Sharded};
-use crate::client::channels::{Reach, is_shared};
-use crate::client::session::{EntryPort, Replies};
-use crate::error::CommandError;
-use crate::events::HeldMessage;
-use crate::glob;
-use crate::member::level::MESSAGING;
+use crate::base::error::CommandError;
+use crate::base::events::HeldMessage;
+use crate::base::glob;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::ChannelArguments;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Spec;
+use crate::command::session::EntryPort;
+use crate::command::session::Replies;
+use crate::core::member::level::MESSAGING;
+use crate::redis::pubsub::channels::ChannelKind;
+use crate::redis::pubsub::channels::ChannelKind::Pattern;
+use crate::redis::pubsub::channels::ChannelKind::Plain;
+use crate::redis::pubsub::channels::ChannelKind::Sharded;
+use crate::redis::pubsub::channels::Reach;
+use crate::redis::pubsub::channels::is_shared;
 
 const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE).union(Flags::IN_SCRIPTS);
 const SUBSCRIBES: Flags = ANY_TIME.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED);
@@ -172,10 +186,10 @@ fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError>
         let message =
             HeldMessage { is_sharded: kind == Sharded, channel: call.arg(1).into(), payload: call.arg(2).into() };
         call.session.run.events.get_or_insert_default().messages.push(message);
-        call.reply.integer(call.node.channels.receivers(kind, call.arg(1)) as i64);
+        call.reply.integer(call.node.pubsub.channels.receivers(kind, call.arg(1)) as i64);
         return Ok(Flow::Continue);
     }
-    let published = call.node.channels.publish(kind, call.arg(1), call.arg(2));
+    let published = call.node.pubsub.channels.publish(kind, call.arg(1), call.arg(2));
     if published.is_forwarded {
         call.session.replicated.get_or_insert_default().unacknowledged.messages = true;
     }
@@ -188,10 +202,10 @@ fn subscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandErro
         return Err(CommandError::text("ERR only a client's own connection can subscribe"));
     }
     if call.args.iter().skip(1).any(|name| is_shared(kind, name)) {
-        crate::pubsub::check_releases(call.node)?;
+        crate::redis::pubsub::check_releases(&call.node.pubsub)?;
     }
     for name in call.args.iter().skip(1) {
-        let is_shared = call.node.channels.subscribe(&call.session.client, kind, name);
+        let is_shared = call.node.pubsub.channels.subscribe(&call.session.client, kind, name);
         confirm(call, kind, Some(name), is_shared);
     }
     // A change of the user may have come after the request was screened, and have missed these.
@@ -205,7 +219,7 @@ fn unsubscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandEr
         _ => call.args.iter().skip(1).map(Bytes::copy_from_slice).collect(),
     };
     for name in &names {
-        let is_shared = call.node.channels.unsubscribe(&call.session.client, kind, name);
+        let is_shared = call.node.pubsub.channels.unsubscribe(&call.session.client, kind, name);
         // After the confirmation, a RESP2 client would take a message for its next reply.
         if call.session.replies == Replies::On && !call.session.run.is_in_exec {
             call.session.client.write_messages(call.reply);
@@ -237,7 +251,7 @@ fn confirm(call: &mut Call<'_>, kind: ChannelKind, name: Option<&[u8]>, is_share
     }
     reply.integer(if kind == Sharded { sharded } else { plain + patterns } as i64);
     if !message.is_empty() {
-        call.node.channels.send([&session.client], &message.copy_to_bytes(message.len()));
+        call.node.pubsub.channels.send([&session.client], &message.copy_to_bytes(message.len()));
     }
 }
 
@@ -246,7 +260,7 @@ fn channels(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError
         return Err(call.subcommand_syntax());
     }
     describe(call, |call, reach| {
-        let mut names = call.node.channels.names(kind, reach);
+        let mut names = call.node.pubsub.channels.names(kind, reach);
         names.retain(|name| call.args.get(2).is_none_or(|pattern| glob::matches(pattern, name)));
         call.reply.array(names.len());
         for name in names {
@@ -260,13 +274,13 @@ fn numsub(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> 
         call.reply.array(2 * (call.args.len() - 2));
         for name in call.args.iter().skip(2) {
             call.reply.bulk(name);
-            call.reply.integer(call.node.channels.subscribers(kind, name, reach) as i64);
+            call.reply.integer(call.node.pubsub.channels.subscribers(kind, name, reach) as i64);
         }
     })
 }
 
 fn numpat(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    describe(call, |call, reach| call.reply.integer(call.node.channels.names(Pattern, reach).len() as i64))
+    describe(call, |call, reach| call.reply.integer(call.node.pubsub.channels.names(Pattern, reach).len() as i64))
 }
 
 /// Cluster clients add up the replies of all nodes, so the cluster port reports only this node.

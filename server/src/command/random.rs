@@ -3,11 +3,16 @@
 use std::collections::HashSet;
 
 use forebay_resp::Protocol;
-use forebay_store::{Encoding, HashRef, Keyspace, SetMember, SetRef, SortedSetRef};
+use forebay_store::Encoding;
+use forebay_store::HashRef;
+use forebay_store::Keyspace;
+use forebay_store::SetMember;
+use forebay_store::SetRef;
+use forebay_store::SortedSetRef;
 use rand::seq::SliceRandom;
 
-use crate::call::Call;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 /// The longest reply with elements that may repeat, in bytes. Without this limit, a client could
 /// ask for any number of elements, and the part of the store that holds the collection would stay

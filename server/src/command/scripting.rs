@@ -1,4 +1,4 @@
-//! EVAL, EVALSHA and FCALL. [`crate::scripting`] has the rules by which scripts run.
+//! EVAL, EVALSHA and FCALL. [`crate::redis::scripts`] has the rules by which scripts run.
 
 pub(super) mod function;
 mod host;
@@ -7,20 +7,37 @@ pub(crate) mod script;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::{Args, Reply};
-use forebay_script::{Input, LuaHost, Script, ScriptError, ScriptFlags, Sha, Vm};
-use forebay_store::{Keyspace, parse_integer};
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use forebay_script::Input;
+use forebay_script::LuaHost;
+use forebay_script::Script;
+use forebay_script::ScriptError;
+use forebay_script::ScriptFlags;
+use forebay_script::Sha;
+use forebay_script::Vm;
+use forebay_store::Keyspace;
+use forebay_store::parse_integer;
 
 use super::server::monitor;
-use crate::call::Call;
-use crate::call::command::Command;
-use crate::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::client::scripting::{MissingScript, ScriptKind, ScriptTask};
-use crate::error::CommandError;
-use crate::member::level::MESSAGING;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Code;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::MESSAGING;
+use crate::keyspace::upkeep::room;
 use crate::node::Node;
-use crate::scripting::{memory_limit, with_vm};
-use crate::upkeep::room;
+use crate::redis::scripts::memory_limit;
+use crate::redis::scripts::request::MissingScript;
+use crate::redis::scripts::request::ScriptKind;
+use crate::redis::scripts::request::ScriptTask;
+use crate::redis::scripts::with_vm;
 use host::ScriptHost;
 
 const RUNS: Flags = Flags::NOSCRIPT
@@ -170,7 +187,7 @@ fn admit(call: &Call<'_>, keyspace: &Keyspace<'_>, declared: Option<ScriptFlags>
         "ERR Can not run script on cluster, 'no-cluster' flag is set."
     } else if is_read_only && !flags.contains(ScriptFlags::NO_WRITES) {
         "ERR Can not execute a script with write flag using *_ro command."
-    } else if !flags.intersects(ScriptFlags::NO_WRITES | ScriptFlags::ALLOW_OOM) && room::is_full(call.node) {
+    } else if !flags.intersects(ScriptFlags::NO_WRITES | ScriptFlags::ALLOW_OOM) && room::is_full(&call.node.upkeep) {
         "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
     } else {
         return Ok(flags);

@@ -15,12 +15,16 @@ pub(crate) mod snapshots;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::cluster::Role;
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::client::session::EntryPort;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::base::stall;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
+use crate::command::session::EntryPort;
 use crate::node::Node;
-use crate::system::stall;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE);
 
@@ -192,6 +196,6 @@ fn shutdown(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// needs no proof unless the client `is_explicit`, because it hands its keys over.
 fn must_save_first(node: &Node, is_explicit: bool) -> bool {
     let is_only_copy = node.snapshots.saves_at_the_end.load(Relaxed) && node.topology.load().is_alone();
-    let is_serving = node.is_taking_part() && !node.gates.is_draining() && !node.snapshots.is_loading.load(Relaxed);
+    let is_serving = node.is_taking_part() && !node.gates.is_draining() && !node.snapshots.is_loading();
     (is_explicit || is_only_copy) && is_serving
 }

@@ -11,18 +11,27 @@ pub(crate) mod ranges;
 mod scored_members;
 
 use forebay_resp::Args;
-use forebay_store::{Keyspace, SortedSetMut};
+use forebay_store::Keyspace;
+use forebay_store::SortedSetMut;
 use smallvec::SmallVec;
 
 use super::argument::scores::parse_score;
 use super::key::scan::zscan;
 use super::random::zrandmember;
-use crate::call::Call;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
-use crate::error::CommandError;
-use crate::events::Classes;
-use crate::member::level::COLLECTIONS;
-use pop::{zmpop, zpopmax, zpopmin};
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Positions;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::COLLECTIONS;
+use pop::zmpop;
+use pop::zpopmax;
+use pop::zpopmin;
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);

@@ -3,15 +3,16 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_resp::{Args, Reply};
+use forebay_resp::Args;
+use forebay_resp::Reply;
 
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
-use crate::error::CommandError;
+use crate::base::clock::Instant;
+use crate::base::error::CommandError;
+use crate::base::telemetry::slowlog::Slow;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
 use crate::node::Node;
-use crate::system::clock::Instant;
-use crate::telemetry::slowlog::Slow;
 
 /// Counts a command that began at `clock`, and sets `clock` to its end.
 #[inline]

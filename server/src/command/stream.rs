@@ -12,12 +12,20 @@ mod range;
 pub(crate) mod read;
 mod write;
 
-use forebay_store::{Key, Keyspace};
+use forebay_store::Key;
+use forebay_store::Keyspace;
 
 use super::table::help;
-use crate::call::Call;
-use crate::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::member::level::MESSAGING;
+use crate::command::call::Call;
+use crate::command::call::spec::Begin;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Find;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::MESSAGING;
 
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST);
 const WAITS: Flags = Flags::BLOCKING.union(Flags::MOVABLE_KEYS);

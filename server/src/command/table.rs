@@ -12,9 +12,11 @@ use std::sync::LazyLock;
 use forebay_resp::Args;
 
 use super::FAMILIES;
-use crate::call::command::Command;
-use crate::call::spec::{Flags, Run, Spec};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Run;
+use crate::command::call::spec::Spec;
 use names::NameIndex;
 
 /// The error for an unknown command quotes at most this many bytes of the name, and as many of all
@@ -207,7 +209,9 @@ fn unknown(args: Args<'_>) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::spec::{Categories, Find, Load};
+    use crate::command::call::spec::Categories;
+    use crate::command::call::spec::Find;
+    use crate::command::call::spec::Load;
 
     #[test]
     fn names_are_lower_case_and_can_be_found() {

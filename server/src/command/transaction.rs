@@ -6,11 +6,16 @@ pub(crate) mod packed;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
-use crate::member::level::COLLECTIONS;
-use crate::system::stall;
+use crate::base::error::CommandError;
+use crate::base::stall;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::COLLECTIONS;
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 const FAST: Flags = ALWAYS.union(Flags::FAST);

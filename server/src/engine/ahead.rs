@@ -11,9 +11,14 @@ use forebay_cluster::peer::CallError;
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 
-use super::forward::{self, ForwardOutcome};
-use crate::call::command::Command;
-use crate::client::session::ahead::{Ahead, Bundle, BundleState, RequestState, SentTransaction};
+use super::forward;
+use super::forward::ForwardOutcome;
+use crate::command::call::command::Command;
+use crate::command::session::ahead::Ahead;
+use crate::command::session::ahead::Bundle;
+use crate::command::session::ahead::BundleState;
+use crate::command::session::ahead::RequestState;
+use crate::command::session::ahead::SentTransaction;
 use crate::replication::copy_lease::CopyLease;
 
 /// The engine's next step for a request.

@@ -13,16 +13,26 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use arrayvec::ArrayVec;
 use forebay_cluster::Topology;
-use forebay_resp::{Args, Reply};
-use forebay_store::{Key, MAX_PREFETCHED};
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use forebay_store::Key;
+use forebay_store::MAX_PREFETCHED;
 
-use super::{Engine, FirstRun, Request, Step, Wait, gates};
-use crate::call::Errand;
-use crate::call::command::Command;
-use crate::call::spec::{Categories, Flags, InvalidKeyCount, Run};
-use crate::client::session::Session;
+use super::Engine;
+use super::FirstRun;
+use super::Request;
+use super::Step;
+use super::Wait;
+use super::gates;
+use crate::base::clock::Instant;
+use crate::command::call::Errand;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::InvalidKeyCount;
+use crate::command::call::spec::Run;
+use crate::command::session::Session;
 use crate::replication::read_leases::LeaseTime;
-use crate::system::clock::Instant;
 
 /// The most requests in one batch. In a pipeline of small transactions, only half of them have a
 /// key.

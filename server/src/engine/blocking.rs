@@ -1,7 +1,7 @@
 //! Requests that wait for an element of a list, a sorted set or a stream (BLPOP, XREAD and so on).
 //!
 //! The client's node sends the owner one attempt after another. The owner holds an attempt until
-//! one of its keys changes, or for [`ATTEMPT`]. [`crate::client::waiting`] explains the order of
+//! one of its keys changes, or for [`ATTEMPT`]. [`crate::redis::waiting`] explains the order of
 //! the requests.
 //!
 //! **No element is lost when the client stops waiting.** An attempt may have taken an element whose
@@ -10,22 +10,31 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll};
+use std::task::Context;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_resp::{Args, Reply};
-use futures_util::future::{Either, select};
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use futures_util::future::Either;
+use futures_util::future::select;
 use tokio::time::Instant;
 
+use super::Engine;
+use super::forward;
 use super::transaction::content_of;
-use super::{Engine, forward};
-use crate::client::clients::{Client, Order, Unblocked};
-use crate::client::session::Session;
-use crate::client::waiting::{Awaited, Ticket, WaitingRequest};
+use crate::base::error::CommandError;
 use crate::command::acl::screen;
-use crate::command::blocking::{BlockingRequest, Phase};
-use crate::error::CommandError;
+use crate::command::blocking::BlockingRequest;
+use crate::command::blocking::Phase;
+use crate::command::session::Session;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
+use crate::redis::clients::Unblocked;
+use crate::redis::waiting::Awaited;
+use crate::redis::waiting::Ticket;
+use crate::redis::waiting::WaitingRequest;
 
 /// The longest time that an owner holds an attempt. After that, the client's node sends the next
 /// one to the present owner of the keys.

@@ -1,4 +1,4 @@
-//! Hands the changes of a run ([`crate::changes`]) to their consumers, while its keys are locked.
+//! Hands the changes of a run ([`crate::base::changes`]) to their consumers, while its keys are locked.
 //!
 //! | Consumer | Gets |
 //! |---|---|
@@ -13,11 +13,13 @@
 use forebay_store::Keyspace;
 use tracing::trace;
 
-use super::{Engine, Request};
-use crate::call::spec::Flags;
-use crate::changes::{KeyChange, Replay};
-use crate::client::session::Session;
-use crate::member::LocalMember;
+use super::Engine;
+use super::Request;
+use crate::base::changes::KeyChange;
+use crate::base::changes::Replay;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
+use crate::core::member::LocalMember;
 
 impl Engine {
     /// Makes `keyspace` list its changes if they have a consumer. No request can begin to wait for
@@ -36,7 +38,7 @@ impl Engine {
         if keyspace.lists_changes() {
             self.commit_listed(session, request, keyspace);
         }
-        if session.run.events.take().is_some_and(|events| self.node.channels.notify_all(&events)) {
+        if session.run.events.take().is_some_and(|events| self.node.pubsub.channels.notify_all(&events)) {
             session.replicated.get_or_insert_default().unacknowledged.messages = true;
         }
     }

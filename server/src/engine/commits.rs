@@ -8,17 +8,28 @@
 
 use std::time::Duration;
 
-use forebay_origin::{Feed, Group, Groups, KeyKind, Reads};
-use forebay_resp::{Args, Protocol, Reply};
+use forebay_origin::Feed;
+use forebay_origin::Group;
+use forebay_origin::Groups;
+use forebay_origin::KeyKind;
+use forebay_origin::Reads;
+use forebay_resp::Args;
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
 use forebay_store::Key;
 
+use super::Engine;
+use super::Request;
 use super::transaction::content_of;
-use super::{Engine, Request};
-use crate::client::session::{EntryPort, Replies, Session};
-use crate::error::CommandError;
-use crate::freshness::sync::{Scope, SyncError, sync};
+use crate::base::error::CommandError;
+use crate::cache::freshness::sync::Scope;
+use crate::cache::freshness::sync::SyncError;
+use crate::cache::freshness::sync::sync;
+use crate::command::session::EntryPort;
+use crate::command::session::Replies;
+use crate::command::session::Session;
 use crate::node::Node;
-use crate::tracking;
+use crate::redis::tracking;
 
 impl Engine {
     /// Runs `FOREBAY.SYNC`.
@@ -28,9 +39,9 @@ impl Engine {
         limit: Duration,
         reply: &mut Reply,
     ) -> Result<(), CommandError> {
-        sync(&self.node, Scope::AllFeeds, limit).await.map_err(|error| error.to_string())?;
+        sync(&self.node.cache, Scope::AllFeeds, limit).await.map_err(|error| error.to_string())?;
         if session.tracks.is_some() {
-            tracking::drain(&self.node, &session.client).await;
+            tracking::drain(&self.node.tracking, &session.client).await;
             // A reply that the client does not want is removed with all that was written for it.
             if session.replies == Replies::On && session.client.has_pushes() {
                 session.write_pushes(self.node.member(), reply);
@@ -43,7 +54,7 @@ impl Engine {
     /// True if the request must wait for commits before it may use the entries of its keys.
     #[cold]
     pub(super) fn must_await_commits(&self, session: &Session, request: &Request<'_>, keys: &[Key<'_>]) -> bool {
-        let Some(origin) = &self.node.origin else { return false };
+        let Some(origin) = &self.node.cache.origin else { return false };
         if session.commits.are_awaited || !self.loads(session, request.command, request.args) {
             return false;
         }
@@ -56,7 +67,7 @@ impl Engine {
     /// # Errors
     /// When the feed is down, and the entries cannot be dropped either.
     pub(super) async fn await_commits(&self, session: &mut Session, args: Args<'_>) -> Result<(), CommandError> {
-        let Some(origin) = &self.node.origin else { return Ok(()) };
+        let Some(origin) = &self.node.cache.origin else { return Ok(()) };
         let further = session.further_keys();
         let (groups, keys) = (origin.groups(), self.keys_with(session.db, args, &further).unwrap_or_default());
         let mut doubtful: Vec<&[u8]> = Vec::new();
@@ -85,7 +96,7 @@ impl Engine {
     async fn sync_once(&self, session: &mut Session, feed: Feed, limit: Duration) -> Synced {
         let is_synced = match session.commits.outcome(feed) {
             Some(is_synced) => is_synced,
-            None => match sync(&self.node, Scope::Only(feed), limit).await {
+            None => match sync(&self.node.cache, Scope::Only(feed), limit).await {
                 Err(SyncError::Unfollowed { groups, .. }) => return Synced::Except(groups),
                 outcome => session.commits.note(feed, outcome.is_ok()),
             },
@@ -118,8 +129,8 @@ enum Synced {
 /// True if the key's group has `reads = "current"`.
 #[inline]
 pub(super) fn is_current(node: &Node, key: &Key<'_>) -> bool {
-    node.has_current_reads()
-        && node.origin.as_ref().is_some_and(|origin| current_group(&origin.groups(), key).is_some())
+    node.cache.has_current_reads()
+        && node.cache.origin.as_ref().is_some_and(|origin| current_group(&origin.groups(), key).is_some())
 }
 
 /// The keys whose groups have `reads = "current"` and this feed, each with its group.

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::{Args, Reply};
+use forebay_resp::Args;
+use forebay_resp::Reply;
 
+use super::Engine;
+use super::Step;
 use super::patience::Patience;
-use super::{Engine, Step};
-use crate::call::Errand;
-use crate::client::session::Session;
+use crate::command::call::Errand;
+use crate::command::session::Session;
 
 impl Engine {
     /// Large futures are boxed, so that the future of every other request stays small.

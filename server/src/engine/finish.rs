@@ -3,27 +3,37 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_cluster::peer::{CallError, PeerCall};
+use forebay_cluster::peer::CallError;
+use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
-use forebay_resp::{Args, Reply};
+use forebay_resp::Args;
+use forebay_resp::Reply;
 use smallvec::SmallVec;
 
+use super::Engine;
+use super::FirstRun;
+use super::Request;
+use super::Step;
+use super::ahead;
 use super::flight::Joined;
-use super::forward::{self, ForwardOutcome};
+use super::forward;
+use super::forward::ForwardOutcome;
+use super::gates;
 use super::patience::Patience;
-use super::{Engine, FirstRun, Request, Step, ahead, gates};
-use crate::call::Errand;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::ahead::Sent;
-use crate::client::session::{EntryPort, Session};
-use crate::client::waiting::WaitingRequest;
+use crate::base::clock::Instant;
+use crate::base::error::CommandError;
+use crate::cache::freshness::fill;
+use crate::cache::freshness::fill::LoadResult;
 use crate::command::acl::screen;
+use crate::command::call::Errand;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
-use crate::error::CommandError;
-use crate::freshness::fill::{self, LoadResult};
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::command::session::ahead::Sent;
+use crate::redis::waiting::WaitingRequest;
 use crate::replication::copy_lease::CopyLease;
-use crate::system::clock::Instant;
 
 /// Begins as Redis' reply does.
 const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer than --min-acks nodes have the key's slot; nothing was changed";
@@ -181,7 +191,7 @@ impl Engine {
                     }
                     (false, EntryPort::Peer) => Step::Misplaced { epoch: self.node.topology.load().epoch() },
                     (false, EntryPort::Open | EntryPort::Direct) => {
-                        let is_loading = self.node.snapshots.is_loading.load(Relaxed);
+                        let is_loading = self.node.snapshots.is_loading();
                         let error = if is_loading { CommandError::text(LOADING) } else { CommandError::Down };
                         self.answer_error(session, &error, reply);
                         Step::Done
@@ -225,7 +235,7 @@ impl Engine {
                 Step::Done
             }
             Wait::SaveStep => {
-                Box::pin(tokio::time::sleep(crate::node::snapshots::WRITE_PAUSE)).await;
+                Box::pin(tokio::time::sleep(crate::keyspace::snapshot::WRITE_PAUSE)).await;
                 self.run_again(session, args, reply, load_results)
             }
             here @ (Wait::Sleep(_) | Wait::Gate | Wait::Loads(_)) => Step::Wait(here),

@@ -31,7 +31,7 @@
 //!   the origin answers. So if the owner dies afterwards, its successor has no older value.
 //! - *No value that a replaced group has loaded is stored or returned.* A change of the groups
 //!   first replaces all of them at once. Then it marks each slot as needing revalidation, under its
-//!   shard's lock, and checks the slot's entries ([`crate::groups`]). Before a flight
+//!   shard's lock, and checks the slot's entries ([`crate::cache::groups`]). Before a flight
 //!   stores its value, it looks under that lock whether its group still serves the key. If it does,
 //!   the slot can be marked only after the value is stored, so the check of the entries finds the
 //!   value. If it does not, the key's present group repeats the load. A value that is used once is
@@ -41,23 +41,35 @@ mod admission;
 mod rounds;
 mod sending;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
 use dashmap::mapref::entry::Entry;
-use forebay_origin::{GroupId, LoadError, Origin};
+use forebay_origin::GroupId;
+use forebay_origin::LoadError;
+use forebay_origin::Origin;
 use forebay_platform::RandomState;
-use forebay_store::{Fence, Key, Presence, UnixMillis};
+use forebay_store::Fence;
+use forebay_store::Key;
+use forebay_store::Presence;
+use forebay_store::UnixMillis;
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::error::CommandError;
-use crate::freshness::fill::{self, LoadOutcome, LoadResult};
+use crate::base::error::CommandError;
+use crate::cache::freshness::fill;
+use crate::cache::freshness::fill::LoadOutcome;
+use crate::cache::freshness::fill::LoadResult;
 use crate::node::Node;
 use crate::replication::Recorded;
 use crate::writes::behind;
@@ -82,7 +94,7 @@ pub(super) struct Flights {
 }
 
 struct Inner {
-    node: Arc<Node>,
+    node: Node,
     background: Handle,
     /// The flights that wait for more than their first query, and detached work.
     tracker: TaskTracker,
@@ -110,7 +122,7 @@ pub(super) struct Joined {
 }
 
 impl Flights {
-    pub(super) fn new(node: Arc<Node>, background: Handle) -> Flights {
+    pub(super) fn new(node: Node, background: Handle) -> Flights {
         let (tracker, by_key, under_way) = (TaskTracker::new(), DashMap::default(), AtomicUsize::new(0));
         Flights { inner: Arc::new(Inner { node, background, tracker, by_key, under_way, admission: Admission::new() }) }
     }
@@ -283,25 +295,25 @@ enum LoadReason {
 
 impl Inner {
     fn group_of(&self, key: &Key<'_>) -> Option<GroupId> {
-        let origin = self.node.origin.as_ref()?;
+        let origin = self.node.cache.origin.as_ref()?;
         origin.group_of(key.bytes())
     }
 
     fn count_miss(&self, key: &[u8]) {
-        if let Some(origin) = &self.node.origin {
+        if let Some(origin) = &self.node.cache.origin {
             origin.count_usage(key, |usage| &usage.misses, 1);
         }
     }
 
     fn load_timeout(&self) -> Duration {
-        self.node.origin.as_ref().map_or(Duration::ZERO, |origin| origin.load_timeout())
+        self.node.cache.origin.as_ref().map_or(Duration::ZERO, |origin| origin.load_timeout())
     }
 
     /// Begins a load. `None` if there is a value that the load must not replace, such as a pending
     /// write-behind entry, which is put back into the store.
     fn begin_load(&self, key: &Key<'_>, reason: LoadReason, now: UnixMillis) -> Option<LoadStart> {
         let mut keyspace = self.node.store.lock(key.slot(), now);
-        if behind::recall(&self.node, &mut keyspace, key) {
+        if behind::recall(&self.node.writes, &mut keyspace, key) {
             if let Some(member) = self.node.member() {
                 member.replication.record_fill(&mut keyspace, key, false);
             }
@@ -324,7 +336,7 @@ impl Inner {
     }
 
     fn origin(&self) -> &Origin {
-        match &self.node.origin {
+        match &self.node.cache.origin {
             Some(origin) => origin,
             None => unreachable!("a flight loads a key of a group, and groups belong to an origin"),
         }
@@ -396,7 +408,7 @@ impl Joined {
 
 /// Subtracts a request from the number of waiting requests when it is answered or its client
 /// disconnects.
-struct Waiting<'a>(&'a crate::telemetry::LoadCounts);
+struct Waiting<'a>(&'a crate::base::telemetry::LoadCounts);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {

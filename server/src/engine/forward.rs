@@ -9,17 +9,26 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use forebay_cluster::peer::{CallError, MAX_CALL, MAX_CONTENT, PeerCall};
-use forebay_cluster::{Topology, TopologyNode as Member};
-use forebay_resp::{Args, Protocol, Reply};
+use bytes::Buf;
+use bytes::BufMut;
+use bytes::Bytes;
+use bytes::BytesMut;
+use forebay_cluster::Topology;
+use forebay_cluster::TopologyNode as Member;
+use forebay_cluster::peer::CallError;
+use forebay_cluster::peer::MAX_CALL;
+use forebay_cluster::peer::MAX_CONTENT;
+use forebay_cluster::peer::PeerCall;
+use forebay_resp::Args;
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
 use forebay_store::Key;
 
 use super::unsure;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
 use crate::node::Node;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do
@@ -28,7 +37,7 @@ const RESP3: u8 = 1;
 const NO_TOUCH: u8 = 2;
 const CAN_CACHE: u8 = 4;
 /// The client uses `CLIENT TRACKING`. Two numbers follow the header: the token by which the owner
-/// knows the sender ([`crate::client::tracking`]), and the client's id if it uses NOLOOP, otherwise
+/// knows the sender ([`crate::redis::tracking`]), and the client's id if it uses NOLOOP, otherwise
 /// 0.
 const TRACKS: u8 = 8;
 /// The owner remembers the keys that this bundle reads, to send the client invalidations. Not set
@@ -38,11 +47,11 @@ const REMEMBERS: u8 = 16;
 /// numbers of [`TRACKS`], and then the name. Such users exist only from the level `MOVING_IN` on.
 const NAMES_USER: u8 = 32;
 /// The requests are reads for the receiver's replicas. The receiver forwards those that it cannot
-/// answer. Only a node that has named its read leases gets such a bundle ([`crate::reads`]).
+/// answer. Only a node that has named its read leases gets such a bundle ([`crate::core::reads`]).
 const FOR_REPLICAS: u8 = 64;
 
 /// The length of the header: the flags, the database, and a report, by which the owner counts the
-/// reads of a hot key ([`crate::hot`]). The report has the index of a request, and how often the
+/// reads of a hot key ([`crate::replication::hot`]). The report has the index of a request, and how often the
 /// sender has answered the same request from a cached reply.
 const REQUESTS_HEADER: usize = 1 + 2 * size_of::<u16>() + size_of::<u32>();
 const SERVED_AT: usize = 1 + size_of::<u16>();

@@ -8,17 +8,18 @@ use forebay_origin::Value;
 use forebay_resp::Args;
 
 use super::Request;
-use crate::call::command::Command;
-use crate::call::permission;
-use crate::call::spec::Flags;
-use crate::client::session::{EntryPort, Session};
+use crate::base::error::CommandError;
+use crate::base::stall;
+use crate::command::call::command::Command;
+use crate::command::call::permission;
+use crate::command::call::spec::Flags;
 use crate::command::pubsub::check_while_subscribed;
 use crate::command::scripting;
-use crate::error::CommandError;
-use crate::member::level::COLLECTIONS;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::core::member::level::COLLECTIONS;
+use crate::keyspace::upkeep::room::make_room;
 use crate::node::Node;
-use crate::system::stall;
-use crate::upkeep::room::make_room;
 
 /// The time between two checks of a request that waits for a long script.
 const STALL_CHECK: Duration = Duration::from_millis(10);
@@ -40,11 +41,11 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     if command.spec.level.is_some_and(|level| !node.has_level(level)) {
         return Ok(false);
     }
-    if !make_room(node, session.now) && flags.contains(Flags::DENYOOM) {
+    if !make_room(&node.upkeep, session.now) && flags.contains(Flags::DENYOOM) {
         return Err(CommandError::OutOfMemory);
     }
     if flags.contains(Flags::DENYOOM) {
-        node.check_last_save()?;
+        node.snapshots.check_last_save()?;
     }
     Ok(!node.gates.holds(writes(flags), session.now) || flags.intersects(Flags::INTERNAL.union(Flags::IGNORES_PAUSE)))
 }

@@ -1,21 +1,31 @@
-//! Hot keys ([`crate::hot`]) in the path of requests. The owner of a hot key grants other nodes
+//! Hot keys ([`crate::replication::hot`]) in the path of requests. The owner of a hot key grants other nodes
 //! leases to cache its replies, and those nodes answer from their cache instead of forwarding. When
 //! the key changes, the owner revokes the leases.
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
-use forebay_resp::{Args, Protocol, Reply};
+use forebay_resp::Args;
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
 use forebay_store::Keyspace;
 
-use super::{Engine, Request, commits};
-use crate::call::command::Command;
-use crate::client::session::{EntryPort, Session};
-use crate::hot::{Asker, Found, MAX_REPLY, Wanted};
+use super::Engine;
+use super::Request;
+use super::commits;
+use crate::base::telemetry::sampling;
+use crate::command::call::command::Command;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
 use crate::node::Node;
-use crate::replication::copy_lease::{CopyLease, LONGEST};
-use crate::telemetry::sampling;
+use crate::replication::copy_lease::CopyLease;
+use crate::replication::copy_lease::LONGEST;
+use crate::replication::hot::Asker;
+use crate::replication::hot::Found;
+use crate::replication::hot::MAX_REPLY;
+use crate::replication::hot::Wanted;
 
 /// Called after a successful run, while its keys are still locked. If the request came from another
 /// node, this may grant that node a lease to cache the reply.

@@ -2,30 +2,47 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
-use forebay_resp::{Args, Reply};
+use bytes::Buf;
+use bytes::Bytes;
+use forebay_resp::Args;
+use forebay_resp::Reply;
 
-use super::{Engine, Withheld};
-use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
+use super::Engine;
+use super::Withheld;
+use crate::cache::CacheDriver;
+use crate::command::session::CallerKind;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::core::requests::OwnReply;
+use crate::core::requests::OwnRequests;
 
 impl Engine {
-    /// Runs a command on the nodes that it concerns, and returns its reply when the replicas have its
-    /// changes.
-    ///
-    /// # Errors
-    /// When the command fails, or its result is unknown.
-    pub async fn run_internal(&self, client: &Arc<Client>, args: &[&[u8]]) -> Result<Bytes, String> {
-        let mut session = Session::new(Arc::clone(client), self.node.http_worker(), true, EntryPort::Open);
-        session.caller.is_internal = true;
-        session.now = self.node.clock.unix_millis();
+    pub fn cache_driver(self: &Arc<Self>) -> CacheDriver {
+        CacheDriver { cache: Arc::clone(&self.node.cache), requests: Arc::<Engine>::clone(self) }
+    }
+
+    async fn run_own(&self, caller: CallerKind, args: &[&[u8]]) -> Result<Bytes, String> {
+        let mut session = Session::new(Arc::clone(&self.own_client), self.node.http_worker(), true, EntryPort::Open);
+        (session.caller, session.now) = (caller, self.node.clock.unix_millis());
         let mut reply = Reply::new();
         let _step = self.execute(&mut session, Args::from(args), &mut reply).await;
-        self.release(&mut session).await.map_err(Withheld::error)?;
+        if session.caller.is_internal {
+            self.release(&mut session).await.map_err(Withheld::error)?;
+        }
         match reply.chunk().split_first() {
             Some((b'-', line)) => Err(String::from_utf8_lossy(line).trim_end().to_owned()),
             Some(_) => Ok(reply.copy_to_bytes(reply.remaining())),
             None => Err("there is no reply".to_owned()),
         }
+    }
+}
+
+impl OwnRequests for Engine {
+    fn run<'r>(&'r self, args: &'r [&'r [u8]]) -> OwnReply<'r> {
+        Box::pin(self.run_own(CallerKind { is_internal: true, ..CallerKind::default() }, args))
+    }
+
+    fn read<'r>(&'r self, args: &'r [&'r [u8]]) -> OwnReply<'r> {
+        Box::pin(self.run_own(CallerKind { is_part: true, ..CallerKind::default() }, args))
     }
 }

@@ -2,13 +2,17 @@
 
 use bytes::Bytes;
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, Presence, ReadOptions};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Presence;
+use forebay_store::ReadOptions;
 use smallvec::SmallVec;
 
-use super::{Engine, Request};
-use crate::call::command::Command;
-use crate::call::spec::InvalidKeyCount;
-use crate::client::session::Session;
+use super::Engine;
+use super::Request;
+use crate::command::call::command::Command;
+use crate::command::call::spec::InvalidKeyCount;
+use crate::command::session::Session;
 
 /// The keys of one request; most have one.
 pub(super) type Keys<'a> = SmallVec<[Key<'a>; 8]>;
@@ -17,7 +21,7 @@ impl Engine {
     /// True if a miss of this command is loaded from the origin.
     pub(super) fn loads(&self, session: &Session, command: &Command, args: Args<'_>) -> bool {
         // Groups apply to database 0 alone.
-        command.spec.loads(args) && session.db == 0 && self.node.reads_through()
+        command.spec.loads(args) && session.db == 0 && self.node.cache.reads_through()
     }
 
     /// The keys that must be loaded before the request can run.
@@ -40,7 +44,7 @@ impl Engine {
     pub(super) fn loadable<'k>(&self, keyspace: &mut Keyspace<'_>, keys: &[Key<'k>]) -> Keys<'k> {
         keys.iter()
             .filter(|key| keyspace.presence(key) == Presence::Missing)
-            .filter(|key| self.node.is_in_group(key.bytes()))
+            .filter(|key| self.node.cache.is_in_group(key.bytes()))
             .copied()
             .collect()
     }

@@ -8,16 +8,22 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::Topology;
-use forebay_origin::{GroupId, KeyKind, Origin, WriteStrategy};
-use forebay_resp::{Args, Reply};
+use forebay_origin::GroupId;
+use forebay_origin::KeyKind;
+use forebay_origin::Origin;
+use forebay_origin::WriteStrategy;
+use forebay_resp::Args;
+use forebay_resp::Reply;
 use futures_util::future::try_join_all;
 
 use super::Engine;
 use super::patience::Patience;
-use crate::call::spec::Flags;
-use crate::client::session::{EntryPort, Session};
-use crate::error::CommandError;
-use crate::freshness::epoch;
+use crate::base::error::CommandError;
+use crate::cache::freshness::epoch;
+use crate::command::call::KeyedRequest;
+use crate::command::call::spec::Flags;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
 use crate::writes::scratch;
 
 impl Engine {
@@ -47,16 +53,22 @@ impl Engine {
             patience.begin();
             return self.try_a_member(session, args, reply, &topology).await.break_value();
         }
-        let origin = self.node.origin.as_ref()?;
+        let origin = self.node.cache.origin.as_ref()?;
         let groups: Vec<GroupId> = keys.iter().map(|key| group_of_row(origin, key.bytes())).collect::<Option<_>>()?;
         self.node.telemetry.loads.loads.fetch_add(keys.len() as u64, Relaxed);
         let loads = groups.into_iter().zip(&keys).map(|(group, key)| (group, Bytes::copy_from_slice(key.bytes())));
         let loads: Vec<_> = loads.map(|(group, key)| origin.load_at_primary(group, key)).collect();
         match try_join_all(loads).await {
             Ok(rows) => {
-                tokio::time::timeout(origin.load_timeout(), epoch::catch_up(&self.node)).await.ok()?;
-                all_are_lost(&self.node.topology.load())
-                    .then(|| scratch::read(&self.node, session, (command, args), keys.iter().zip(&rows), reply))
+                tokio::time::timeout(origin.load_timeout(), epoch::catch_up(&self.node.cache)).await.ok()?;
+                all_are_lost(&self.node.topology.load()).then(|| {
+                    scratch::read(session.now, keys.iter().zip(&rows), |keys, keyspace| {
+                        let mark = reply.mark();
+                        KeyedRequest { command, args, keys }
+                            .run(&self.node, session, keyspace, reply)
+                            .inspect_err(|_| reply.rewind(mark))
+                    })
+                })
             }
             Err(forebay_origin::LoadError::Replaced) => None,
             Err(error) => Some(Err(CommandError::Origin(error.reply()))),

@@ -1,18 +1,27 @@
 //! Requests without keys that only a member of the cluster can run.
 
-use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::ControlFlow;
+use std::ops::ControlFlow::Break;
+use std::ops::ControlFlow::Continue;
 
-use forebay_cluster::{Standing, Topology, TopologyNode};
-use forebay_resp::{Args, Reply};
+use forebay_cluster::Standing;
+use forebay_cluster::Topology;
+use forebay_cluster::TopologyNode;
+use forebay_resp::Args;
+use forebay_resp::Reply;
 
-use super::everywhere::{Parts, may_own};
+use super::Engine;
+use super::everywhere::Parts;
+use super::everywhere::may_own;
+use super::forward;
 use super::patience::Patience;
-use super::{Engine, forward, unsure};
-use crate::client::session::{EntryPort, Session};
-use crate::error::CommandError;
-use crate::events::Classes;
-use crate::member::level::MESSAGING;
-use crate::pubsub;
+use super::unsure;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::core::member::level::MESSAGING;
+use crate::redis::pubsub;
 
 impl Engine {
     /// Forwards a frontend's request to a member.
@@ -62,7 +71,7 @@ impl Engine {
             let letters = classes.to_string();
             let args = ["CONFIG", "SET", "notify-keyspace-events", &letters].map(str::as_bytes);
             self.ask_a_member(session, Args::from(&args[..]), reply, patience).await?;
-            self.node.channels.set_classes(classes);
+            self.node.pubsub.channels.set_classes(classes);
             return Ok(());
         };
         if !member.has_level(MESSAGING) {

@@ -1,11 +1,13 @@
 //! Merges the replies to the parts of a request into one reply.
 
 use bytes::Bytes;
-use forebay_resp::{Reply, take_number, take_reply};
+use forebay_resp::Reply;
+use forebay_resp::take_number;
+use forebay_resp::take_reply;
 
 use super::forward;
-use crate::call::spec::Merge;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::spec::Merge;
 
 /// The replies of the parts so far.
 pub(super) enum Merged {

@@ -7,30 +7,48 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::{Buf, Bytes};
-use forebay_cluster::peer::{Answer, Caller, PeerHandler, PeerStream, worker_here, worker_number};
-use forebay_resp::{Decoded, Decoder, Frame, Limits, Reply};
+use bytes::Buf;
+use bytes::Bytes;
+use forebay_cluster::peer::Answer;
+use forebay_cluster::peer::Caller;
+use forebay_cluster::peer::PeerHandler;
+use forebay_cluster::peer::PeerStream;
+use forebay_cluster::peer::worker_here;
+use forebay_cluster::peer::worker_number;
+use forebay_resp::Decoded;
+use forebay_resp::Decoder;
+use forebay_resp::Frame;
+use forebay_resp::Limits;
+use forebay_resp::Reply;
 use tokio::runtime::Handle;
 
-use super::batch::{BATCH_REQUESTS, Keys, Requests};
-use super::forward::{PackedAnswers, ReceivedBundle};
+use super::Engine;
+use super::Step;
+use super::Withheld;
+use super::batch::BATCH_REQUESTS;
+use super::batch::Keys;
+use super::batch::Requests;
+use super::forward::PackedAnswers;
+use super::forward::ReceivedBundle;
 use super::replica_host::ReplicationHost;
-use super::{Engine, Step, Withheld};
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
-use crate::client::tracking::{Mode, Tracks};
-use crate::freshness::audit::verify::{self};
-use crate::freshness::horizon;
-use crate::freshness::meter::{self};
-use crate::freshness::sync::{self};
-use crate::hot::{self, Asker};
-use crate::inspect::{self};
-use crate::peer_topic::PeerTopic;
-use crate::pubsub;
-use crate::reads::{self};
-use crate::tracking::answer::answer_listener;
+use crate::base::peer_topic::PeerTopic;
+use crate::cache::freshness::audit::verify;
+use crate::cache::freshness::horizon;
+use crate::cache::freshness::meter;
+use crate::cache::freshness::sync;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::core::reads;
+use crate::observe::inspect;
+use crate::redis::clients::Client;
+use crate::redis::pubsub;
+use crate::redis::tracking::Mode;
+use crate::redis::tracking::Tracks;
+use crate::redis::tracking::answer::answer_listener;
+use crate::replication::hot;
+use crate::replication::hot::Asker;
 
 /// Handles the calls of other nodes.
 pub struct PeerRequests {
@@ -100,7 +118,7 @@ impl PeerRequests {
     /// Serves other nodes with `engine`. Requests that have to wait continue on `runtime`.
     pub fn new(engine: Arc<Engine>, runtime: Handle) -> PeerRequests {
         let client = Arc::new(Client::of_peers(engine.node().clock.unix_millis()));
-        let host = Arc::new(ReplicationHost::new(Arc::clone(engine.node())));
+        let host = Arc::new(ReplicationHost::new(engine.node().clone()));
         PeerRequests { engine, client, host, runtime }
     }
 
@@ -118,24 +136,24 @@ impl PeerRequests {
             (PeerTopic::Revocation, Some(member)) => {
                 return answer.send(&hot::answer_revocation(&member.hot.copies, &request));
             }
-            (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => return answer.send(&horizon::answer(node)),
+            (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => {
+                return answer.send(&horizon::answer(&node.cache));
+            }
             _ => {}
         }
         self.runtime.spawn(async move {
             let node = engine.node();
             match topic {
                 PeerTopic::Revocation => answer.send(&[]),
-                PeerTopic::Tracking => answer.send(&answer_listener(node, request).await),
-                PeerTopic::Meter => answer.send(&meter::answer(node, request)),
-                PeerTopic::PubSub => pubsub::answer(node, request, answer).await,
-                PeerTopic::Console => {
-                    answer.send(&inspect::answer_peer(Arc::clone(node), request, may_administer).await)
-                }
+                PeerTopic::Tracking => answer.send(&answer_listener(&node.tracking, request).await),
+                PeerTopic::Meter => answer.send(&meter::answer(&node.cache, request)),
+                PeerTopic::PubSub => pubsub::answer(&node.pubsub, request, answer).await,
+                PeerTopic::Console => answer.send(&inspect::answer_peer(node.clone(), request, may_administer).await),
                 PeerTopic::Reads => answer.send(&reads::answer(node, &request)),
-                PeerTopic::Audit => answer.send(&verify::answer(node, &request, is_member).await),
+                PeerTopic::Audit => answer.send(&verify::answer(&node.cache, &request, is_member).await),
                 PeerTopic::Processes => engine.answer_process(&request, may_administer, answer).await,
                 PeerTopic::Sync => tokio::select! {
-                    synced = sync::answer(node, &request) => answer.send(&synced),
+                    synced = sync::answer(&node.cache, &request) => answer.send(&synced),
                     () = answer.caller_has_gone() => {}
                 },
             }
@@ -157,7 +175,7 @@ impl PeerRequests {
             Some(Box::new(Tracks { reader, mode, caching: false, quiet }))
         });
         session.now = self.engine.node().clock.unix_millis();
-        horizon::check(self.engine.node(), session.now);
+        horizon::check(&self.engine.node().cache, session.now);
         let mut buffers = SPARE.take().unwrap_or_default();
         buffers.reply.set_protocol(received.protocol);
         let is_of_frontend = caller.number.is_none();

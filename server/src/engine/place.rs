@@ -2,22 +2,28 @@
 
 use forebay_cluster::Topology;
 use forebay_resp::Reply;
-use forebay_store::{Key, Keyspace};
+use forebay_store::Key;
+use forebay_store::Keyspace;
 
+use super::Engine;
+use super::Request;
+use super::Step;
+use super::Wait;
+use super::forward;
 use super::forward::Target;
-use super::route::{self, Route};
-use super::{Engine, Request, Step, Wait, forward};
-use crate::call::Errand;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
-use crate::client::session::ahead::Sent;
-use crate::error::CommandError;
-use crate::freshness::sweep;
-use crate::hot::Found;
-use crate::member::LocalMember;
+use super::route;
+use super::route::Route;
+use crate::base::error::CommandError;
+use crate::cache::freshness::sweep;
+use crate::command::call::Errand;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
+use crate::command::session::ahead::Sent;
+use crate::core::member::LocalMember;
 use crate::node::Node;
 use crate::replication::clocks;
+use crate::replication::hot::Found;
 
 impl Engine {
     /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but
@@ -47,11 +53,11 @@ impl Engine {
     ) -> Result<Option<Step>, CommandError> {
         let (keys, flags) = (request.keys.unwrap_or_default(), request.command.spec.flags);
         let is_plain = keys.iter().all(|key| self.node.roles.is_owned_alone(key.slot()))
-            && !(flags.contains(Flags::WRITE) && (self.node.writes_to_origin() || self.node.has_parts()))
-            && !self.node.has_current_reads();
+            && !(flags.contains(Flags::WRITE) && (self.node.cache.writes_to_origin() || self.node.cache.has_parts()))
+            && !self.node.cache.has_current_reads();
         if !is_plain {
-            if self.node.groups.foreign.exist() && !flags.contains(Flags::CACHE_ONLY) {
-                self.node.refuse_foreign(keys.iter().filter(|key| self.node.roles.get(key.slot()).serves()))?;
+            if self.node.cache.groups.foreign.exist() && !flags.contains(Flags::CACHE_ONLY) {
+                self.node.cache.refuse_foreign(keys.iter().filter(|key| self.node.roles.get(key.slot()).serves()))?;
             }
             if flags.contains(Flags::READONLY) && self.is_plain_read(session, request, keys, keyspace) {
                 return Ok(None);
@@ -60,7 +66,9 @@ impl Engine {
                 return Ok(Some(step));
             }
         }
-        if flags.contains(Flags::WRITE) && self.node.may_delay_writes() && waits_for_save(&self.node, request, keyspace)
+        if flags.contains(Flags::WRITE)
+            && self.node.snapshots.may_delay_writes()
+            && waits_for_save(&self.node, request, keyspace)
         {
             return Ok(Some(Step::Wait(Wait::SaveStep)));
         }
@@ -83,7 +91,7 @@ impl Engine {
         match keys {
             [key] if self.node.roles.is_shared(key.slot()) => {
                 session.by_lease
-                    && !self.node.has_current_reads()
+                    && !self.node.cache.has_current_reads()
                     && !request.command.spec.flags.contains(Flags::OTHER_KEYS)
             }
             keys => self.reads_own_replicas(session, request, keys, keyspace),
@@ -128,15 +136,15 @@ impl Engine {
             if let Some(step) = self.route_request(session, request, keys, keyspace, reply)? {
                 return Ok(Some(step));
             }
-            sweep::look_through_keys(&self.node, keyspace, keys, writes);
+            sweep::look_through_keys(&self.node.cache, keyspace, keys, writes);
         }
-        if self.node.has_current_reads() && self.must_await_commits(session, request, keys) {
+        if self.node.cache.has_current_reads() && self.must_await_commits(session, request, keys) {
             return Ok(Some(Step::Wait(Wait::Commits)));
         }
-        if writes && self.node.has_parts() && !request.command.spec.flags.contains(Flags::CACHE_ONLY) {
-            crate::freshness::parts::enter_written(&self.node, keys);
+        if writes && self.node.cache.has_parts() && !request.command.spec.flags.contains(Flags::CACHE_ONLY) {
+            crate::cache::freshness::parts::enter_written(&self.node.cache, keys);
         }
-        if writes && self.node.writes_to_origin() {
+        if writes && self.node.cache.writes_to_origin() {
             let wait = self.wait_for_origin(session, request, keys)?;
             return Ok(wait.map(Step::Wait));
         }
@@ -159,12 +167,12 @@ impl Engine {
         // Only owners query the database. So a read is forwarded to the owner if this node's
         // replica lacks the key, or if a replaced group may have loaded the entry.
         let from_replicas = session.readonly
-            && !self.node.groups.foreign.exist()
+            && !self.node.cache.groups.foreign.exist()
             // A read frees the entries that have expired by this node's clock.
             && self.node.time_of_replicas(session.now) + clocks::TOLERATED >= session.now
             && !command.spec.flags.contains(Flags::OTHER_KEYS)
             && self.missing(keyspace, session, request, keys).is_none()
-            && !sweep::may_be_former(&self.node, keyspace, keys);
+            && !sweep::may_be_former(&self.node.cache, keyspace, keys);
         match route::choose(&self.node, topology, session, command, keys, from_replicas)? {
             Route::Here if self.lacks_replicas(command, keys) => {
                 Ok(Some(Step::Wait(Wait::NoReplicas { epoch: topology.epoch() + 1 })))
@@ -236,7 +244,7 @@ fn waits_for_save(node: &Node, request: &Request<'_>, keyspace: &mut Keyspace<'_
     let keys = request.keys.unwrap_or_default().iter();
     let sending = node.member().filter(|_| node.store.has_lent());
     let is_pressed = |slot| sending.is_some_and(|member| member.replication.is_pressed(slot));
-    keys.filter(|key| node.delays_write(keyspace, key) || is_pressed(key.slot())).count() > 0
+    keys.filter(|key| node.snapshots.delays_write(keyspace, key) || is_pressed(key.slot())).count() > 0
 }
 
 fn has_one_owner(topology: &Topology) -> bool {

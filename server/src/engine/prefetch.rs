@@ -1,14 +1,18 @@
 //! Starts the loads that the later requests of a pipeline will need, when its first request waits.
 //! So all loads of the pipeline run at the same time, in shared queries.
 
-use forebay_resp::{Args, Decoded, Decoder, Frame, Limits};
+use forebay_resp::Args;
+use forebay_resp::Decoded;
+use forebay_resp::Decoder;
+use forebay_resp::Frame;
+use forebay_resp::Limits;
 
 use super::Engine;
 use super::flight::FlightBatch;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
 use crate::command::acl::screen;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
 
 /// The most requests whose loads begin before their turn.
 const MOST_REQUESTS: usize = 4096;

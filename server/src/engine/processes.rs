@@ -15,15 +15,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::ClusterState;
-use forebay_cluster::peer::{Answer, CallError};
+use forebay_cluster::peer::Answer;
+use forebay_cluster::peer::CallError;
 use forebay_cluster::state::Member;
 use forebay_tasks::Tasks;
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
+use futures_util::future::join_all;
 
 use super::Engine;
-use crate::node::preset::members_with_preset;
+use crate::core::preset::members_with_preset;
 pub(super) use frontends::Frontends;
-use wire::{Findings, ProcessRequest, Question, Topic};
+use wire::Findings;
+use wire::ProcessRequest;
+use wire::Question;
+use wire::Topic;
 
 /// The longest wait for a process. With the default timeout, a silent node is declared down before.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
@@ -64,7 +69,7 @@ impl Engine {
     }
 
     fn answer_question(&self, question: &Question) -> Findings {
-        let (monitors, watcher) = (&self.node.channels.monitors, question.watcher);
+        let (monitors, watcher) = (&self.node.pubsub.channels.monitors, question.watcher);
         match question.topic() {
             Topic::Command => self.run_for_another(&question.args),
             Topic::BeginTranscript if monitors.begin_transcript(watcher) => Findings::default(),

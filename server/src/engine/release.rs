@@ -1,8 +1,11 @@
 //! Decides when replies may leave the node. Every listener, and the node's own requests, ask here.
 
-use super::{ACKNOWLEDGE, Engine, unsure};
-use crate::client::session::{Session, Unacknowledged};
-use crate::guards::Guard;
+use super::ACKNOWLEDGE;
+use super::Engine;
+use super::unsure;
+use crate::base::guards::Guard;
+use crate::command::session::Session;
+use crate::command::session::Unacknowledged;
 
 /// The reason why the replies of requests that have run must not be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,16 +52,18 @@ impl Engine {
     /// the session's messages and subscriptions.
     pub(super) async fn acknowledged(&self, replicated: &Unacknowledged) -> bool {
         if replicated.messages {
-            self.node.channels.delivered().await;
+            self.node.pubsub.channels.delivered().await;
         }
         if replicated.subscriptions
-            && tokio::time::timeout(ACKNOWLEDGE, crate::pubsub::subscriptions_known(&self.node)).await.is_err()
+            && tokio::time::timeout(ACKNOWLEDGE, crate::redis::pubsub::subscriptions_known(&self.node.pubsub))
+                .await
+                .is_err()
         {
             return false;
         }
         let Some(member) = self.node.member() else { return true };
         let held = async {
-            let guards = &self.node.freshness.guards;
+            let guards = &self.node.guards;
             if guards.has(Guard::Revocations) {
                 replicated.suspensions.over_for_hot_keys().await;
             }

@@ -1,35 +1,47 @@
 //! Gives replication access to the node's store and commands.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
-use forebay_cluster::{NodeNumber, Standing};
-use forebay_resp::{Args, Reply};
-use forebay_store::{Garbage, KEPT, Key, Keyspace, SlotCursor, Store, UnixMillis};
+use forebay_cluster::NodeNumber;
+use forebay_cluster::Standing;
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use forebay_store::Garbage;
+use forebay_store::KEPT;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::SlotCursor;
+use forebay_store::Store;
+use forebay_store::UnixMillis;
 use tracing::debug;
 
-use crate::call::KeyedRequest;
-use crate::call::spec::Run;
-use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
+use crate::base::memory;
+use crate::command::call::KeyedRequest;
+use crate::command::call::spec::Run;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
 use crate::command::table::Table;
-use crate::member::level::READ_LEASES;
+use crate::core::member::level::READ_LEASES;
+use crate::keyspace::snapshot::belongs_to_the_database;
+use crate::keyspace::upkeep::eviction;
 use crate::node::Node;
+use crate::redis::clients::Client;
+use crate::replication::Host;
+use crate::replication::Missed;
+use crate::replication::Shortage;
 use crate::replication::read_leases::ReplicaReads;
-use crate::replication::{Host, Missed, Shortage};
-use crate::snapshot::belongs_to_the_database;
-use crate::system::memory;
-use crate::upkeep::eviction;
 
 /// Gives replication access to the node's store and commands.
 pub struct ReplicationHost {
-    node: Arc<Node>,
+    node: Node,
     client: Arc<Client>,
 }
 
 impl ReplicationHost {
     /// Creates the host of `node`.
-    pub fn new(node: Arc<Node>) -> ReplicationHost {
+    pub fn new(node: Node) -> ReplicationHost {
         let client = Arc::new(Client::of_peers(node.clock.unix_millis()));
         ReplicationHost { node, client }
     }
@@ -63,24 +75,25 @@ impl Host for ReplicationHost {
     }
 
     fn is_saving(&self) -> bool {
-        self.node.may_delay_writes()
+        self.node.snapshots.may_delay_writes()
     }
 
     fn awaits_memory(&self, is_huge: bool) -> bool {
         let Some(budget) = self.node.settings.memory_budget() else { return false };
-        let used = || memory::used().saturating_sub(eviction::superseded(&self.node));
+        let used = || memory::used().saturating_sub(eviction::superseded(&self.node.upkeep));
         let may_hold_value = is_huge && (self.is_saving() || self.node.reclaimer.pending() > 0);
         self.node.store.snapshot_holds_dropped() && used() > budget / 2 || may_hold_value && used() > budget
     }
 
     fn delays_write(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
-        self.node.delays_write(keyspace, key)
+        self.node.snapshots.delays_write(keyspace, key)
     }
 
     fn drop_rows(&self, keyspace: &mut Keyspace<'_>, slot: u16, missed: Missed) {
-        let groups = self.node.origin.as_ref().map(|origin| origin.groups());
-        let is_row =
-            |db, key: &[u8]| groups.as_ref().is_some_and(|it| belongs_to_the_database(&self.node, it, db, key));
+        let groups = self.node.cache.origin.as_ref().map(|origin| origin.groups());
+        let is_row = |db, key: &[u8]| {
+            groups.as_ref().is_some_and(|it| belongs_to_the_database(&self.node.snapshots, it, db, key))
+        };
         let mut rows = Vec::new();
         keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
             let is_outdated_write = entry.db() == KEPT && missed == Missed::Writes;
@@ -100,11 +113,11 @@ impl Host for ReplicationHost {
     }
 
     fn shortage(&self, owner: NodeNumber) -> Option<Shortage> {
-        eviction::shortage(&self.node, owner)
+        eviction::shortage(&self.node.upkeep, owner)
     }
 
     fn relieve(&self, peer: NodeNumber, shortage: Shortage) {
-        eviction::relieve(&self.node, peer, shortage);
+        eviction::relieve(&self.node.upkeep, peer, shortage);
     }
 
     fn lease_left(&self) -> Duration {
@@ -126,6 +139,6 @@ impl Host for ReplicationHost {
     }
 
     fn has_current_reads(&self) -> bool {
-        self.node.has_current_reads()
+        self.node.cache.has_current_reads()
     }
 }

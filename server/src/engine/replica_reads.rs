@@ -1,15 +1,18 @@
 //! Decides whether a replica answers a read: one of this node, or one of a node nearby.
 //! [`crate::replication::read_leases`] shows why that is as good as the owner's answer.
 
-use forebay_store::{Key, Keyspace};
+use forebay_store::Key;
+use forebay_store::Keyspace;
 
+use super::Engine;
+use super::Request;
+use super::commits;
 use super::forward::Target;
-use super::{Engine, Request, commits};
-use crate::client::session::Session;
-use crate::freshness::sweep;
-use crate::guards::Guard;
-use crate::member::LocalMember;
-use crate::node::roles::Role;
+use crate::base::guards::Guard;
+use crate::cache::freshness::sweep;
+use crate::command::session::Session;
+use crate::core::member::LocalMember;
+use crate::core::roles::Role;
 use crate::replication::read_leases::LeaseTime;
 
 impl Engine {
@@ -60,7 +63,7 @@ impl Engine {
         }
         if owned > 0 {
             session.by_lease = true;
-            sweep::look_through_keys(&self.node, keyspace, keys, false);
+            sweep::look_through_keys(&self.node.cache, keyspace, keys, false);
         }
         replicated().for_each(|key| self.count_read(session, key));
         true
@@ -78,7 +81,7 @@ impl Engine {
             member.replication.note_demand(key.slot(), now);
             return false;
         }
-        keyspace.is_same_during(key, slots.owners_time(now)) || !self.node.freshness.guards.has(Guard::Lacking)
+        keyspace.is_same_during(key, slots.owners_time(now)) || !self.node.guards.has(Guard::Lacking)
     }
 
     #[inline]

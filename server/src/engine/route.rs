@@ -2,17 +2,21 @@
 
 use std::time::Instant;
 
-use forebay_cluster::{Topology, TopologyNode as Member};
+use forebay_cluster::Topology;
+use forebay_cluster::TopologyNode as Member;
 use forebay_store::Key;
 
-use super::{Step, Wait, forward};
-use crate::call::Errand;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::{EntryPort, Session};
-use crate::error::CommandError;
+use super::Step;
+use super::Wait;
+use super::forward;
+use crate::base::error::CommandError;
+use crate::command::call::Errand;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::core::roles::Role;
 use crate::node::Node;
-use crate::node::roles::Role;
 
 /// The decision about a request if another node may own some of its keys.
 pub(super) enum Route<'t> {

@@ -6,21 +6,37 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
-use forebay_store::{Key, Keyspace, ReadOptions};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::ReadOptions;
 
+use super::Engine;
+use super::Loads;
+use super::Request;
+use super::SleepTime;
+use super::Step;
+use super::Wait;
+use super::hot;
 use super::keys::Keys;
-use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
-use crate::call::spec::{Flags, Load, Run};
-use crate::call::{Call, Errand, Flow, KeyedRequest};
-use crate::client::channels::Reach;
-use crate::client::session::{EntryPort, Session};
-use crate::client::tracking::{Tracks, Writing};
-use crate::client::waiting::WaitingRequest;
+use crate::base::clock::Instant;
+use crate::base::error::CommandError;
+use crate::cache::freshness::fill;
+use crate::cache::freshness::fill::LoadResult;
 use crate::command::blocking::ticket_of;
-use crate::error::CommandError;
-use crate::freshness::fill::{self, LoadResult};
-use crate::system::clock::Instant;
-use crate::tracking::notify::Burst;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::KeyedRequest;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Run;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::redis::pubsub::channels::Reach;
+use crate::redis::tracking::Tracks;
+use crate::redis::tracking::Writing;
+use crate::redis::tracking::notify::Burst;
+use crate::redis::waiting::WaitingRequest;
 
 /// The end of a run on keys. Only `Answered` and `Failed` can follow a change.
 enum Ran<'r> {
@@ -57,7 +73,7 @@ impl Engine {
             Run::Node(handler) => match command.spec.everywhere.filter(|_| self.has_others(session, request)) {
                 Some(merge) => return Step::Wait(Wait::Errand(Errand::Everywhere(merge))),
                 None if command.spec.flags.contains(Flags::ALL_PROCESSES)
-                    && self.node.reach_of(session) == Reach::Cluster =>
+                    && session.reach(&self.node) == Reach::Cluster =>
                 {
                     return Step::Wait(Wait::Errand(Errand::Processes));
                 }
@@ -167,7 +183,7 @@ impl Engine {
         reply: &mut Reply,
         load_results: &[LoadResult],
     ) -> Result<Step, CommandError> {
-        let is_loadable = |key: &Key<'_>| self.node.is_in_group(key.bytes());
+        let is_loadable = |key: &Key<'_>| self.node.cache.is_in_group(key.bytes());
         let mut keyspace = self.lock_for(request, session);
         if let Some(elsewhere) = self.place(session, request, &mut keyspace, reply)? {
             return Ok(elsewhere);
@@ -302,11 +318,12 @@ impl Engine {
         let is_old = keys.iter().any(|key| self.node.writes.behind.is_pending(keyspace, key));
         let load_results = if is_old { &[] } else { load_results };
         let is_served = |key: &Key<'_>, group| {
-            self.node.origin.as_ref().is_some_and(|origin| origin.group_of(key.bytes()) == Some(group))
+            self.node.cache.origin.as_ref().is_some_and(|origin| origin.group_of(key.bytes()) == Some(group))
         };
         let is_latest = |key: &Key<'_>, loaded: &forebay_origin::Loaded| {
             let snapshot = loaded.snapshot.as_deref();
-            snapshot.is_none_or(|snapshot| self.node.freshness.memory.sees_changes(key.slot(), key.bytes(), snapshot))
+            snapshot
+                .is_none_or(|snapshot| self.node.cache.freshness.memory.sees_changes(key.slot(), key.bytes(), snapshot))
         };
         let reads = request.command.spec.flags.contains(Flags::READONLY);
         fill::use_once(keyspace, keys, load_results, reads, is_served, is_latest)

@@ -5,23 +5,32 @@
 //! its first EVALSHA. So no step needs every node's answer.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_resp::{Protocol, Reply, take_number};
-use forebay_script::{Script, Sha};
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
+use forebay_resp::take_number;
+use forebay_script::Script;
+use forebay_script::Sha;
 use futures_util::future::join_all;
 
 use super::Engine;
 use super::everywhere::may_own;
-use super::forward::{self, ForwardOutcome, PackedRequests};
+use super::forward;
+use super::forward::ForwardOutcome;
+use super::forward::PackedRequests;
 use super::patience::Patience;
-use crate::client::scripting::{LibraryEdit, MissingScript, ScriptKind, ScriptTask};
-use crate::client::session::Session;
-use crate::error::CommandError;
-use crate::node::scripts::cache::ScriptOrigin;
-use crate::node::scripts::running::NOT_BUSY;
-use crate::scripting;
+use crate::base::error::CommandError;
+use crate::command::session::Session;
+use crate::redis::scripts;
+use crate::redis::scripts::cache::ScriptOrigin;
+use crate::redis::scripts::request::LibraryEdit;
+use crate::redis::scripts::request::MissingScript;
+use crate::redis::scripts::request::ScriptKind;
+use crate::redis::scripts::request::ScriptTask;
+use crate::redis::scripts::running::NOT_BUSY;
 
 /// The longest wait for another node. A node that is silent for longer is about to be declared
 /// down.
@@ -152,7 +161,7 @@ impl Engine {
                 }
                 continue;
             };
-            if let Some(epoch) = member.agree(scripting::agree_on(&edited)).await? {
+            if let Some(epoch) = member.agree(scripts::agree_on(&edited)).await? {
                 return self.await_epoch_everywhere(session, epoch, reply, patience).await;
             }
             let next = self.node.topology.load().epoch() + 1;
@@ -167,7 +176,7 @@ impl Engine {
     /// Sends a subcommand of FOREBAY.SCRIPT to the other nodes, and returns the replies that come
     /// in time.
     async fn ask_other_nodes(&self, session: &Session, subcommand: &[&[u8]]) -> Vec<Bytes> {
-        let (node, topology) = (Arc::clone(&self.node), self.node.topology.load_full());
+        let (node, topology) = (self.node.clone(), self.node.topology.load_full());
         let request = [&[&b"forebay.script"[..]], subcommand].concat();
         let others =
             topology.nodes().iter().filter(|other| may_own(other) && topology.number_here() != Some(other.number));

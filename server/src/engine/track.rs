@@ -5,11 +5,11 @@ use forebay_resp::Args;
 use forebay_store::Key;
 
 use super::Engine;
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
-use crate::client::tracking::Tracks;
-use crate::tracking;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
+use crate::redis::tracking;
+use crate::redis::tracking::Tracks;
 
 impl Engine {
     /// Remembers that the session has read the keys. Called after the command, while the keys are
@@ -21,7 +21,7 @@ impl Engine {
             session.tracks().filter(|tracks| is_remembered(tracks, command) && command.spec.code.is_none())
         {
             for key in keys {
-                tracking::remember(&self.node, key.slot(), key.bytes(), tracks.reader);
+                tracking::remember(&self.node.tracking, key.slot(), key.bytes(), tracks.reader);
             }
         }
         session.end_caching();
@@ -39,7 +39,7 @@ impl Engine {
     ) {
         if let Some(tracks) = session.tracks().filter(|tracks| is_remembered(tracks, command)) {
             for key in keys {
-                tracking::remember_elsewhere(&self.node, key.slot(), key.bytes(), tracks.reader, owner);
+                tracking::remember_elsewhere(&self.node.tracking, key.slot(), key.bytes(), tracks.reader, owner);
             }
         }
     }

@@ -4,7 +4,7 @@
 //! themselves, because these errors say that it did not run. If it has run nevertheless, an INCR
 //! counts twice. So a command that may have run gets `UNSURE`, after which no library repeats it.
 
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 /// Another node may have run the command.
 pub const NO_ANSWER: &str = "UNSURE the key's owner did not confirm the command, or its connection ended before: the command may or may not have been carried out";

@@ -3,11 +3,12 @@
 use forebay_resp::Args;
 use forebay_store::Key;
 
-use super::{Engine, Request};
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::client::session::Session;
-use crate::telemetry::sampling;
+use super::Engine;
+use super::Request;
+use crate::base::telemetry::sampling;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::session::Session;
 
 /// Of a request with more keys, about this many are examined.
 const EXAMINED_KEYS: usize = 32;
@@ -36,7 +37,7 @@ impl Engine {
         if command.spec.flags.intersects(Flags::INTERNAL | Flags::INVALIDATES) && !command.spec.loads(args) {
             return;
         }
-        let origin = self.node.origin.as_ref().filter(|_| self.loads(session, command, args));
+        let origin = self.node.cache.origin.as_ref().filter(|_| self.loads(session, command, args));
         for some in keys.chunks(keys.len().div_ceil(EXAMINED_KEYS).max(1)) {
             let (key, reads) = (some[0].bytes(), u64::from(weight) * some.len() as u64);
             self.node.telemetry.top_keys.count(session.db, key, weight);

@@ -2,13 +2,17 @@
 
 use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
-use forebay_resp::{Args, Protocol, take_number};
+use forebay_resp::Args;
+use forebay_resp::Protocol;
+use forebay_resp::take_number;
 
 use super::Engine;
 use super::everywhere::may_own;
-use super::forward::{self, ForwardOutcome};
-use crate::call::ReplicaWait;
-use crate::client::session::{EntryPort, Session};
+use super::forward;
+use super::forward::ForwardOutcome;
+use crate::command::call::ReplicaWait;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
 
 impl Engine {
     /// Waits until `goal.wanted` replicas hold the session's writes, or until the time limit, and

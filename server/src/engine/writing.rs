@@ -1,32 +1,48 @@
 //! Runs the writes that must also reach the origin, because the key's group has a write strategy
 //! ([`crate::writes`]).
 
-use std::sync::Arc;
-
 use forebay_cluster::Topology;
 use forebay_origin::WriteStrategy;
-use forebay_resp::{Args, Protocol, Reply};
-use forebay_store::{Key, Presence};
+use forebay_resp::Args;
+use forebay_resp::Protocol;
+use forebay_resp::Reply;
+use forebay_store::Key;
+use forebay_store::Presence;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
+use super::Engine;
+use super::MAX_RUNS;
+use super::Request;
+use super::Step;
 use super::finish::Wait;
 use super::flight::Joined;
-use super::forward::{self, ForwardOutcome};
+use super::forward;
+use super::forward::ForwardOutcome;
 use super::merge::Merged;
-use super::split::{KeyArgs, units};
-use super::{Engine, MAX_RUNS, Request, Step, unsure};
-use crate::call::Errand;
-use crate::call::command::Command;
-use crate::call::spec::{Flags, KeyUse, Merge};
-use crate::client::session::{EntryPort, Session};
-use crate::error::CommandError;
-use crate::freshness::fill::LoadResult;
-use crate::freshness::sweep;
-use crate::writes::scratch::{self, Copied};
-use crate::writes::store::{After, OriginWrite, Settled, settle};
-use crate::writes::{behind, change};
+use super::split::KeyArgs;
+use super::split::units;
+use super::unsure;
+use crate::base::error::CommandError;
+use crate::cache::freshness::fill::LoadResult;
+use crate::cache::freshness::sweep;
+use crate::command::call::Errand;
+use crate::command::call::KeyedRequest;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Merge;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::writes::behind;
+use crate::writes::change;
+use crate::writes::scratch;
+use crate::writes::scratch::Copied;
+use crate::writes::store::After;
+use crate::writes::store::OriginWrite;
+use crate::writes::store::Settled;
+use crate::writes::store::settle;
 
 /// The most keys of one request that are written at the same time.
 const MAX_AT_ONCE: usize = 16;
@@ -61,7 +77,7 @@ impl Engine {
         keys: &[Key<'_>],
     ) -> Result<Option<Wait>, CommandError> {
         let Request { command, args, .. } = *request;
-        let Some(origin) = self.node.origin.as_ref().filter(|_| session.db == 0) else { return Ok(None) };
+        let Some(origin) = self.node.cache.origin.as_ref().filter(|_| session.db == 0) else { return Ok(None) };
         // A script may only read its keys, so it checks each write itself.
         if command.spec.flags.contains(Flags::CACHE_ONLY) || command.spec.code.is_some() {
             return Ok(None);
@@ -112,7 +128,7 @@ impl Engine {
         let done = self.write_in_turn(session, command, args, reply).await;
         session.now = self.node.clock.unix_millis();
         if let (Some(events), Ok(None)) = (session.run.events.take(), &done) {
-            self.node.channels.notify_all(&events);
+            self.node.pubsub.channels.notify_all(&events);
         }
         if let Ok(Some(step)) = done {
             reply.rewind(mark);
@@ -138,7 +154,7 @@ impl Engine {
         let topology = self.node.topology.load_full();
         let keys = self.keys(session.db, command, args).map_err(|_| CommandError::Syntax)?;
         let [key] = keys[..] else { unreachable!("a request of several keys is done key by key") };
-        let limit = self.node.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
+        let limit = self.node.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
         let turn = self.node.writes.turns.take(key.bytes(), limit).await;
         let turn =
             turn.ok_or(CommandError::text("ORIGINDOWN earlier writes are not finished yet; nothing was changed"))?;
@@ -152,16 +168,16 @@ impl Engine {
                 Prepared::Elsewhere(step) => return Ok(Some(step)),
                 Prepared::Load(flights) => load_results.extend(self.flights.wait_for(flights).await),
                 Prepared::Write { change, is_behind } => {
-                    let node = Arc::clone(&self.node);
+                    let node = self.node.clone();
                     let written = self.flights.run_detached(async move {
                         match is_behind {
-                            true => behind::write(&node, *change, turn).await,
-                            false => settle(&node, *change, turn).await,
+                            true => behind::write(&node.writes, *change, turn).await,
+                            false => settle(&node.writes, *change, turn).await,
                         }
                     });
                     let settled = written.await;
                     let settled = settled.ok_or(CommandError::text(UNSURE))??;
-                    if change::is_removal(command.spec) {
+                    if command.spec.for_origin().removes_row {
                         reply.rewind(mark);
                         reply.integer(i64::from(settled.rows > 0));
                     }
@@ -189,10 +205,10 @@ impl Engine {
             match self.route_request(session, &request, keys, &mut keyspace, reply)? {
                 Some(Step::Done) => return Ok(Prepared::Nothing),
                 Some(step) => return Ok(Prepared::Elsewhere(step)),
-                None => sweep::look_through_keys(&self.node, &mut keyspace, keys, true),
+                None => sweep::look_through_keys(&self.node.cache, &mut keyspace, keys, true),
             }
         }
-        let written = self.node.origin.as_ref().and_then(|origin| origin.writes_of(key.bytes()));
+        let written = self.node.cache.origin.as_ref().and_then(|origin| origin.writes_of(key.bytes()));
         let Some((group, rules)) = written else {
             drop(keyspace);
             return Ok(Prepared::Elsewhere(self.run(session, &request, reply, &[], &mut self.node.clock.instant())));
@@ -203,24 +219,29 @@ impl Engine {
             rules.group.write == WriteStrategy::Behind || self.node.writes.behind.is_pending(&mut keyspace, key);
         let used_once = (!load_results.is_empty()).then(|| self.use_once(&mut keyspace, &request, keys, load_results));
         let presence = keyspace.presence(key);
-        let copied = Copied::of(&mut keyspace, key, (command.spec, args), is_behind);
+        let copied = Copied::of(&mut keyspace, key, (command.spec.for_origin(), args), is_behind);
         if let Some(used_once) = used_once {
             used_once.remove(&mut keyspace);
         }
         // The reply to a removal says whether the key existed. Without write-behind, the database
         // reports this when it removes the row. With write-behind, the row is removed after the
         // reply, so the key must be loaded first.
-        let is_asked = is_behind && change::is_removal(command.spec);
+        let is_asked = is_behind && command.spec.for_origin().removes_row;
         if presence == Presence::Missing && (is_asked || self.loads(session, command, args)) {
             drop(keyspace);
             return self.flights.join(keys, load_results, session.now).map(Prepared::Load);
         }
         self.commit(session, &request, &mut keyspace);
-        let ran = scratch::run(&self.node, session, (command, args), key, copied.as_ref(), reply)?;
-        let Some(change) = change::of(command.spec, args, &rules.group, &ran)? else { return Ok(Prepared::Nothing) };
+        session.run.events = None;
+        let ran = scratch::run(session.now, key, copied.as_ref(), |keys, keyspace| {
+            KeyedRequest { command, args, keys }.run_with_events(&self.node, session, keyspace, reply)
+        })?;
+        let Some(change) = change::of(command.spec.for_origin(), args, &rules.group, &ran)? else {
+            return Ok(Prepared::Nothing);
+        };
         let change = Box::new(OriginWrite {
             key: bytes::Bytes::copy_from_slice(key.bytes()),
-            base: self.node.freshness.memory.seen_by_entry(key.slot(), key.bytes()),
+            base: self.node.cache.freshness.memory.seen_by_entry(key.slot(), key.bytes()),
             fence: keyspace.begin_load(key),
             began: std::time::Instant::now(),
             existed: ran.before.is_some(),

@@ -19,9 +19,11 @@ use std::thread::JoinHandle;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
+use axum::http::header;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
+use axum::response::Response;
 use axum::routing::get;
 use forebay_cluster::Listener;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +31,7 @@ use tracing::error;
 
 use super::tls::ClientTls;
 use crate::engine::Engine;
-use crate::report::metrics;
+use crate::observe::report::metrics;
 
 /// The thread that serves HTTP.
 pub struct Thread {

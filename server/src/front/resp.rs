@@ -21,18 +21,20 @@ use std::time::Duration;
 use forebay_cluster::Listener;
 use forebay_platform::net::NetStream;
 use forebay_tasks::Supervisor;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
+use socket2::TcpKeepalive;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::client::clients::Client;
-use crate::client::session::EntryPort;
+use crate::command::session::EntryPort;
 use crate::engine::Engine;
 use crate::node::Node;
-use crate::tracking;
+use crate::redis::clients::Client;
+use crate::redis::tracking;
 
-pub use workers::{Threads, Workers};
+pub use workers::Threads;
+pub use workers::Workers;
 
 /// The pause after a connection could not be accepted. If the system has no descriptor or memory
 /// for it, an attempt without a pause would fail again at once, and the loop would spin.
@@ -109,7 +111,7 @@ async fn admit(engine: &Arc<Engine>, workers: &Workers, entry_port: EntryPort, s
             if let Err(error) = prepare(&stream, node.settings.tcp_keepalive.load(Relaxed)) {
                 warn!(%error, %peer, "socket options could not be set");
             }
-            workers.serve(stream, RegisteredClient { node: Arc::clone(node), client, entry_port }).await;
+            workers.serve(stream, RegisteredClient { node: node.clone(), client, entry_port }).await;
         }
     }
 }
@@ -118,7 +120,7 @@ async fn admit(engine: &Arc<Engine>, workers: &Workers, entry_port: EntryPort, s
 /// if a panic ends the connection, or if the node shuts down before a worker has served it. The
 /// shutdown waits until the list is empty.
 struct RegisteredClient {
-    node: Arc<Node>,
+    node: Node,
     client: Arc<Client>,
     entry_port: EntryPort,
 }
@@ -126,8 +128,8 @@ struct RegisteredClient {
 impl Drop for RegisteredClient {
     fn drop(&mut self) {
         self.node.clients.leave(self.client.id);
-        self.node.channels.leave(&self.client);
-        tracking::end(&self.node, &self.client);
+        self.node.pubsub.channels.leave(&self.client);
+        tracking::end(&self.node.tracking, &self.client);
     }
 }
 

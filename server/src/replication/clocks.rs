@@ -6,8 +6,10 @@
 //! however long the message took.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
 use forebay_store::UnixMillis;
@@ -17,7 +19,7 @@ use tracing::warn;
 use super::effect::Record;
 use super::outbox::Shared;
 use super::peer::Peer;
-use crate::system::log_limit::LogLimit;
+use crate::base::log_limit::LogLimit;
 
 /// Clocks that differ by more than this many milliseconds are reported.
 pub const TOLERATED: UnixMillis = 2_000;

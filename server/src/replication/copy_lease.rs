@@ -1,11 +1,12 @@
 //! The lease under which a node answers reads from a copy: a replica of a slot
-//! ([`super::read_leases`]), or a cached reply for a hot key ([`crate::hot`]). After a change, replies
+//! ([`super::read_leases`]), or a cached reply for a hot key ([`crate::replication::hot`]). After a change, replies
 //! wait for both kinds in one list ([`Suspensions`](super::read_leases::Suspensions)).
 //!
 //! **Invariant.** *A lease ends at its holder before it ends at the owner.* The holder counts from
 //! its request, and allows for a slower clock. The owner counts from its reply, which is later.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 use forebay_cluster::membership::Timing;
 

@@ -1,8 +1,12 @@
 //! Reassembles records from frames. A frame can end within a record, at any byte.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Buf;
+use bytes::Bytes;
+use bytes::BytesMut;
 
-use super::effect::{LENGTH, MAX_RECORD, MalformedRecord};
+use super::effect::LENGTH;
+use super::effect::MAX_RECORD;
+use super::effect::MalformedRecord;
 
 /// Reassembles records. Most records are complete in one frame, and are returned without a copy.
 #[derive(Default)]

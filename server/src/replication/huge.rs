@@ -10,14 +10,23 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::peer::MAX_PIECE;
-use forebay_store::{ArrivingEntry, Key, Keyspace, LentEntry, Malformed, ObjectType, VisitedEntry};
+use forebay_store::ArrivingEntry;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::LentEntry;
+use forebay_store::Malformed;
+use forebay_store::ObjectType;
+use forebay_store::VisitedEntry;
 use tokio::sync::mpsc;
 
+use super::Host;
+use super::Replication;
 use super::effect::Record;
 use super::slot_log::ReplicaState;
-use super::{Host, Replication};
-use crate::system::budget;
-use crate::system::pieces::{self, LONGEST_WAIT, Piece};
+use crate::base::budget;
+use crate::base::pieces;
+use crate::base::pieces::LONGEST_WAIT;
+use crate::base::pieces::Piece;
 
 /// A value that waits for its gap.
 pub(super) struct Departure {

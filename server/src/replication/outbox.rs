@@ -4,15 +4,20 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::{Acquire, Release};
-use std::task::{Wake, Waker};
+use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::Release;
+use std::task::Wake;
+use std::task::Waker;
 
-use bytes::{Bytes, BytesMut};
-use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
+use bytes::Bytes;
+use bytes::BytesMut;
+use forebay_cluster::peer::MAX_CONTENT;
+use forebay_cluster::peer::MAX_PIECE;
+use forebay_cluster::peer::inline;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::system::budget;
+use crate::base::budget;
 
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
 /// and the stream to the peer ends. The next stream begins with the owner's position of each slot, and

@@ -19,7 +19,7 @@
 //! 2. *The owner shows the change only when the slot's suspensions are over.* The replies to writes
 //!    and to reads of the slot wait for them, and so do messages to subscribers.
 //! 3. *A replica shows the change only when the other replicas' suspensions are over,* and no node
-//!    has a cached reply from before the change ([`crate::hot`]). Until then the owner sends no
+//!    has a cached reply from before the change ([`crate::replication::hot`]). Until then the owner sends no
 //!    `Resume`. With `--min-acks`, enough replicas must have the change, too.
 //! 4. *A change inherits the suspensions of its command, and of its client's earlier requests.* So
 //!    no client sees a part of a transaction, or the second write of a pipeline without the first.
@@ -35,7 +35,7 @@
 //! 8. *A replica that has missed a record answers nothing.* A failed record, a `Follow`, a full
 //!    sync and a new role all take the slot out of the lease, under the lock of its shard.
 //! 9. *Changes that send no record are suspended too, or predicted.* A slot stays suspended while
-//!    it may have entries of former groups ([`crate::groups`]). For expiry, each lease has the
+//!    it may have entries of former groups ([`crate::cache::groups`]). For expiry, each lease has the
 //!    owner's time. The replica forwards the read of an entry whose deadline may have passed at the
 //!    owner. A [step of the owner's clock](super::clock_steps) voids this prediction.
 //! 10. *A replica has no entry that its owner lacks,* so the owner's removals reach all entries. A
@@ -55,9 +55,12 @@ mod suspensions;
 
 use std::time::Duration;
 
-pub(super) use granting::{GrantedLeases, SlotReaders};
+pub(super) use granting::GrantedLeases;
+pub(super) use granting::SlotReaders;
 pub(super) use holding::LeaseHolder;
-pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
+pub use readable::LeaseTime;
+pub use readable::ReadableSlots;
+pub use readable::ReplicaReads;
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
 

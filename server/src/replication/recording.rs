@@ -9,16 +9,26 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
-use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef};
+use forebay_store::Garbage;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Store;
+use forebay_store::ValueRef;
 use smallvec::SmallVec;
 
 use super::Replication;
 use super::ack::Recorded;
-use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
+use super::effect::Effect;
+use super::effect::LENGTH;
+use super::effect::MAX_RECORD;
+use super::effect::Record;
+use super::effect::Writer;
 use super::outbox::Shared;
-use super::slot_log::{Replica, SlotLog};
-use crate::changes::{KeyChange, Replay};
-use crate::guards::Guard;
+use super::slot_log::Replica;
+use super::slot_log::SlotLog;
+use crate::base::changes::KeyChange;
+use crate::base::changes::Replay;
+use crate::base::guards::Guard;
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is
 /// sent and replicas run it, if the command has one key and is less than half as long as the value.
@@ -48,7 +58,7 @@ pub(super) struct ChangedKey<'c> {
 impl Replication {
     /// Sends the changes of a run to the replicas, and sorts them by key. Call it under the same
     /// locks as the run. Before the call, remove loaded values that the store must not keep
-    /// ([`crate::freshness::fill`]). Returns the records that replicas must process before the
+    /// ([`crate::cache::freshness::fill`]). Returns the records that replicas must process before the
     /// reply, if the reply waits for replicas.
     pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();

@@ -1,4 +1,4 @@
-//! Slots whose data comes from this node's snapshot ([`crate::snapshot`]).
+//! Slots whose data comes from this node's snapshot ([`crate::keyspace::snapshot`]).
 //!
 //! Restored data lacks the loaded entries and the records of write-behind. So it never continues as a
 //! replica: the node either becomes the slot's owner, or drops the data.

@@ -46,34 +46,45 @@
 //! [`KEPT`]: forebay_store::KEPT
 //! [`journal`]: forebay_journal
 //! [`dead_letters`]: forebay_journal::dead_letters
-//! [`schedule`]: crate::node::writes::schedule
-//! [`claims`]: crate::cluster::claims
-//! [`MAX_KEYS`]: crate::node::writes::behind::MAX_KEYS
+//! [`schedule`]: crate::writes::behind::schedule
+//! [`claims`]: crate::writes::behind::claims
+//! [`MAX_KEYS`]: crate::writes::behind::state::MAX_KEYS
 
 mod adoption;
-pub(crate) mod flush;
+mod claims;
+mod flush;
 mod lanes;
-pub mod pending;
-pub(crate) mod replay;
+mod pending;
+mod replay;
+mod schedule;
+pub mod state;
 mod write;
 
 use std::time::Duration;
 
 use forebay_journal::record::KeyRecord;
-use forebay_store::{Fill, Key, Keyspace, Presence, UnixMillis};
+use forebay_store::Fill;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Presence;
+use forebay_store::UnixMillis;
 
 use super::scratch;
-use crate::node::Node;
 use crate::replication::Duty;
+use crate::writes::Writes;
 
-pub use adoption::{CLUSTER_SUFFIX, adopt, save_all_pending};
-pub use lanes::{flush_before_the_end, start};
-pub use replay::{inherit, put_back, take_from_a_journal};
+pub use adoption::CLUSTER_SUFFIX;
+pub use adoption::adopt;
+pub use adoption::save_all_pending;
+pub use lanes::flush_before_the_end;
+pub use lanes::start;
+pub use replay::inherit;
+pub use replay::take_from_a_journal;
 pub use write::write;
 
 /// The time for which a record that is done is kept. During this time, an older record from a
 /// journal is recognized as obsolete, even if the slot could not be claimed
-/// ([`crate::cluster::claims`]).
+/// ([`crate::writes::behind::claims`]).
 const REMEMBERED: UnixMillis = 3_600_000;
 
 /// The lifetime of a pending key's cached entry, if the key was removed or its value has expired.
@@ -86,8 +97,8 @@ const LINGER: Duration = Duration::from_millis(300);
 
 /// True if the key has a pending record, so that the database's value is outdated and must not
 /// be loaded. A missing entry is restored from the record. Called with the key's shard locked.
-pub fn recall(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
-    let Some(KeyRecord::Pending { entry, .. }) = node.writes.behind.record(keyspace, key) else { return false };
+pub fn recall(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+    let Some(KeyRecord::Pending { entry, .. }) = writes.behind.record(keyspace, key) else { return false };
     if keyspace.presence(key) != Presence::Missing {
         return true;
     }
@@ -109,16 +120,16 @@ pub fn recall(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
 
 /// The epoch at which this node took the slot over. Later owners have a higher one, so the versions
 /// of their records are higher, too.
-fn owner_since(node: &Node, slot: u16) -> u64 {
-    match node.member().map(|member| member.replication.standing(slot).0) {
+fn owner_since(writes: &Writes, slot: u16) -> u64 {
+    match writes.core.member().map(|member| member.replication.standing(slot).0) {
         Some(Duty::Owner { since, .. }) => since,
-        _ => node.topology.load().epoch(),
+        _ => writes.core.topology.load().epoch(),
     }
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
-pub(crate) fn store_key<'k>(node: &Node, key: &'k [u8]) -> Key<'k> {
-    node.store.key(0, forebay_cluster::slot_of(key), key)
+pub(crate) fn store_key<'k>(writes: &Writes, key: &'k [u8]) -> Key<'k> {
+    writes.core.store.key(0, forebay_cluster::slot_of(key), key)
 }
 
 /// Caches the key as absent for a moment.

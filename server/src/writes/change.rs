@@ -1,21 +1,36 @@
 //! Derives the change for the database from a command that has run on a copy of the entry.
 
 use bytes::Bytes;
-use forebay_origin::{Group, NewValue, Shape, Value, WriteChange};
+use forebay_origin::Group;
+use forebay_origin::NewValue;
+use forebay_origin::Shape;
+use forebay_origin::Value;
+use forebay_origin::WriteChange;
 use forebay_resp::Args;
+use smallvec::SmallVec;
 
 use super::fields;
 use super::scratch::Ran;
-use crate::call::spec::{Flags, Spec};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+
+/// The facts about a command that decide what is written.
+#[derive(Clone, Copy)]
+pub struct WriteSpec {
+    /// It removes the key's row, even if the cache has no value for the key.
+    pub removes_row: bool,
+    /// It uses only the members that its arguments name.
+    pub only_named: bool,
+    /// The positions of the fields or members that it sets.
+    pub sets: fn(Args<'_>) -> SmallVec<[u32; 16]>,
+}
 
 /// The change to write for a command that has run. `None` if there is nothing to write.
 ///
 /// # Errors
 /// When the result has another type than the group's values, when an element of a list is not
 /// UTF-8, or when the key would be removed but the group has no `remove` statement.
-pub fn of(spec: &Spec, args: Args<'_>, group: &Group, ran: &Ran) -> Result<Option<WriteChange>, CommandError> {
-    let removes = is_removal(spec);
+pub fn of(spec: WriteSpec, args: Args<'_>, group: &Group, ran: &Ran) -> Result<Option<WriteChange>, CommandError> {
+    let removes = spec.removes_row;
     if !ran.changed && !removes && fields::set(spec, args).is_empty() {
         return Ok(None);
     }
@@ -40,7 +55,7 @@ pub fn of(spec: &Spec, args: Args<'_>, group: &Group, ran: &Ran) -> Result<Optio
 
 /// The value for the group's `save` statement.
 fn new_value(
-    spec: &Spec,
+    spec: WriteSpec,
     args: Args<'_>,
     group: &Group,
     before: Option<&Value>,
@@ -66,10 +81,4 @@ fn wrong_type(group: &Group) -> CommandError {
         group.name,
         group.as_.as_str()
     ))
-}
-
-/// True if the command removes the key's row at the origin, even if the cache has no value for the
-/// key.
-pub fn is_removal(spec: &Spec) -> bool {
-    spec.flags.contains(Flags::REMOVES_ROW)
 }

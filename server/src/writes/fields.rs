@@ -1,20 +1,24 @@
 //! Changes of single fields of a hash, or of single members of a set or a sorted set.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::collections::HashSet;
 
 use bytes::Bytes;
 use forebay_origin::Value;
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, ObjectType, ValueRef};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::ObjectType;
+use forebay_store::ValueRef;
 
-use crate::call::spec::{Flags, Spec};
+use super::change::WriteSpec;
 
 /// A field with its new value, as in [`forebay_origin::NewValue::Fields`]. `None` removes the
 /// field.
 pub type ChangedField = (Bytes, Option<Bytes>);
 
 /// The fields to write: all fields that the command has changed, and those that it has [`set`].
-pub fn changed(spec: &Spec, args: Args<'_>, before: Option<&Value>, after: Option<&Value>) -> Vec<ChangedField> {
+pub fn changed(spec: WriteSpec, args: Args<'_>, before: Option<&Value>, after: Option<&Value>) -> Vec<ChangedField> {
     let (before, after) = (contents(before), contents(after));
     let old: HashMap<&Bytes, Content<'_>> = before.iter().copied().collect();
     let new: HashSet<&Bytes> = after.iter().map(|(field, _)| *field).collect();
@@ -27,7 +31,7 @@ pub fn changed(spec: &Spec, args: Args<'_>, before: Option<&Value>, after: Optio
 
 /// The fields or members that the request sets. They are written even if the cache has the same
 /// value, because the cached value may be outdated.
-pub fn set<'a>(spec: &Spec, args: Args<'a>) -> HashSet<&'a [u8]> {
+pub fn set<'a>(spec: WriteSpec, args: Args<'a>) -> HashSet<&'a [u8]> {
     (spec.sets)(args).into_iter().filter_map(|at| args.get(at as usize)).collect()
 }
 
@@ -60,12 +64,12 @@ pub fn apply(keyspace: &mut Keyspace<'_>, key: &Key<'_>, fields: &[ChangedField]
     debug_assert!(applied.is_ok(), "the type was checked");
 }
 
-/// A part of the key's value that is enough to run the command ([`Flags::ONLY_NAMED`]). It has the
+/// A part of the key's value that is enough to run the command. It has the
 /// members that the arguments name, and another one if there is any. So the command removes the
 /// last member of the part only if it removes the last member of the value. `None` if the command
 /// needs the whole value.
-pub fn named_part(keyspace: &mut Keyspace<'_>, key: &Key<'_>, spec: &Spec, args: Args<'_>) -> Option<Value> {
-    if !spec.flags.contains(Flags::ONLY_NAMED) {
+pub fn named_part(keyspace: &mut Keyspace<'_>, key: &Key<'_>, spec: WriteSpec, args: Args<'_>) -> Option<Value> {
+    if !spec.only_named {
         return None;
     }
     let named: HashSet<&[u8]> = args.iter().skip(2).collect();

@@ -1,18 +1,21 @@
 //! Runs a command on a copy of one key's entry, so that no other client sees the result.
 
 use bytes::Bytes;
-use forebay_origin::{Loaded, Value};
-use forebay_resp::{Args, Reply};
-use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis, ValueRef};
+use forebay_origin::Loaded;
+use forebay_origin::Value;
+use forebay_resp::Args;
+use forebay_store::Expiry;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Store;
+use forebay_store::StoreConfig;
+use forebay_store::UnixMillis;
+use forebay_store::ValueRef;
 
-use super::fields::{self, ChangedField};
-use crate::call::KeyedRequest;
-use crate::call::command::Command;
-use crate::call::spec::Spec;
-use crate::client::session::Session;
-use crate::error::CommandError;
-use crate::node::Node;
-
+use super::change::WriteSpec;
+use super::fields;
+use super::fields::ChangedField;
+use crate::base::error::CommandError;
 /// A copy of a key's entry, encoded, on which a command can run.
 pub struct Copied {
     /// A part of the value that is enough for the command.
@@ -27,7 +30,7 @@ impl Copied {
     pub fn of(
         keyspace: &mut Keyspace<'_>,
         key: &Key<'_>,
-        (spec, args): (&Spec, Args<'_>),
+        (spec, args): (WriteSpec, Args<'_>),
         wants_entry: bool,
     ) -> Option<Copied> {
         let deadline = keyspace.deadline(key)?;
@@ -71,15 +74,13 @@ thread_local! {
 /// # Errors
 /// When the command fails.
 pub fn read<'k>(
-    node: &Node,
-    session: &mut Session,
-    (command, args): (&'static Command, Args<'_>),
+    now: UnixMillis,
     rows: impl Iterator<Item = (&'k Key<'k>, &'k Loaded)>,
-    reply: &mut Reply,
+    command: impl FnOnce(&[Key<'_>], &mut Keyspace<'_>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let rows: Vec<_> = rows.map(|(key, row)| (key, row.value.as_ref().map(|value| encode(value, None)))).collect();
     STORE.with(|store| {
-        let (mut keyspace, mut keys, mark) = (store.lock(SLOT, session.now), Vec::new(), reply.mark());
+        let (mut keyspace, mut keys) = (store.lock(SLOT, now), Vec::new());
         for (key, entry) in rows {
             let own = store.key(0, SLOT, key.bytes());
             if let Some(entry) = entry {
@@ -88,11 +89,11 @@ pub fn read<'k>(
             }
             keys.push(own);
         }
-        let result = KeyedRequest { command, args, keys: &keys }.run(node, session, &mut keyspace, reply);
+        let result = command(&keys, &mut keyspace);
         for key in &keys {
             keyspace.uninstall(key);
         }
-        result.inspect_err(|_| reply.rewind(mark))
+        result
     })
 }
 
@@ -102,24 +103,20 @@ pub fn read<'k>(
 /// # Errors
 /// When the command itself fails.
 pub fn run(
-    node: &Node,
-    session: &mut Session,
-    (command, args): (&'static Command, Args<'_>),
+    now: UnixMillis,
     key: &Key<'_>,
     copied: Option<&Copied>,
-    reply: &mut Reply,
+    command: impl FnOnce(&[Key<'_>], &mut Keyspace<'_>) -> Result<(), CommandError>,
 ) -> Result<Ran, CommandError> {
     STORE.with(|store| {
-        let now = session.now;
         let mut keyspace = store.lock(SLOT, now);
         let own = store.key(0, SLOT, key.bytes());
         if let Some(Copied { part, entry }) = copied {
             let put = keyspace.install(&own, part.as_deref().unwrap_or(entry));
             debug_assert!(put.is_ok(), "the store can decode an entry that it has encoded");
         }
-        session.run.events = None;
         let before = value(&mut keyspace, &own);
-        let result = KeyedRequest { command, args, keys: &[own] }.run_with_events(node, session, &mut keyspace, reply);
+        let result = command(&[own], &mut keyspace);
         let changed = keyspace.has_changed();
         let deadline = keyspace.deadline(&own).flatten();
         let after = value(&mut keyspace, &own);

@@ -5,20 +5,36 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_origin::{
-    Group, GroupId, NewValue, Rules, Shape, Snapshot, Value, Write, WriteChange, WriteError, WriteStrategy, Written,
-};
-use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
+use forebay_origin::Group;
+use forebay_origin::GroupId;
+use forebay_origin::NewValue;
+use forebay_origin::Rules;
+use forebay_origin::Shape;
+use forebay_origin::Snapshot;
+use forebay_origin::Value;
+use forebay_origin::Write;
+use forebay_origin::WriteChange;
+use forebay_origin::WriteError;
+use forebay_origin::WriteStrategy;
+use forebay_origin::Written;
+use forebay_store::Fence;
+use forebay_store::FillOutcome;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::OwnedEntry;
+use forebay_store::Presence;
+use forebay_store::UnixMillis;
 use smallvec::SmallVec;
 
 use super::fields;
-use crate::error::CommandError;
-use crate::freshness::fill;
-use crate::hot::Revocation;
-use crate::node::Node;
-use crate::node::writes::turns::{EntryReceiver, Turn};
+use crate::base::error::CommandError;
+use crate::cache::freshness::fill;
+use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
-use crate::upkeep::room::make_room;
+use crate::replication::hot::Revocation;
+use crate::writes::Writes;
+use crate::writes::turns::EntryReceiver;
+use crate::writes::turns::Turn;
 
 /// A change of one key, to be made at the origin and in the cache.
 pub struct OriginWrite {
@@ -71,9 +87,9 @@ pub struct Settled {
 /// # Errors
 /// When the database has not made the change: then the cache stays as it was. Also when it is
 /// unknown whether the database has made the change: then the cache removes the key.
-pub async fn settle(node: &Node, change: OriginWrite, turn: Turn) -> Result<Settled, CommandError> {
-    let Some(origin) = &node.origin else { unreachable!("groups belong to an origin") };
-    let counts = &node.writes.counts;
+pub async fn settle(writes: &Writes, change: OriginWrite, turn: Turn) -> Result<Settled, CommandError> {
+    let Some(origin) = &writes.cache.origin else { unreachable!("groups belong to an origin") };
+    let counts = &writes.counts;
     let write = Write { key: change.key.clone(), change: change.change.clone() };
     let needs_entry = matches!(change.after, After::Changed { .. }) && change.rules.group.change_feed().is_some();
     let receiver = needs_entry.then(|| turn.receiver());
@@ -81,7 +97,7 @@ pub async fn settle(node: &Node, change: OriginWrite, turn: Turn) -> Result<Sett
     match written.unwrap_or(Err(WriteError::NoStatement)) {
         Ok(written) => {
             counts.written.fetch_add(1, Relaxed);
-            Ok(store(node, &change, &written, receiver.as_ref()).await)
+            Ok(store(writes, &change, &written, receiver.as_ref()).await)
         }
         Err(error) => {
             let (count, word) = match &error {
@@ -91,8 +107,8 @@ pub async fn settle(node: &Node, change: OriginWrite, turn: Turn) -> Result<Sett
                 WriteError::Unknown { .. } => (&counts.unsure, "ORIGINUNSURE"),
             };
             count.fetch_add(1, Relaxed);
-            free(node, receiver.as_ref().and_then(EntryReceiver::take));
-            give_up(node, &change, matches!(error, WriteError::Unknown { .. }));
+            free(writes, receiver.as_ref().and_then(EntryReceiver::take));
+            give_up(writes, &change, matches!(error, WriteError::Unknown { .. }));
             Err(CommandError::from(format!("{word} {error}").replace(['\r', '\n'], " ")))
         }
     }
@@ -100,14 +116,14 @@ pub async fn settle(node: &Node, change: OriginWrite, turn: Turn) -> Result<Sett
 
 /// Ends a write that failed. `forgets` is true if the database may have the change: then the cache
 /// removes the key.
-fn give_up(node: &Node, change: &OriginWrite, forgets: bool) {
-    let key = key_of(node, change);
-    let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+fn give_up(writes: &Writes, change: &OriginWrite, forgets: bool) {
+    let key = key_of(writes, change);
+    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
     let _as_before = keyspace.end_load(&key, &change.fence);
-    if forgets && node.roles.get(key.slot()).owns() {
+    if forgets && writes.core.roles.get(key.slot()).owns() {
         keyspace.void_loads(&key);
         keyspace.discard(&key);
-        if let Some(member) = node.member() {
+        if let Some(member) = writes.core.member() {
             member.replication.record_entry(&mut keyspace, &key);
         }
     }
@@ -132,43 +148,49 @@ enum Standing {
 
 /// Stores the new value. Replicas remove the old value first. Otherwise a replica could be promoted
 /// and serve the old value after a client has seen the new one.
-async fn store(node: &Node, change: &OriginWrite, written: &Written, receiver: Option<&EntryReceiver<'_>>) -> Settled {
+async fn store(
+    writes: &Writes,
+    change: &OriginWrite,
+    written: &Written,
+    receiver: Option<&EntryReceiver<'_>>,
+) -> Settled {
     let rows = written.rows;
-    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(node, change, written, receiver) {
+    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(writes, change, written, receiver) {
         Standing::Moved => {
             return Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: true };
         }
         Standing::Owned { recorded, fence, former, revocations } => (recorded, fence, former, revocations),
     };
     let Some(fence) = fence else {
-        free(node, former);
+        free(writes, former);
         return Settled { rows, recorded, revocations, has_moved: false };
     };
-    if let (Some(member), false) = (node.member(), recorded.is_empty()) {
-        let limit = node.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
+    if let (Some(member), false) = (writes.core.member(), recorded.is_empty()) {
+        let limit = writes.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
         let gone = tokio::time::timeout(limit, member.replication.held_by_all(&recorded)).await;
         if gone != Ok(true) {
-            let key = key_of(node, change);
-            let _not_stored = node.store.lock(key.slot(), node.clock.unix_millis()).end_load(&key, &fence);
+            let key = key_of(writes, change);
+            let _not_stored =
+                writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()).end_load(&key, &fence);
             // If the slot has moved, the new owner removes the key. If a replica is slow, the
             // client's reply waits for it.
             return Settled { rows, recorded, revocations, has_moved: gone == Ok(false) };
         }
     }
-    let (key, now) = (key_of(node, change), node.clock.unix_millis());
-    let room = make_room(node, now);
-    let mut keyspace = node.store.lock(key.slot(), now);
+    let (key, now) = (key_of(writes, change), writes.core.clock.unix_millis());
+    let room = make_room(&writes.upkeep, now);
+    let mut keyspace = writes.core.store.lock(key.slot(), now);
     let is_untouched = keyspace.end_load(&key, &fence) == FillOutcome::Stored;
-    if !node.roles.get(key.slot()).owns() {
+    if !writes.core.roles.get(key.slot()).owns() {
         return Settled { rows, recorded, revocations, has_moved: true };
     }
     // A value that was loaded meanwhile is as new or newer.
     let is_missing = keyspace.presence(&key) == Presence::Missing;
     let is_stored = is_untouched
         && is_missing
-        && rules_to_keep(node, &key, change, written, keyspace.now())
+        && rules_to_keep(writes, &key, change, written, keyspace.now())
             .is_some_and(|rules| put(&mut keyspace, &key, change, &mut former, rules.kept_if(room)));
-    if let Some(member) = node.member() {
+    if let Some(member) = writes.core.member() {
         if is_stored {
             recorded.absorb(&member.replication.record_entry(&mut keyspace, &key));
         }
@@ -176,30 +198,30 @@ async fn store(node: &Node, change: &OriginWrite, written: &Written, receiver: O
     }
     let mut garbage = std::mem::take(keyspace.garbage());
     drop(keyspace);
-    node.reclaimer.take_over(&mut garbage);
-    free(node, former);
+    writes.core.reclaimer.take_over(&mut garbage);
+    free(writes, former);
     Settled { rows, recorded, revocations, has_moved: false }
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
 fn remove_old_value(
-    node: &Node,
+    writes: &Writes,
     change: &OriginWrite,
     written: &Written,
     receiver: Option<&EntryReceiver<'_>>,
 ) -> Standing {
-    let key = key_of(node, change);
-    let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
+    let key = key_of(writes, change);
+    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
     let mut kept = receiver.and_then(EntryReceiver::take);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     // A slot that is being handed over still belongs to this node: the handover waits for the end
     // of this write.
-    if !node.roles.get(key.slot()).owns() {
-        free(node, kept);
+    if !writes.core.roles.get(key.slot()).owns() {
+        free(writes, kept);
         return Standing::Moved;
     }
     if let Some(xid) = written.xid {
-        node.freshness.memory.wrote(key.slot(), key.bytes(), xid, Instant::now());
+        writes.cache.freshness.memory.wrote(key.slot(), key.bytes(), xid, Instant::now());
     }
     keyspace.void_loads(&key);
     let former = match change.after {
@@ -207,15 +229,16 @@ fn remove_old_value(
         After::Changed { .. } => keyspace.take(&key).or_else(|| kept.take()),
         After::Whole(_) => None,
     };
-    free(node, kept);
+    free(writes, kept);
     keyspace.discard(&key);
-    let recorded = node.member().map(|member| member.replication.record_entry(&mut keyspace, &key)).unwrap_or_default();
-    let grants = node.member().map(|member| &member.hot.grants);
+    let recorded =
+        writes.core.member().map(|member| member.replication.record_entry(&mut keyspace, &key)).unwrap_or_default();
+    let grants = writes.core.member().map(|member| &member.hot.grants);
     let revocations =
         grants.and_then(|grants| grants.under_way(key.slot(), key.db(), key.bytes())).into_iter().collect();
     // Meanwhile a load may have stored a later commit of another writer, and a client may have seen
     // it. Then the written value is not stored.
-    let loaded = node.freshness.memory.seen_by_entry(key.slot(), key.bytes());
+    let loaded = writes.cache.freshness.memory.seen_by_entry(key.slot(), key.bytes());
     let is_latest = match (&change.base, &loaded) {
         (Some(base), Some(loaded)) => Arc::ptr_eq(base, loaded),
         (base, loaded) => base.is_none() && loaded.is_none(),
@@ -228,19 +251,25 @@ fn remove_old_value(
 /// complete, the database does not have it, a later change of the key is known, or the group is no
 /// longer write-through.
 fn rules_to_keep(
-    node: &Node,
+    writes: &Writes,
     key: &Key<'_>,
     change: &OriginWrite,
     written: &Written,
     now: UnixMillis,
 ) -> Option<fill::Rules> {
-    let rules_now = node.origin.as_ref().and_then(|origin| origin.rules(change.group, key.bytes()));
+    let rules_now = writes.cache.origin.as_ref().and_then(|origin| origin.rules(change.group, key.bytes()));
     // Only loads pass the fences of parts and spellings.
     let rules_now =
         rules_now.filter(|rules| rules.group.write == WriteStrategy::Through && rules.keying().is_none())?;
     let has_seen_all = rules_now.group.change_feed().is_none()
         || snapshot_with_change(change, written).is_some_and(|snapshot| {
-            node.freshness.memory.admits_written(key.slot(), key.bytes(), &snapshot, change.began, Instant::now())
+            writes.cache.freshness.memory.admits_written(
+                key.slot(),
+                key.bytes(),
+                &snapshot,
+                change.began,
+                Instant::now(),
+            )
         });
     // In a row that this change has created, the database may have set other fields too.
     let has_other_fields = !change.existed && rules_now.group.as_ == Shape::Hash;
@@ -248,7 +277,7 @@ fn rules_to_keep(
         return None;
     }
     let exists = !matches!(change.after, After::Whole(None));
-    Some(fill::rules(node, &rules_now, exists, change.began.elapsed(), now).until(change.deadline))
+    Some(fill::rules(&writes.cache, &rules_now, exists, change.began.elapsed(), now).until(change.deadline))
 }
 
 /// Stores the written value as if it had been loaded. Returns true if it was stored.
@@ -297,13 +326,13 @@ fn snapshot_with_change(change: &OriginWrite, written: &Written) -> Option<Arc<S
 }
 
 /// Frees an entry on another thread if it is large.
-fn free(node: &Node, entry: Option<OwnedEntry>) {
+fn free(writes: &Writes, entry: Option<OwnedEntry>) {
     if let Some(entry) = entry {
-        node.reclaimer.take_over(&mut entry.into_garbage());
+        writes.core.reclaimer.take_over(&mut entry.into_garbage());
     }
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(node: &Node, change: &'c OriginWrite) -> Key<'c> {
-    node.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
+fn key_of<'c>(writes: &Writes, change: &'c OriginWrite) -> Key<'c> {
+    writes.core.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

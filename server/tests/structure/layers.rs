@@ -29,9 +29,9 @@ fn picture_has_each_module_once() {
 fn each_way_to_use_a_higher_layer_is_found() {
     let (layers, sources) = (layers(), sources());
     for (path, line, fault) in [
-        ("node/roles.rs", "use crate::engine::Engine;", "node/roles.rs uses engine"),
-        ("node/roles.rs", "pub use crate::{system::clock, engine::Engine};", "node/roles.rs uses engine"),
-        ("node/roles.rs", "fn f() { super::super::front::serve() }", "node/roles.rs uses front"),
+        ("core/roles.rs", "use crate::engine::Engine;", "core/roles.rs uses engine"),
+        ("core/roles.rs", "pub use crate::{base::clock, engine::Engine};", "core/roles.rs uses engine"),
+        ("core/roles.rs", "fn f() { super::super::front::serve() }", "core/roles.rs uses front"),
         ("node.rs", "use super::command;", "node.rs uses command"),
         ("node.rs", "use crate::*;", "node.rs uses *"),
         // Such a method could be called from below, without any import.
@@ -43,13 +43,32 @@ fn each_way_to_use_a_higher_layer_is_found() {
     }
 }
 
+#[test]
+fn no_import_within_a_folder_points_upward() {
+ let (rows, sources) = (rows(), sources());
+ let ordered = Vec::from_iter(rows.iter().filter(|row| row.contains(" > ")));
+ assert!(!ordered.is_empty(), "the orders are found");
+ for row in ordered {
+   let (folder, order) = (word(row), row.rsplit(": ").next().expect("an order"));
+   let order = Vec::from_iter(order.split(" > "));
+   for (path, code) in &sources {
+     let Some(path) = path.strip_prefix(&format!("{folder}/")) else { continue };
+     let above = &order[..order.iter().position(|module| *module == layer_of(path)).unwrap_or(0)];
+     let code = code.replace("crate::", "root::").replace(&format!("root::{folder}::"), "crate::");
+     assert_eq!(used_modules(path, &code).iter().find(|used| above.contains(used)), None, "{folder}/{path}");
+   }
+ }
+}
+
 /// The names of the layers, from the top down.
-fn layers() -> Vec<String> {
+fn layers() -> Vec<String> { rows().iter().map(|row| word(row).to_owned()).collect() }
+
+fn rows() -> Vec<String> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/architecture.md"));
     let page = page.expect("the page exists");
     let picture = page.split("### Layers").nth(1).and_then(|section| section.split("```").nth(1));
-    let names = picture.expect("the page has a picture").lines().filter_map(|line| line.split('│').nth(1));
-    names.filter_map(|name| name.split_whitespace().next()).map(str::to_owned).collect()
+    let rows = picture.expect("the page has a picture").lines().filter_map(|line| line.split('│').nth(1));
+    rows.map(|row| row.trim().to_owned()).collect()
 }
 
 fn sources() -> Sources {

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay::node::roles::Role;
+use forebay::core::roles::Role;
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::DigestLimits;
 use tokio::time::sleep;

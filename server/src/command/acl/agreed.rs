@@ -1,22 +1,27 @@
 //! The users in the cluster's state, and their effect on open connections.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::Release;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use forebay_cluster::ClusterState;
-use forebay_cluster::state::{StateChange, Subject};
+use forebay_cluster::state::StateChange;
+use forebay_cluster::state::Subject;
 use prost::Message;
-use tracing::{error, warn};
+use tracing::error;
+use tracing::warn;
 
-use super::rules::{self, RuleContext};
-use crate::client::channels::ChannelKind;
-use crate::client::clients::Client;
-use crate::error::CommandError;
+use super::rules;
+use super::rules::RuleContext;
+use crate::base::error::CommandError;
 use crate::node::Node;
-use crate::users::Directory;
-use crate::users::user::{DEFAULT, User};
+use crate::redis::clients::Client;
+use crate::redis::pubsub::channels::ChannelKind;
+use crate::redis::users::Directory;
+use crate::redis::users::user::DEFAULT;
+use crate::redis::users::user::User;
 
 /// The most bytes of all users. They are part of the cluster's state, which every process holds.
 const MAX_BYTES: usize = 512 << 10;

@@ -1,10 +1,10 @@
 //! The rules about commands: `+get`, `-@dangerous`, `+config|get` and `+select|0`.
 
 use super::rules::RuleError;
-use crate::call::command::Command;
+use crate::command::call::command::Command;
 use crate::command::server::introspection::describe::category;
 use crate::command::table::Table;
-use crate::users::user::CommandRules;
+use crate::redis::users::user::CommandRules;
 
 /// Commands and categories of Redis, Valkey and ElastiCache that Forebay may lack. Rules may name
 /// them, so that access strings work as they are. Other unknown names are probably mistyped.

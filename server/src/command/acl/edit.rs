@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::Args;
 
-use super::rules::{self, RuleContext};
-use crate::error::CommandError;
+use super::rules;
+use super::rules::RuleContext;
+use crate::base::error::CommandError;
 use crate::node::Node;
-use crate::users::Directory;
-use crate::users::user::{DEFAULT, User};
+use crate::redis::users::Directory;
+use crate::redis::users::user::DEFAULT;
+use crate::redis::users::user::User;
 
 /// As many users as ElastiCache allows in a region, and the default user.
 pub(super) const MAX_USERS: usize = 1001;

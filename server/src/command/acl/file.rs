@@ -6,8 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::edit::MAX_USERS;
-use super::rules::{self, RuleContext};
-use crate::users::user::{DEFAULT, User, hash};
+use super::rules;
+use super::rules::RuleContext;
+use crate::redis::users::user::DEFAULT;
+use crate::redis::users::user::User;
+use crate::redis::users::user::hash;
 
 /// Leaves room for comments around the largest users that a cluster stores.
 const MAX_FILE: u64 = 4 << 20;

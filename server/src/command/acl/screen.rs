@@ -4,16 +4,18 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::Args;
 
-use crate::call::command::Command;
-use crate::call::permission;
-use crate::call::spec::Flags;
-use crate::client::clients::{Client, Order};
-use crate::client::session::Session;
+use crate::base::error::CommandError;
+use crate::command::call::command::Command;
+use crate::command::call::permission;
+use crate::command::call::spec::Flags;
 use crate::command::client::list;
-use crate::error::CommandError;
+use crate::command::session::Session;
 use crate::node::Node;
-use crate::users::log::{Denial, DenialReason};
-use crate::users::user::User;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
+use crate::redis::users::log::Denial;
+use crate::redis::users::log::DenialReason;
+use crate::redis::users::user::User;
 
 /// The name in `ACL LOG` for a login with an unknown user, because that name may be a password.
 const UNKNOWN_USER: &str = "(redacted)";

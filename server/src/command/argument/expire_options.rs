@@ -1,8 +1,9 @@
 //! The options for the expiry of a key: `EX 10`, `PXAT 1700000000000`, `KEEPTTL`, `PERSIST`.
 
-use forebay_store::{UnixMillis, parse_integer};
+use forebay_store::UnixMillis;
+use forebay_store::parse_integer;
 
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 /// The meaning of a number that gives a time: its unit, and the moment from which it counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

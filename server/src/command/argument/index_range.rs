@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use crate::call::Call;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 /// A range as the client gave it. [`IndexRange::within`] applies it to a length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

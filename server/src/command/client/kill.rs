@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::list::ClientType;
-use crate::call::{Call, Flow};
-use crate::client::clients::Client;
-use crate::client::clients::id::ClientId;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::redis::clients::Client;
+use crate::redis::clients::id::ClientId;
 
 pub(crate) const NO_SUCH_CLIENT: &str = "ERR No such client";
 

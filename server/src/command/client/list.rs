@@ -1,6 +1,7 @@
 //! CLIENT LIST and CLIENT INFO: one line for each connection.
 
-use std::fmt::{self, Display};
+use std::fmt;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,10 +9,12 @@ use forebay_store::UnixMillis;
 
 use super::super::table::Table;
 use super::tracking::redirect_of;
-use crate::call::{Call, Flow};
-use crate::client::channels::ChannelKind;
-use crate::client::clients::{Client, Order};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
+use crate::redis::pubsub::channels::ChannelKind;
 
 /// The type of a connection. No client is a replica or a master, because Forebay does not use
 /// Redis' replication.

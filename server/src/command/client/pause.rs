@@ -1,9 +1,10 @@
 //! CLIENT PAUSE, CLIENT UNPAUSE and CLIENT UNBLOCK.
 
-use crate::call::{Call, Flow};
-use crate::client::clients::Unblocked;
-use crate::error::CommandError;
-use crate::node::gates::PauseMode;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::core::gates::PauseMode;
+use crate::redis::clients::Unblocked;
 
 pub(super) fn pause(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let mode = parse_mode(call)?;

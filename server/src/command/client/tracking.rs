@@ -2,12 +2,17 @@
 
 use bytes::Bytes;
 
-use crate::call::options::OptionParser;
-use crate::call::{Call, Errand, Flow};
-use crate::client::clients::id::ClientId;
-use crate::client::tracking::{Mode, ReaderId, Terms, Tracks};
-use crate::error::CommandError;
-use crate::tracking;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::options::OptionParser;
+use crate::redis::clients::id::ClientId;
+use crate::redis::tracking;
+use crate::redis::tracking::Mode;
+use crate::redis::tracking::ReaderId;
+use crate::redis::tracking::Terms;
+use crate::redis::tracking::Tracks;
 
 /// The options of CLIENT TRACKING.
 #[derive(Default)]
@@ -40,7 +45,7 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// Ends the tracking of the connection.
 pub(in crate::command) fn end(call: &mut Call<'_>) {
     if call.session.tracks.take().is_some() {
-        tracking::end(call.node, &call.session.client);
+        tracking::end(&call.node.tracking, &call.session.client);
     }
 }
 
@@ -64,7 +69,7 @@ fn begin(call: &mut Call<'_>, options: Options) {
     prefixes.dedup();
     let Options { redirect, is_broadcasting, .. } = options;
     let terms = Terms { redirect, is_broadcasting, is_broken: false, prefixes };
-    tracking::begin(call.node, client, terms);
+    tracking::begin(&call.node.tracking, client, terms);
     call.session.tracks = Some(Box::new(Tracks { reader: ReaderId::client(client.id), mode, caching, quiet }));
 }
 

@@ -3,16 +3,24 @@
 
 use std::time::Instant;
 
-use forebay_origin::{Groups, NearMiss, Origin, Rules, Xid};
-use forebay_store::{Key, Keyspace, Presence, ReadOptions};
-use serde_json::{Map, json};
+use forebay_origin::Groups;
+use forebay_origin::NearMiss;
+use forebay_origin::Origin;
+use forebay_origin::Rules;
+use forebay_origin::Xid;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Presence;
+use forebay_store::ReadOptions;
+use serde_json::Map;
+use serde_json::json;
 
 use super::Facts;
 use super::preview::Preview;
-use crate::call::Call;
-use crate::error::CommandError;
-use crate::inspect::groups::warnings;
-use crate::node::freshness::memory::KeyHistory;
+use crate::base::error::CommandError;
+use crate::cache::freshness::memory::KeyHistory;
+use crate::cache::groups::warnings;
+use crate::command::call::Call;
 
 pub(super) fn explain(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     Facts::of_key(call, keyspace).write(call.reply);
@@ -47,7 +55,7 @@ impl Facts {
         let replicas: Vec<&str> = topology.replicas(key.slot()).map(|node| node.id.as_str()).collect();
         self.text("replicas", replicas.join(" "));
         self.number("epoch", topology.epoch() as i64);
-        let Some(origin) = &call.node.origin else {
+        let Some(origin) = &call.node.cache.origin else {
             return self.no_group("this node has no database", "start it with --origin, and with --tables or --groups");
         };
         if call.session.db != 0 {
@@ -58,6 +66,7 @@ impl Facts {
             Some(rules) => self.group(origin, rules),
             None if call
                 .node
+                .cache
                 .groups
                 .held
                 .lock()
@@ -136,7 +145,7 @@ impl Facts {
     /// The remembered loads and changes of the key.
     fn history(&mut self, call: &Call<'_>, key: &Key<'_>) {
         let KeyHistory { loaded, changed, has_floor } =
-            call.node.freshness.memory.history(key.slot(), key.bytes(), Instant::now());
+            call.node.cache.freshness.memory.history(key.slot(), key.bytes(), Instant::now());
         if let Some(snapshot) = loaded {
             self.text("loaded_by_snapshot", snapshot.to_string());
         }

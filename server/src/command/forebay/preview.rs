@@ -1,7 +1,8 @@
 //! The beginning of a value as JSON, for the console.
 
 use forebay_origin::JsonText;
-use forebay_store::{StreamId, ValueRef};
+use forebay_store::StreamId;
+use forebay_store::ValueRef;
 use serde::Serialize;
 
 /// The most bytes of a string, or of all shown elements together.

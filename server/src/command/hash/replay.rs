@@ -12,9 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use forebay_store::{Keyspace, UnixMillis, ValueRef};
+use forebay_store::Keyspace;
+use forebay_store::UnixMillis;
+use forebay_store::ValueRef;
 
-use crate::call::Call;
+use crate::command::call::Call;
 
 /// Lets replicas set these fields of the call's key to their present state. The command must have
 /// removed all of them or none, so that the hash is not empty between two replays.

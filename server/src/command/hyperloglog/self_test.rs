@@ -1,8 +1,10 @@
 //! PFSELFTEST: compares both encodings with plain registers, and the estimate with the truth.
 
 use super::counter::Counter;
-use super::estimate::{self, Observation, REGISTERS};
-use crate::error::CommandError;
+use super::estimate;
+use super::estimate::Observation;
+use super::estimate::REGISTERS;
+use crate::base::error::CommandError;
 
 /// The test adds this many elements. It occupies a worker for a few milliseconds.
 const ELEMENTS: u64 = 1 << 17;

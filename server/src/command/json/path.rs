@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::text::Json;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 /// The most bytes in all paths of a request. A parsed path takes a multiple of its length.
 const MAX_BYTES: usize = 128 << 10;

@@ -2,7 +2,7 @@
 //! are.
 
 use super::text::Json;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 /// The most bytes of JSON in a reply. Paths and indents can make it far longer than the value.
 const MAX_BYTES: usize = 64 << 20;
@@ -110,7 +110,8 @@ fn token_length(text: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::{btree_map, vec};
+    use proptest::collection::btree_map;
+    use proptest::collection::vec;
     use proptest::prelude::*;
     use serde_json::Value;
 

@@ -5,10 +5,14 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;
 
-use serde::de::{Deserializer as _, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::Deserializer as _;
+use serde::de::Error as _;
+use serde::de::MapAccess;
+use serde::de::SeqAccess;
+use serde::de::Visitor;
 use serde_json::value::RawValue;
 
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 pub(super) const NOT_JSON: CommandError = CommandError::text("WRONGTYPE Not a JSON document key");
 

@@ -1,10 +1,15 @@
 //! Commands about whole databases.
 
-use crate::call::spec::{Categories, Flags, Merge, Spec};
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
-use crate::tracking;
-use crate::upkeep::flush::{self, Flushed};
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
+use crate::keyspace::upkeep::flush;
+use crate::keyspace::upkeep::flush::Flushed;
+use crate::redis::tracking;
 
 const DANGEROUS: Categories = Categories::KEYSPACE.union(Categories::DANGEROUS);
 const ALL_SHARDS_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
@@ -82,7 +87,7 @@ fn flush(call: &mut Call<'_>, db: Option<u16>) -> Result<Flow, CommandError> {
         2 if call.is(1, "ASYNC") => true,
         _ => return Err(CommandError::Syntax),
     };
-    let Flushed { mut garbage, recorded, is_settled } = flush::flush(call.node, db);
+    let Flushed { mut garbage, recorded, is_settled } = flush::flush(&call.node.upkeep, db);
     if !is_settled {
         call.node.reclaimer.take_over(&mut garbage);
         return Ok(Flow::Unsettled);
@@ -120,7 +125,7 @@ fn swapdb(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let (first, second) = (call.database(1)?, call.database(2)?);
     call.node.store.swap(first, second);
     [first, second].into_iter().for_each(|db| wake_waiting(call, db));
-    tracking::flushed(call.node);
+    tracking::flushed(&call.node.tracking);
     call.reply.ok();
     Ok(Flow::Continue)
 }

@@ -6,18 +6,32 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{KeyKind, shown_key};
-use forebay_rdb::{RdbError, RdbProblem, payload};
-use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
+use forebay_origin::KeyKind;
+use forebay_origin::shown_key;
+use forebay_rdb::RdbError;
+use forebay_rdb::RdbProblem;
+use forebay_rdb::payload;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::LentEntry;
+use forebay_store::ReadOptions;
+use forebay_store::UnixMillis;
 
-use crate::call::options::OptionParser;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
-use crate::call::{Call, Flow};
+use crate::base::budget;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
-use crate::error::CommandError;
-use crate::events::Classes;
-use crate::member::level::MOVING_IN;
-use crate::system::budget;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::options::OptionParser;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::MOVING_IN;
 
 /// A restored value may take this many times `proto-max-bulk-len`, because its payload can be
 /// compressed. It never takes more than `maxmemory`.
@@ -108,7 +122,7 @@ fn dump_with_deadline(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Resul
         4 => return next_piece(call),
         _ => return Err(CommandError::Syntax),
     };
-    if call.node.kind_of(key.bytes()) != Some(KeyKind::Unknown) {
+    if call.node.cache.kind_of(key.bytes()) != Some(KeyKind::Unknown) {
         refuse_in_group(call, key)?;
     }
     let usual = keyspace.access();
@@ -175,7 +189,7 @@ fn restore(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), Comma
 
 fn refuse_in_group(call: &Call<'_>, key: &Key<'_>) -> Result<(), CommandError> {
     // A replica must repeat each write that the owner has accepted, whatever its own groups say.
-    if key.db() != 0 || call.session.caller.is_replaying || !call.node.may_be_row(key.bytes()) {
+    if key.db() != 0 || call.session.caller.is_replaying || !call.node.cache.may_be_row(key.bytes()) {
         return Ok(());
     }
     let key = shown_key(key.bytes());

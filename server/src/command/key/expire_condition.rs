@@ -3,8 +3,8 @@
 
 use forebay_store::UnixMillis;
 
-use crate::call::Call;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 bitflags::bitflags! {
     /// The conditions for a new deadline. Some of them can be combined.

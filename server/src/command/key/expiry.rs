@@ -1,14 +1,22 @@
 //! Commands that set, remove and return the deadline of a key.
 
-use forebay_store::{Key, Keyspace, NotLoaded, UnixMillis};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::NotLoaded;
+use forebay_store::UnixMillis;
 
 use super::expire_condition::ExpireCondition;
 use super::look;
-use crate::call::Call;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
-use crate::error::CommandError;
-use crate::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 /// Deadlines apply to the cache only. An expired key is removed from the cache, and its row stays

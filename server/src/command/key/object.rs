@@ -1,11 +1,17 @@
 //! OBJECT: shows how the cache stores a value.
 
-use forebay_store::{EntryRef, Keyspace, ValueRef};
+use forebay_store::EntryRef;
+use forebay_store::Keyspace;
+use forebay_store::ValueRef;
 
-use crate::call::Call;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Spec;
 use crate::command::table::help;
-use crate::error::CommandError;
 
 const KEY: &[KeySpec] = &[KeySpec::at(KeyUse::RO, 2)];
 const CHANGING: &[&str] = &["nondeterministic_output"];

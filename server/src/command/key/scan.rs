@@ -5,14 +5,20 @@
 use std::sync::LazyLock;
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_resp::{Reply, format_double};
-use forebay_store::{Keyspace, ObjectType};
+use forebay_resp::Reply;
+use forebay_resp::format_double;
+use forebay_store::Keyspace;
+use forebay_store::ObjectType;
 
-use crate::call::spec::{Categories, Flags, Merge, Spec};
-use crate::call::{Call, Flow};
+use crate::base::error::CommandError;
+use crate::base::glob;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
 use crate::command::elements::Elements;
-use crate::error::CommandError;
-use crate::glob;
 
 /// The number of elements that a step visits if the client does not set `COUNT`.
 const DEFAULT_COUNT: usize = 10;

@@ -2,8 +2,8 @@
 
 use forebay_store::Keyspace;
 
-use crate::call::Call;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 /// The options of LPOS.
 struct Search {

@@ -3,9 +3,9 @@
 use forebay_store::Keyspace;
 
 use super::End;
-use crate::call::Call;
-use crate::error::CommandError;
-use crate::events::Classes;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
 
 pub(super) fn lmove(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let (from, to) = (End::parse(call, 3)?, End::parse(call, 4)?);

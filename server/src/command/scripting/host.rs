@@ -6,26 +6,36 @@ mod overtime;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use forebay_resp::{Args, Reply};
-use forebay_script::{LuaHost, ScriptFlags, Stop};
-use forebay_store::{Key, Keyspace};
-use tracing::{debug, info, warn};
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use forebay_script::LuaHost;
+use forebay_script::ScriptFlags;
+use forebay_script::Stop;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use tracing::debug;
+use tracing::info;
+use tracing::warn;
 
-use crate::call::command::Command;
-use crate::call::spec::{Flags, Run};
-use crate::call::{Call, Flow, permission};
-use crate::client::scripting::ScriptKind;
-use crate::client::session::Session;
+use crate::base::error::CommandError;
+use crate::base::memory;
 use crate::command::acl::screen;
-use crate::command::blocking::{BlockingRequest, Phase};
+use crate::command::blocking::BlockingRequest;
+use crate::command::blocking::Phase;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::command::Command;
+use crate::command::call::permission;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Run;
 use crate::command::server::monitor;
+use crate::command::session::Session;
 use crate::command::statistics;
 use crate::command::table::Table;
-use crate::error::CommandError;
+use crate::keyspace::upkeep::room;
 use crate::node::Node;
-use crate::scripting::memory_limit;
-use crate::system::memory;
-use crate::upkeep::room;
+use crate::redis::scripts::memory_limit;
+use crate::redis::scripts::request::ScriptKind;
 use overtime::Overtime;
 
 /// The server's side of one run of a script.
@@ -120,7 +130,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
         }
         // As in Redis, a script that has begun to write may finish.
         let may_be_refused = !self.has_written && !self.flags.contains(ScriptFlags::ALLOW_OOM);
-        if flags.contains(Flags::DENYOOM) && may_be_refused && room::is_full(self.node) {
+        if flags.contains(Flags::DENYOOM) && may_be_refused && room::is_full(&self.node.upkeep) {
             return Err(CommandError::OutOfMemory);
         }
         if spec.is_waiting(args) {
@@ -164,7 +174,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
         let Self { node, command: outer, args: own, declared, .. } = *self;
         let (now, session) = (self.session.now, &mut *self.session);
         let mut call = Call { command: outer, args: own, keys: declared, session, reply, node, now };
-        call.run_admitted(self.keyspace, crate::call::KeyedRequest { command, args, keys })
+        call.run_admitted(self.keyspace, crate::command::call::KeyedRequest { command, args, keys })
     }
 
     fn attempt(&mut self, args: Args<'_>, reply: &mut Reply) -> Result<(), CommandError> {
@@ -207,7 +217,7 @@ impl<'h, 's> ScriptHost<'h, 's> {
     /// Called before each command that adds to the run's changes or messages.
     fn before_effect(&mut self, flags: Flags) -> Result<(), Stop> {
         if flags.contains(Flags::DENYOOM) && !self.has_written {
-            self.node.check_last_save().map_err(Stop)?;
+            self.node.snapshots.check_last_save().map_err(Stop)?;
         }
         if flags.contains(Flags::WRITE) && !std::mem::replace(&mut self.has_written, true) {
             self.overtime.begin_writing()?;

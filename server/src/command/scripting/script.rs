@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
-use forebay_script::{Script, Sha};
+use forebay_script::Script;
+use forebay_script::Sha;
 
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::client::scripting::{ScriptKind, ScriptTask};
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
 use crate::command::table::help;
-use crate::error::CommandError;
-use crate::member::level::MESSAGING;
-use crate::node::scripts::cache::{ScriptCache, ScriptOrigin};
+use crate::core::member::level::MESSAGING;
+use crate::redis::scripts::cache::ScriptCache;
+use crate::redis::scripts::cache::ScriptOrigin;
+use crate::redis::scripts::request::ScriptKind;
+use crate::redis::scripts::request::ScriptTask;
 
 pub(super) const ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 pub(super) const ONE_SHARD: &[&str] = &["request_policy:all_shards", "response_policy:one_succeeded"];

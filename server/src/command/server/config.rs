@@ -10,17 +10,24 @@ use std::collections::HashSet;
 
 use forebay_resp::Args;
 
-use crate::call::spec::{Categories, Flags, Positions, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::client::session::EntryPort;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::base::glob;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Positions;
+use crate::command::call::spec::Spec;
+use crate::command::session::EntryPort;
 use crate::command::table::help;
-use crate::error::CommandError;
-use crate::events::Classes;
-use crate::glob;
-use crate::member::level::MESSAGING;
+use crate::core::member::level::MESSAGING;
 use crate::node::Node;
 use kind::Value;
-use parameter::{Access, Effect, Parameter};
+use parameter::Access;
+use parameter::Effect;
+use parameter::Parameter;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 
@@ -126,11 +133,11 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let events = changes.iter().find(|(parameter, _)| matches!(parameter.effect, Effect::EventClasses));
     if let Some(classes) = events.and_then(|(_, letters)| Classes::parse(&letters.to_string())) {
         // Earlier releases accept the empty value, so it must not finish an upgrade.
-        let is_new = !(classes | call.node.channels.classes()).is_empty();
+        let is_new = !(classes | call.node.pubsub.channels.classes()).is_empty();
         if call.node.cluster.as_ref().is_some_and(|cluster| is_new || cluster.state().borrow().level() >= MESSAGING) {
             return Ok(Flow::Errand(Errand::ShareClasses(classes)));
         }
-        call.node.channels.set_classes(classes);
+        call.node.pubsub.channels.set_classes(classes);
     }
     call.reply.ok();
     Ok(Flow::Continue)

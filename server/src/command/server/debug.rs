@@ -11,16 +11,20 @@ mod populate;
 mod protocol;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
+use crate::base::error::CommandError;
+use crate::base::guards::Guard;
+use crate::base::size::parse_size;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
 use crate::command::table::help;
-use crate::error::CommandError;
-use crate::guards::Guard;
-use crate::node::settings::Settings;
-use crate::system::size::parse_size;
+use crate::core::settings::Settings;
 
 const FLAGS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
@@ -179,7 +183,7 @@ fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
             "DEBUG GUARD has switched a guard off, so clients can get wrong replies"
         );
     }
-    call.node.freshness.guards.set(guard, is_on);
+    call.node.guards.set(guard, is_on);
     if let Some(kind) = guard.rule_kind() {
         kind.set(is_on);
     }

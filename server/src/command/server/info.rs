@@ -12,10 +12,13 @@ mod storage;
 
 use std::fmt::Display;
 
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::client::session::Session;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
+use crate::command::session::Session;
 use crate::node::Node;
 
 pub(crate) const TABLE: &[Spec] =

@@ -5,12 +5,17 @@ mod docs;
 
 use forebay_resp::Args;
 
-use crate::call::command::Command;
-use crate::call::spec::{Categories, Flags, KeyUse, Spec};
-use crate::call::{Call, Flow};
-use crate::command::table::{Table, help};
-use crate::error::CommandError;
-use crate::glob;
+use crate::base::error::CommandError;
+use crate::base::glob;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Spec;
+use crate::command::table::Table;
+use crate::command::table::help;
 use describe::describe;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::IN_SCRIPTS);

@@ -4,11 +4,16 @@ use std::fmt::Write;
 
 use forebay_store::Keyspace;
 
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
-use crate::call::{Call, Flow};
+use crate::base::error::CommandError;
+use crate::base::memory;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Spec;
 use crate::command::table::help;
-use crate::error::CommandError;
-use crate::system::memory;
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 

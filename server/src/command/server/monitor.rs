@@ -1,19 +1,24 @@
 //! MONITOR: shows the commands of clients.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Display, Write};
+use std::fmt;
+use std::fmt::Display;
+use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_resp::Args;
 
-use crate::call::command::Command;
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::client::channels::Reach;
-use crate::client::session::Session;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
+use crate::command::session::Session;
 use crate::node::Node;
+use crate::redis::pubsub::channels::Reach;
 
 const FLAGS: Flags =
     Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE).union(Flags::ALL_PROCESSES);
@@ -27,7 +32,7 @@ fn monitor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.session.run.is_in_exec || call.session.caller.is_internal {
         return Err(CommandError::text("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    call.node.channels.monitors.add(&call.session.client, call.node.reach_of(call.session));
+    call.node.pubsub.channels.monitors.add(&call.session.client, call.session.reach(&call.node));
     call.reply.ok();
     Ok(Flow::Transcripts)
 }
@@ -36,21 +41,21 @@ fn monitor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 /// so that a forwarded script precedes its commands.
 #[inline]
 pub(crate) fn note_arrival(node: &Node, session: &Session) {
-    let micros = if node.channels.monitors.exist() { node.clock.unix().as_micros() as u64 } else { 0 };
+    let micros = if node.pubsub.channels.monitors.exist() { node.clock.unix().as_micros() as u64 } else { 0 };
     session.client.arrival_micros.store(micros, Relaxed);
 }
 
 /// Shows a command that has run to all monitors.
 #[inline]
 pub(crate) fn show(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    if node.channels.monitors.exist() && !command.spec.flags.intersects(Flags::ADMIN | Flags::SKIP_MONITOR) {
+    if node.pubsub.channels.monitors.exist() && !command.spec.flags.intersects(Flags::ADMIN | Flags::SKIP_MONITOR) {
         send(node, session, command, args);
     }
 }
 
 /// Shows a request that runs a script. It comes before the script's commands.
 pub(crate) fn show_script(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
-    if node.channels.monitors.exist() {
+    if node.pubsub.channels.monitors.exist() {
         send(node, session, command, args);
     }
 }
@@ -65,10 +70,13 @@ fn send(node: &Node, session: &Session, command: &Command, args: Args<'_>) {
         Bytes::from(format!("+{}.{:06} [{} {from}] {shown}\r\n", micros / 1_000_000, micros % 1_000_000, session.db))
     };
     if session.is_counted() {
-        node.channels.send_to_monitors(Reach::Process, &line(now));
+        node.pubsub.channels.send_to_monitors(Reach::Process, &line(now));
     }
     let arrival = session.client.arrival_micros.load(Relaxed);
-    node.channels.monitors.transcribe(|| line(if arrival == 0 || !session.is_counted() { now } else { arrival }));
+    node.pubsub
+        .channels
+        .monitors
+        .transcribe(|| line(if arrival == 0 || !session.is_counted() { now } else { arrival }));
 }
 
 /// An argument as redis-cli prints it.

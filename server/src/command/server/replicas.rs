@@ -1,8 +1,14 @@
 //! Commands about replicas.
 
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Errand, Flow, ReplicaWait, permission};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::ReplicaWait;
+use crate::command::call::permission;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
 
 pub(crate) static TABLE: &[Spec] = &[
     Spec::new(
@@ -71,7 +77,7 @@ fn digest(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let mut slots = Vec::new();
     for slot in 0..forebay_cluster::SLOT_COUNT {
         let role = call.node.roles.get(slot);
-        if role == crate::node::roles::Role::Away {
+        if role == crate::core::roles::Role::Away {
             continue;
         }
         let keyspace = call.node.store.lock(slot, call.now);

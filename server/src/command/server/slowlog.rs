@@ -1,10 +1,13 @@
 //! SLOWLOG: commands that took long.
 
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
+use crate::base::error::CommandError;
+use crate::base::telemetry::slowlog::SlowEntry;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
 use crate::command::table::help;
-use crate::error::CommandError;
-use crate::telemetry::slowlog::SlowEntry;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE);
 

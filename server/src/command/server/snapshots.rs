@@ -1,10 +1,15 @@
 //! SAVE, BGSAVE and LASTSAVE.
 
-use crate::call::spec::{Categories, Flags, Merge, Spec};
-use crate::call::{Call, Errand, Flow};
-use crate::error::CommandError;
-use crate::member::level::MOVING_IN;
-use crate::snapshot::save::SaveError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Errand;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Merge;
+use crate::command::call::spec::Spec;
+use crate::core::member::level::MOVING_IN;
+use crate::keyspace::snapshot::save::SaveError;
 
 const SAVES: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
 
@@ -45,7 +50,7 @@ fn bgsave(call: &mut Call<'_>) -> Result<Flow, CommandError> {
 }
 
 fn lastsave(call: &mut Call<'_>) -> Result<Flow, CommandError> {
-    call.reply.integer(call.node.snapshots.status.borrow().saved_at / 1000);
+    call.reply.integer(call.node.snapshots.status().saved_at / 1000);
     Ok(Flow::Continue)
 }
 

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use forebay_store::SortedSetRef;
 
-use crate::call::Call;
+use crate::base::error::CommandError;
 use crate::command::argument::index_range::IndexRange;
 use crate::command::argument::scores::parse_limit;
-use crate::error::CommandError;
+use crate::command::call::Call;
 
 /// The property by which a range selects members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

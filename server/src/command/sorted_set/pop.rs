@@ -2,12 +2,15 @@
 
 use std::ops::Range;
 
-use forebay_store::{Keyspace, SortedSetMut, SortedSetRef};
+use forebay_store::Keyspace;
+use forebay_store::SortedSetMut;
+use forebay_store::SortedSetRef;
 
-use super::scored_members::{Form, write_members};
-use crate::call::Call;
-use crate::error::CommandError;
-use crate::events::Classes;
+use super::scored_members::Form;
+use super::scored_members::write_members;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
 
 /// One end of a sorted set.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use forebay_resp::Protocol;
 
-use crate::call::Call;
+use crate::command::call::Call;
 
 /// The form in which members are returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,14 +1,20 @@
 //! Gives pending entries to another consumer: XCLAIM and XAUTOCLAIM.
 
 use forebay_resp::Reply;
-use forebay_store::{Delivery, EntryLog, Keyspace, StreamId, StreamMut, UnixMillis};
+use forebay_store::Delivery;
+use forebay_store::EntryLog;
+use forebay_store::Keyspace;
+use forebay_store::StreamId;
+use forebay_store::StreamMut;
+use forebay_store::UnixMillis;
 
+use super::group;
+use super::id;
 use super::range::write_entries;
-use super::{group, id};
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::error::CommandError;
-use crate::events::Classes;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
 
 /// XAUTOCLAIM looks at this many pending entries for each one that it may claim.
 const ATTEMPTS_PER_ENTRY: usize = 10;

@@ -1,12 +1,18 @@
 //! XGROUP: creates and removes consumer groups and consumers.
 
-use forebay_store::{ConsumerGroup, EntryLog, Keyspace, Stream, StreamMut, UnixMillis};
+use forebay_store::ConsumerGroup;
+use forebay_store::EntryLog;
+use forebay_store::Keyspace;
+use forebay_store::Stream;
+use forebay_store::StreamMut;
+use forebay_store::UnixMillis;
 
-use super::{id, replicate};
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::error::CommandError;
-use crate::events::Classes;
+use super::id;
+use super::replicate;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
 
 pub(super) const NEW_CONSUMER: &str = "xgroup-createconsumer";
 

@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 use forebay_resp::Reply;
 use forebay_store::StreamId;
 
-use crate::error::CommandError;
+use crate::base::error::CommandError;
 
 pub(super) const INVALID: CommandError =
     CommandError::text("ERR Invalid stream ID specified as stream command argument");

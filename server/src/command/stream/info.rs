@@ -1,12 +1,19 @@
 //! XINFO: describes a stream, its groups and their consumers.
 
 use forebay_resp::Reply;
-use forebay_store::{Consumer, ConsumerGroup, Delivery, EntryLog, Keyspace, StreamId};
+use forebay_store::Consumer;
+use forebay_store::ConsumerGroup;
+use forebay_store::Delivery;
+use forebay_store::EntryLog;
+use forebay_store::Keyspace;
+use forebay_store::StreamId;
 
-use super::range::{write_entries, write_entry};
-use super::{group, id};
-use crate::call::Call;
-use crate::error::CommandError;
+use super::group;
+use super::id;
+use super::range::write_entries;
+use super::range::write_entry;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 /// The length of each list in `XINFO STREAM … FULL`.
 const DEFAULT_COUNT: usize = 10;

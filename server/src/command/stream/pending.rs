@@ -3,12 +3,15 @@
 use std::ops::RangeInclusive;
 
 use forebay_resp::Reply;
-use forebay_store::{ConsumerGroup, Keyspace, StreamId};
+use forebay_store::ConsumerGroup;
+use forebay_store::Keyspace;
+use forebay_store::StreamId;
 use smallvec::SmallVec;
 
-use super::{group, id};
-use crate::call::Call;
-use crate::error::CommandError;
+use super::group;
+use super::id;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
 
 pub(super) fn xack(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let removed = keyspace.update_stream(&call.keys[0], false, |stream| {

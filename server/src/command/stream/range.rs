@@ -1,13 +1,15 @@
 //! Reads entries by their ids: XRANGE, XREVRANGE and XLEN.
 
 use forebay_resp::Reply;
-use forebay_store::{Keyspace, StreamEntry, StreamId};
+use forebay_store::Keyspace;
+use forebay_store::StreamEntry;
+use forebay_store::StreamId;
 use smallvec::SmallVec;
 
 use super::id;
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
 
 pub(super) fn xlen(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     call.reply.integer(keyspace.read_stream(&call.keys[0])?.map_or(0, |stream| stream.log.len() as i64));

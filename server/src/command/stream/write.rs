@@ -1,13 +1,19 @@
 //! Adds and removes entries: XADD, XTRIM, XDEL and XSETID.
 
-use forebay_store::{EntryLog, Keyspace, StreamId, StreamMut, Trim, TrimTo, UnixMillis};
+use forebay_store::EntryLog;
+use forebay_store::Keyspace;
+use forebay_store::StreamId;
+use forebay_store::StreamMut;
+use forebay_store::Trim;
+use forebay_store::TrimTo;
+use forebay_store::UnixMillis;
 use smallvec::SmallVec;
 
 use super::id;
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::error::CommandError;
-use crate::events::Classes;
+use crate::base::error::CommandError;
+use crate::base::events::Classes;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
 
 /// Without `LIMIT`, approximate trimming removes the entries of at most this many full blocks.
 const BLOCKS_PER_TRIM: usize = 100;

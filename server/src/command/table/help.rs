@@ -2,9 +2,12 @@
 //! a list of its own, because the table lacks the subcommands of DEBUG.
 
 use super::Table;
-use crate::call::spec::{Categories, Flags, Spec};
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Spec;
 
 /// The row of the command table for the subcommand HELP.
 pub(crate) const fn row(categories: Categories, group: &'static str, since: &'static str) -> Spec {

@@ -2,8 +2,12 @@
 //! page is outdated.
 
 use super::Table;
-use crate::call::command::Command;
-use crate::call::spec::{Find, Flags, KeySpec, Load, Spec};
+use crate::command::call::command::Command;
+use crate::command::call::spec::Find;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
 
 /// The beginning of the page, up to the lists of [`cluster_facts`].
 const INTRODUCTION: &str = "\
@@ -193,7 +197,7 @@ fn is_own(command: &Command) -> bool {
 
 fn is_listed(command: &Command) -> bool {
     let is_help = command.is_subcommand() && command.spec.name == "help";
-    !is_help && !matches!(command.spec.run, crate::call::spec::Run::Subcommand)
+    !is_help && !matches!(command.spec.run, crate::command::call::spec::Run::Subcommand)
 }
 
 impl Row {

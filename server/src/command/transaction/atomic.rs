@@ -4,18 +4,28 @@
 
 use forebay_cluster::Release;
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, ReadOptions, parse_integer};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::ReadOptions;
+use forebay_store::parse_integer;
 
 use super::packed::WATCHED;
-use crate::call::Call;
-use crate::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::base::error::CommandError;
+use crate::base::guards::Guard;
 use crate::command::acl::screen;
+use crate::command::call::Call;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Load;
+use crate::command::call::spec::Spec;
+use crate::command::scripting;
+use crate::command::statistics;
 use crate::command::table::Table;
-use crate::command::{scripting, statistics};
-use crate::error::CommandError;
-use crate::guards::Guard;
-use crate::member::level::{COLLECTIONS, MESSAGING};
-use crate::upkeep::room;
+use crate::core::member::level::COLLECTIONS;
+use crate::core::member::level::MESSAGING;
+use crate::keyspace::upkeep::room;
 
 const FOR_CLIENTS: Flags = Flags::INTERNAL.union(Flags::GETS_BUSY);
 const READ: Flags = Flags::READONLY.union(FOR_CLIENTS);
@@ -114,7 +124,7 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
     for watched in call.args.get(after_keys + 1).ok_or(CommandError::Syntax)?.chunks_exact(WATCHED) {
         let number = |at: usize| u64::from_le_bytes(watched[at..at + 8].try_into().expect("eight bytes"));
         let key = call.keys.get(number(0) as usize).ok_or(CommandError::Syntax)?;
-        if version_of(call, keyspace, key) != number(8) && call.node.freshness.guards.has(Guard::Watch) {
+        if version_of(call, keyspace, key) != number(8) && call.node.guards.has(Guard::Watch) {
             call.reply.null_array();
             return Ok(());
         }
@@ -145,7 +155,7 @@ fn exec(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandE
 fn exec_scripts(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {
     let queued = call.args.skip(after_keys(call)? + 2);
     let resolved = || commands(queued).filter_map(|args| Some((Table::get().resolve(args).ok()?, args)));
-    if room::is_full(call.node) && resolved().any(|(command, _)| command.spec.flags.contains(Flags::DENYOOM)) {
+    if room::is_full(&call.node.upkeep) && resolved().any(|(command, _)| command.spec.flags.contains(Flags::DENYOOM)) {
         return Err(CommandError::OutOfMemory);
     }
     scripting::require_scripts(call, resolved())?;

@@ -6,9 +6,11 @@ use forebay_resp::Args;
 use forebay_store::parse_integer;
 use smallvec::SmallVec;
 
-use crate::call::command::Command;
-use crate::call::spec::{Flags, KeyUse, Run};
-use crate::client::transaction::WatchedKey;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::Run;
+use crate::command::session::transaction::WatchedKey;
 use crate::command::table::Table;
 
 /// Bytes of a watched key in the argument `versions`: the key's index and its version.
@@ -65,7 +67,7 @@ impl<'t> QueuedCommand<'t> {
         let spec = self.command.spec;
         let splits = spec.flags.intersects(Flags::SPLITS_TRANSACTION.union(Flags::OTHER_KEYS));
         // BGSAVE runs on all nodes too, but a snapshot must not fall between two parts.
-        let is_of_keys = || !spec.acl_categories().contains(crate::call::spec::Categories::ADMIN);
+        let is_of_keys = || !spec.acl_categories().contains(crate::command::call::spec::Categories::ADMIN);
         spec.everywhere.is_some() && is_of_keys() || splits && !self.is_script()
     }
 }
@@ -151,7 +153,7 @@ impl<'t> PackedTransaction<'t> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::transaction::Transaction;
+    use crate::command::session::transaction::Transaction;
 
     /// The request for these commands, with blanks between its arguments.
     fn packed(commands: &[String]) -> String {

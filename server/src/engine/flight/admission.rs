@@ -4,7 +4,8 @@
 //! if they are used more often. Therefore a cache that is nearly full stores a large value only
 //! when a request asks for it again.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// A value is large above this share of `maxmemory`. A full batch of smaller values takes half of
 /// the memory at most.

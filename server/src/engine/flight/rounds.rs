@@ -2,23 +2,39 @@
 //! [`super`] has the invariants.
 
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, Ordering::Relaxed};
+use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_origin::{GroupId, KeyKind, LoadError, Loaded, Rules, Value, WriteStrategy};
-use forebay_store::{Fence, FillOutcome, Key, Keyspace, Presence, UnixMillis};
+use forebay_origin::GroupId;
+use forebay_origin::KeyKind;
+use forebay_origin::LoadError;
+use forebay_origin::Loaded;
+use forebay_origin::Rules;
+use forebay_origin::Value;
+use forebay_origin::WriteStrategy;
+use forebay_store::Fence;
+use forebay_store::FillOutcome;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Presence;
+use forebay_store::UnixMillis;
 
+use super::CLOSED;
+use super::Flight;
+use super::Inner;
+use super::LoadReason;
+use super::LoadStart;
 use super::admission::Candidate;
-use super::{CLOSED, Flight, Inner, LoadReason, LoadStart};
+use crate::base::guards::Guard;
+use crate::base::memory;
+use crate::cache::freshness::fill;
+use crate::cache::freshness::fill::LoadOutcome;
+use crate::cache::freshness::memory::LoadFacts;
+use crate::cache::freshness::parts;
 use crate::engine::gates;
-use crate::freshness::fill::{self, LoadOutcome};
-use crate::freshness::parts;
-use crate::guards::Guard;
-use crate::node::freshness::Freshness;
-use crate::node::freshness::memory::LoadFacts;
+use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
-use crate::system::memory;
-use crate::upkeep::room::make_room;
 
 /// The most rounds of one flight. After the last round, the waiting requests get the result even if
 /// it is void, and each request decides if it may use it.
@@ -74,7 +90,7 @@ impl Inner {
         let allows_stale =
             |group| self.origin().rules(group, &flight.key).is_some_and(|rules| rules.group.stale_if_error.is_some());
         let lacks_nothing = |loaded: &Loaded| {
-            let (memory, slot) = (&self.node.freshness.memory, self.key_of(flight).slot());
+            let (memory, slot) = (&self.node.cache.freshness.memory, self.key_of(flight).slot());
             loaded.snapshot.as_ref().is_none_or(|snapshot| memory.sees_changes(slot, &flight.key, snapshot))
         };
         match (outcome, earlier) {
@@ -148,10 +164,10 @@ impl Inner {
                 return outcome;
             }
         };
-        let fits = group_now.keying().is_none_or(|it| !it.has_parts()) || self.node.freshness.parts.has_room();
+        let fits = group_now.keying().is_none_or(|it| !it.has_parts()) || self.node.cache.freshness.parts.has_room();
         let has_seen_all =
             self.has_seen_all(&group_now, flight, key.slot(), LoadFacts { loaded, began: answered.began }, fits);
-        let rules = fill::rules(&self.node, &group_now, loaded.value.is_some(), answered.began.elapsed(), now)
+        let rules = fill::rules(&self.node.cache, &group_now, loaded.value.is_some(), answered.began.elapsed(), now)
             .kept_if(room && fits);
         let is_other_spelling = self.is_other_spelling(&group_now, flight, loaded);
         let was_missing = keyspace.presence(key) == Presence::Missing;
@@ -162,7 +178,7 @@ impl Inner {
             }
             true => fill::store(&mut keyspace, key, loaded.value.as_ref(), rules, fence),
             false => {
-                self.node.freshness.counts.late.fetch_add(1, Relaxed);
+                self.node.cache.freshness.counts.late.fetch_add(1, Relaxed);
                 let _late = keyspace.end_load(key, fence);
                 FillOutcome::Fenced
             }
@@ -178,7 +194,7 @@ impl Inner {
         let voided = (stored == FillOutcome::Fenced).then(|| flight.round.load(Relaxed));
         let is_stored = stored == FillOutcome::Stored && rules.keeps();
         let loaded = Arc::new(Loaded { is_other_spelling, ..answered.loaded });
-        let is_own = is_other_spelling && self.node.kind_of(key.bytes()) == Some(KeyKind::Own);
+        let is_own = is_other_spelling && self.node.cache.kind_of(key.bytes()) == Some(KeyKind::Own);
         LoadOutcome::Loaded { loaded, group, fill: rules.fill, voided, is_stored, is_own }
     }
 
@@ -186,7 +202,7 @@ impl Inner {
     /// loads, so each of them counts as voided.
     fn is_other_spelling(&self, rules: &Rules, flight: &Flight, loaded: &Loaded) -> bool {
         let by_form = || rules.keying().is_some_and(|keying| keying.is_other_spelling(&rules.group, &flight.key));
-        (loaded.is_other_spelling || by_form()) && self.node.freshness.guards.has(Guard::Spellings)
+        (loaded.is_other_spelling || by_form()) && self.node.guards.has(Guard::Spellings)
             || rules.is_suspended && loaded.target.is_some()
     }
 
@@ -196,7 +212,7 @@ impl Inner {
         let bytes = value.map_or(0, Value::bytes) as u64;
         let candidate = Candidate { key_hash: key.hash(), bytes, is_awaited: flight.is_awaited.load(Relaxed) };
         self.admission.admits(candidate, maxmemory, memory::used)
-            && make_room(&self.node, now)
+            && make_room(&self.node.upkeep, now)
             && gates::may_store(&self.node, value)
     }
 
@@ -235,7 +251,7 @@ impl Inner {
     /// # Errors
     /// When a replica does not answer in time, and the cluster still counts it as in sync.
     async fn is_gone_on_replicas(&self, replicated: &Recorded) -> Result<bool, LoadError> {
-        let waits = !replicated.is_empty() && self.node.freshness.guards.has(Guard::Replicas);
+        let waits = !replicated.is_empty() && self.node.guards.has(Guard::Replicas);
         let Some(member) = self.node.member().filter(|_| waits) else { return Ok(true) };
         let limit = self.load_timeout();
         let gone = tokio::time::timeout(limit, member.replication.held_by_all(replicated)).await;
@@ -246,7 +262,7 @@ impl Inner {
     /// value. If the value is not kept, this removes an older entry of the key, because that entry
     /// may lack a change that the load has seen.
     fn finish_load(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, loaded: &Loaded, is_kept: bool) {
-        let memory = &self.node.freshness.memory;
+        let memory = &self.node.cache.freshness.memory;
         match is_kept {
             true => memory.stored(key.slot(), key.bytes(), loaded, Instant::now()),
             false => {
@@ -260,14 +276,14 @@ impl Inner {
 
     /// True if a load has seen every change of its key that was reported to this node. The node
     /// forgets old changes, so the load must also be new enough to have seen those
-    /// ([`crate::freshness`]). Call it under the lock of the key's shard.
+    /// ([`crate::cache::freshness`]). Call it under the lock of the key's shard.
     fn has_seen_all(&self, group: &Rules, flight: &Flight, slot: u16, load: LoadFacts<'_>, fits: bool) -> bool {
-        let Freshness { memory, guards, .. } = &self.node.freshness;
+        let (memory, guards) = (&self.node.cache.freshness.memory, &self.node.guards);
         let now = Instant::now();
         let is_invalidated = group.group.change_feed().is_some() || group.group.write != WriteStrategy::None;
         memory.is_after_invalidations(slot, load, now)
             && (!is_invalidated || memory.admits(slot, &flight.key, load, guards, now))
-            && (group.derived.is_none() || parts::admits(&self.node, group, &flight.key, fits, load, now))
+            && (group.derived.is_none() || parts::admits(&self.node.cache, group, &flight.key, fits, load, now))
     }
 }
 

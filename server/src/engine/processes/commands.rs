@@ -2,17 +2,25 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
-use forebay_resp::{Args, Reply, take_number};
+use bytes::Buf;
+use bytes::Bytes;
+use forebay_resp::Args;
+use forebay_resp::Reply;
+use forebay_resp::take_number;
 
-use super::wire::{Findings, Question};
-use crate::call::spec::{Flags, Run};
-use crate::call::{Call, Flow};
-use crate::client::clients::Client;
-use crate::client::session::{EntryPort, Session};
+use super::wire::Findings;
+use super::wire::Question;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::Run;
 use crate::command::client::NO_SUCH_CLIENT;
-use crate::engine::{Engine, Step};
-use crate::error::CommandError;
+use crate::command::session::EntryPort;
+use crate::command::session::Session;
+use crate::engine::Engine;
+use crate::engine::Step;
+use crate::redis::clients::Client;
 
 impl Engine {
     /// This process comes first, so that the others get only valid requests.
@@ -49,7 +57,7 @@ impl Engine {
         let command = args.get(0).and_then(|_| self.table.resolve(args).ok());
         let command = command.filter(|it| it.spec.flags.contains(Flags::ALL_PROCESSES)).ok_or(CommandError::Syntax)?;
         let Run::Node(handler) = command.spec.run else { return Err(CommandError::Syntax) };
-        let (reply, node, now) = (&mut Reply::new(), &*self.node, self.node.clock.unix_millis());
+        let (reply, node, now) = (&mut Reply::new(), &self.node, self.node.clock.unix_millis());
         match handler(&mut Call { command, args, keys: &[], session, reply, node, now }) {
             Ok(flow) => Ok((Findings { parts: vec![reply.copy_to_bytes(reply.remaining())], failure: None }, flow)),
             Err(error) if error.line() == NO_SUCH_CLIENT.as_bytes() => Ok((Findings::default(), Flow::Continue)),

@@ -1,18 +1,21 @@
-//! Fetches the [transcripts](crate::client::channels::monitors) of all processes for this process'
+//! Fetches the [transcripts](crate::redis::pubsub::channels::monitors) of all processes for this process'
 //! monitors. If lines may be missing, the monitors are disconnected.
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use tracing::warn;
 
-use super::wire::{Findings, Question, Topic};
-use crate::client::channels::Reach;
-use crate::client::channels::monitors::SILENCE;
-use crate::client::clients::Client;
+use super::wire::Findings;
+use super::wire::Question;
+use super::wire::Topic;
 use crate::engine::Engine;
+use crate::redis::clients::Client;
+use crate::redis::pubsub::channels::Reach;
+use crate::redis::pubsub::channels::monitors::SILENCE;
 
 /// The pause between two rounds of fetches.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -20,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 impl Engine {
     /// Returns when all processes record their commands for this new monitor.
     pub(super) async fn begin_transcripts(&self, client: &Client) -> Findings {
-        let monitors = &self.node.channels.monitors;
+        let monitors = &self.node.pubsub.channels.monitors;
         let findings = ask_all(self, Topic::BeginTranscript, monitors.watcher().unwrap_or_default()).await;
         if findings.failure.is_some() {
             monitors.remove(client);
@@ -31,7 +34,7 @@ impl Engine {
 
 /// The task of each process.
 pub(super) async fn watch(engine: Arc<Engine>) -> Infallible {
-    let monitors = &engine.node.channels.monitors;
+    let monitors = &engine.node.pubsub.channels.monitors;
     loop {
         while let Some(watcher) = monitors.watcher() {
             if let Err(reason) = relay(&engine, watcher).await {
@@ -45,16 +48,16 @@ pub(super) async fn watch(engine: Arc<Engine>) -> Infallible {
 
 /// Disconnects the monitors of the whole cluster.
 pub(super) fn cut_off(engine: &Engine, reason: &str) {
-    for client in engine.node.channels.monitors.clients(Reach::Cluster) {
+    for client in engine.node.pubsub.channels.monitors.clients(Reach::Cluster) {
         warn!(address = %client.peer, reason, "a monitor is disconnected, because it would miss commands");
-        engine.node.channels.monitors.remove(&client);
+        engine.node.pubsub.channels.monitors.remove(&client);
         engine.node.clients.kill(&client);
     }
 }
 
 /// Runs until the last monitor has left.
 async fn relay(engine: &Engine, watcher: u64) -> Result<(), String> {
-    let (channels, mut held, mut last_round) = (&engine.node.channels, Vec::new(), Instant::now());
+    let (channels, mut held, mut last_round) = (&engine.node.pubsub.channels, Vec::new(), Instant::now());
     loop {
         tokio::time::sleep(PAUSE).await;
         let round_before = std::mem::replace(&mut last_round, Instant::now());

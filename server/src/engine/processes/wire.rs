@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::peer_topic::PeerTopic;
+use crate::base::peer_topic::PeerTopic;
 
 /// A question, whose answer is [`Findings`]. Or a frontend's poll, whose answer is [`Questions`].
 #[derive(prost::Message)]

@@ -3,11 +3,19 @@
 use bytes::Bytes;
 use forebay_origin::Value;
 use forebay_resp::Args;
-use forebay_store::{Key, Keyspace, Store, StoreConfig};
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::Store;
+use forebay_store::StoreConfig;
 
-use crate::call::spec::Spec;
+use crate::command::call::spec::Spec;
 use crate::command::table::Table;
-use crate::writes::fields::{ChangedField, apply, changed, contents, named_part, set};
+use crate::writes::fields::ChangedField;
+use crate::writes::fields::apply;
+use crate::writes::fields::changed;
+use crate::writes::fields::contents;
+use crate::writes::fields::named_part;
+use crate::writes::fields::set;
 use crate::writes::scratch;
 
 fn texts(texts: &[&'static str]) -> Vec<Bytes> {

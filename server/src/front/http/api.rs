@@ -32,23 +32,31 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::body::{Body, to_bytes};
-use axum::extract::{RawQuery, State};
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::body::Body;
+use axum::body::to_bytes;
+use axum::extract::RawQuery;
+use axum::extract::State;
+use axum::http::HeaderValue;
+use axum::http::StatusCode;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::response::Response;
 use bytes::Bytes;
 use forebay_origin::Shape;
-use forebay_resp::{Args, Reply};
+use forebay_resp::Args;
+use forebay_resp::Reply;
 
-use super::parsed_reply::{Fields, ParsedReply};
+use super::parsed_reply::Fields;
+use super::parsed_reply::ParsedReply;
 use super::serve::Connection;
-use crate::call::permission::DISABLED;
-use crate::client::clients::Client;
-use crate::client::session::{self, Session};
+use crate::cache::freshness::horizon;
 use crate::command::acl::screen;
+use crate::command::call::permission::DISABLED;
+use crate::command::session;
+use crate::command::session::Session;
 use crate::command::table::Table;
 use crate::engine::Engine;
-use crate::freshness::horizon;
+use crate::redis::clients::Client;
 
 /// How long a client may take to send a value.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -150,7 +158,7 @@ pub(super) fn session(engine: &Engine, connection: &Connection) -> Session {
     let mut session = Session::new(client, node.http_worker(), true, session::EntryPort::Open);
     session.set_account(connection.account.clone());
     session.now = now;
-    horizon::check(node, now);
+    horizon::check(&node.cache, now);
     session
 }
 
@@ -217,7 +225,7 @@ async fn content_type(engine: &Engine, connection: &Connection, key: &[u8], valu
         // the group, unless the value cannot be JSON.
         true => may_be_json(value) && is_of_a_json_group(&explain(engine, connection, key).await),
         false => {
-            let origin = node.origin.as_ref();
+            let origin = node.cache.origin.as_ref();
             let shape = origin.and_then(|origin| Some(origin.groups().rules_of(key)?.group.as_));
             shape.is_some_and(Shape::is_json)
         }

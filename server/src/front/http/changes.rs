@@ -9,23 +9,34 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::extract::RawQuery;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::response::Response;
 use forebay_cluster::peer::Busy;
 use forebay_resp::bulks;
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
+use futures_util::stream;
 use tokio::time::timeout;
 
-use super::api::{MAX_RUNNING, decoded_parameter, permit, text};
+use super::api::MAX_RUNNING;
+use super::api::decoded_parameter;
+use super::api::permit;
+use super::api::text;
 use super::serve::Connection;
-use crate::client::channels::ChannelKind;
-use crate::client::clients::{Client, Order};
-use crate::engine::{ACKNOWLEDGE, Engine};
+use crate::engine::ACKNOWLEDGE;
+use crate::engine::Engine;
 use crate::node::Node;
-use crate::pubsub::changes::{CHANGED, RELOAD};
-use crate::pubsub::{check_releases, subscriptions_known};
-use crate::users::Account;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
+use crate::redis::pubsub::changes::CHANGED;
+use crate::redis::pubsub::changes::RELOAD;
+use crate::redis::pubsub::channels::ChannelKind;
+use crate::redis::pubsub::check_releases;
+use crate::redis::pubsub::subscriptions_known;
+use crate::redis::users::Account;
 
 /// These responses last, so they must leave room for other requests.
 const MAX_STREAMS: usize = MAX_RUNNING / 2;
@@ -39,7 +50,7 @@ pub(super) async fn get(
     connection: Extension<Connection>,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let node = Arc::clone(engine.node());
+    let node = engine.node().clone();
     let Some(group) = decoded_parameter(query.as_deref(), "group") else {
         return text(StatusCode::BAD_REQUEST, "name a group: /api/changes?group=NAME\n");
     };
@@ -55,10 +66,10 @@ pub(super) async fn get(
     };
     let client = Arc::new(Client::unlisted(connection.peer, connection.local, node.clock.unix_millis()));
     for channel in &channels {
-        node.channels.subscribe(&client, ChannelKind::Plain, channel);
+        node.pubsub.channels.subscribe(&client, ChannelKind::Plain, channel);
     }
     let subscriber = Subscriber { node, client, account: connection.account.clone(), channels, _busy };
-    if timeout(ACKNOWLEDGE, subscriptions_known(&subscriber.node)).await.is_err() {
+    if timeout(ACKNOWLEDGE, subscriptions_known(&subscriber.node.pubsub)).await.is_err() {
         return text(StatusCode::SERVICE_UNAVAILABLE, "the other nodes cannot be reached; try again later\n");
     }
     let events = stream::iter([event("reload", &group)]).chain(stream::unfold(subscriber, Subscriber::next_events));
@@ -68,16 +79,16 @@ pub(super) async fn get(
 
 /// The reason why no events would arrive. A frontend does not know the groups.
 fn refusal(node: &Node, group: &[u8]) -> Option<(StatusCode, &'static str)> {
-    if check_releases(node).is_err() {
+    if check_releases(&node.pubsub).is_err() {
         return Some((StatusCode::SERVICE_UNAVAILABLE, "some nodes are too old to announce changes: upgrade them\n"));
     }
-    let groups = node.origin.as_ref().map(|origin| origin.groups());
+    let groups = node.cache.origin.as_ref().map(|origin| origin.groups());
     let exists = groups.is_some_and(|groups| groups.iter().any(|known| known.name.as_bytes() == group));
     (!exists && !node.is_frontend()).then_some((StatusCode::NOT_FOUND, "no such group; FOREBAY.GROUPS lists them\n"))
 }
 
 struct Subscriber {
-    node: Arc<Node>,
+    node: Node,
     client: Arc<Client>,
     account: Option<Arc<Account>>,
     channels: [Vec<u8>; 2],
@@ -111,7 +122,7 @@ impl Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        self.node.channels.leave(&self.client);
+        self.node.pubsub.channels.leave(&self.client);
     }
 }
 

@@ -8,17 +8,23 @@ mod views;
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::Extension;
+use axum::Router;
+use axum::extract::Path;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::StatusCode;
+use axum::http::header;
 use axum::middleware::map_response;
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::Html;
+use axum::response::IntoResponse;
+use axum::response::Response;
 use axum::routing::get;
-use axum::{Extension, Router};
 
 use super::api;
 use super::serve::Connection;
 use crate::engine::Engine;
-use crate::report::overview;
+use crate::observe::report::overview;
 
 /// The browser runs only the console's own scripts, connects only to this process, and refuses to
 /// parse any string as HTML. `/api` serves stored values, but never with the type of a script.

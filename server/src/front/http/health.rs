@@ -4,16 +4,19 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{RawQuery, State};
+use axum::extract::RawQuery;
+use axum::extract::State;
 use axum::http::StatusCode;
 use forebay_cluster::SLOT_COUNT;
 
+use super::api;
+use super::console;
 use super::serve::Connection;
-use super::{api, console};
+use crate::core::member::LocalMember;
+use crate::core::member::Participant;
 use crate::engine::Engine;
-use crate::member::{LocalMember, Participant};
 use crate::node::Node;
-use crate::report::overview;
+use crate::observe::report::overview;
 
 /// 200 while the node serves, 503 while it drains. While the node starts, its port is open, but
 /// requests wait. A database that is down does not change the status, because the node still
@@ -92,14 +95,14 @@ fn readiness(node: &Node) -> (StatusCode, String) {
 /// True if all slots are lost, and there are no rows to answer meanwhile. A wait for a missing node's
 /// snapshot does not count, because a rollout may start that node only when this one is ready.
 fn serves_nothing(node: &Node) -> bool {
-    let Some(member) = node.member().filter(|_| !node.reads_through()) else { return false };
+    let Some(member) = node.member().filter(|_| !node.cache.reads_through()) else { return false };
     let state = Arc::clone(&member.membership.state().borrow());
     let lacks_snapshot = || state.awaited_members().any(|member| !member.may_store_slots());
     state.slots().all(|(_, slot)| slot.is_lost()) && !lacks_snapshot()
 }
 
 fn not_ready(node: &Node) -> String {
-    if node.snapshots.is_loading.load(std::sync::atomic::Ordering::Relaxed) {
+    if node.snapshots.is_loading() {
         return "loading the snapshot\n".to_owned();
     }
     let membership = match node.cluster.as_ref().map(|cluster| &cluster.participant) {

@@ -5,15 +5,18 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header;
 use axum::http::uri::Authority;
-use axum::http::{StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
+use axum::response::Response;
 
+use crate::core::identity::HttpHosts;
 use crate::engine::Engine;
 use crate::node::Node;
-use crate::node::identity::HttpHosts;
 
 /// Refuses requests for a host that is not this node's.
 pub(super) async fn require(State(engine): State<Arc<Engine>>, request: Request, next: Next) -> Response {

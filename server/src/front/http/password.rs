@@ -3,21 +3,25 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::extract::Request;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header;
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
+use axum::response::Response;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
+use super::health;
+use super::hosts;
 use super::serve::Connection;
-use super::{health, hosts};
-use crate::client::clients::Client;
 use crate::command::acl::screen;
 use crate::engine::Engine;
 use crate::node::Node;
-use crate::users::Account;
-use crate::users::user::DEFAULT;
+use crate::redis::clients::Client;
+use crate::redis::users::Account;
+use crate::redis::users::user::DEFAULT;
 
 /// The name of a user, and a password.
 type Login = (Vec<u8>, Vec<u8>);

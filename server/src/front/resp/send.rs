@@ -5,30 +5,40 @@
 //! while replies are unsent, client and node would wait for each other for ever. So the requests
 //! stay in the input buffer until the client reads again. All connections together may read ahead
 //! an eighth of the memory ([`SHARE`]). A connection that finds no room is closed after
-//! [`BLOCKED`](crate::client::output_limits::BLOCKED) without progress.
+//! [`BLOCKED`](crate::core::output_limits::BLOCKED) without progress.
 
 use std::future::Future;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::{Context, Poll, ready};
+use std::task::Context;
+use std::task::Poll;
+use std::task::ready;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::Buf;
+use bytes::BufMut;
+use bytes::BytesMut;
 use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncRead;
+use tokio::io::AsyncWrite;
 use tokio::sync::Semaphore;
-use tokio_util::io::{poll_read_buf, poll_write_buf};
+use tokio_util::io::poll_read_buf;
+use tokio_util::io::poll_write_buf;
 use tracing::debug;
 
 use super::buffers::READ_BYTES;
-use super::connection::{End, TURN_BYTES};
-use crate::client::clients::{Client, Order};
-use crate::client::session::Session;
-use crate::engine::{Engine, Withheld};
-use crate::node::identity::OnUnsure;
-use crate::system::memory;
+use super::connection::End;
+use super::connection::TURN_BYTES;
+use crate::base::memory;
+use crate::command::session::Session;
+use crate::core::identity::OnUnsure;
+use crate::engine::Engine;
+use crate::engine::Withheld;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
 
 /// The most bytes of replies that are written without waiting for a turn.
 const SMALL_REPLY_BYTES: usize = 64 * 1024;
@@ -94,7 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     #[cold]
     fn withhold(&mut self, reply: &mut Reply, withheld: Withheld) -> Result<(), End> {
         if withheld == Withheld::Subscription {
-            self.engine.node().channels.cut_off.fetch_add(1, Relaxed);
+            self.engine.node().pubsub.channels.cut_off.fetch_add(1, Relaxed);
             reply.clear();
             return Err(End::Unanswered);
         }
@@ -111,7 +121,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Sender<'_, S> {
     /// go. So while a thousand clients read large replies, a small request waits for one turn and
     /// not for a thousand.
     async fn write_in_turns(&mut self, reply: &mut Reply, bulk: &Semaphore) -> Result<(), End> {
-        let origin = self.engine.node().origin.as_ref().filter(|_| self.session.client.has_loaded.swap(false, Relaxed));
+        let origin =
+            self.engine.node().cache.origin.as_ref().filter(|_| self.session.client.has_loaded.swap(false, Relaxed));
         let _unsent = origin.map(|origin| origin.count_unsent(reply.len()));
         while reply.has_remaining() {
             if let Ok(_turn) = unless_killed(&self.session.client, bulk.acquire()).await? {

@@ -9,32 +9,49 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::thread::JoinHandle;
 
-use forebay_cluster::listener::{CheckedConnection, PeerPort};
-use forebay_cluster::peer::{WorkerSocket, WorkerThread, enter, gather_on_this_thread, inline, send_gathered};
-use forebay_tasks::{Supervisor, keep, keep_with};
-use tokio::io::{AsyncRead, AsyncWrite};
+use forebay_cluster::listener::CheckedConnection;
+use forebay_cluster::listener::PeerPort;
+use forebay_cluster::peer::WorkerSocket;
+use forebay_cluster::peer::WorkerThread;
+use forebay_cluster::peer::enter;
+use forebay_cluster::peer::gather_on_this_thread;
+use forebay_cluster::peer::inline;
+use forebay_cluster::peer::send_gathered;
+use forebay_tasks::Supervisor;
+use forebay_tasks::keep;
+use forebay_tasks::keep_with;
+use tokio::io::AsyncRead;
+use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
 use super::RegisteredClient;
 use super::connection::Connection;
-use super::scheduler::{Scheduler, Spawner};
+use super::scheduler::Scheduler;
+use super::scheduler::Spawner;
 use super::send::unless_killed;
-use super::socket::{ClientSocket, Socket};
-use crate::client::clients::{Client, Order};
-use crate::client::session::Session;
+use super::socket::ClientSocket;
+use super::socket::Socket;
+use crate::cache::freshness::parts;
+use crate::cache::freshness::sweep;
+use crate::command::session::Session;
+use crate::core::turns::FIRST_WORKER;
 use crate::engine::Engine;
-use crate::freshness::{parts, sweep};
-use crate::front::tls::{ClientTls, HANDSHAKE};
-use crate::upkeep::expiry::expire;
-use crate::upkeep::turns::FIRST_WORKER;
-use crate::upkeep::{compaction, eviction};
+use crate::front::tls::ClientTls;
+use crate::front::tls::HANDSHAKE;
+use crate::keyspace::upkeep::compaction;
+use crate::keyspace::upkeep::eviction;
+use crate::keyspace::upkeep::expiry::expire;
+use crate::redis::clients::Client;
+use crate::redis::clients::Order;
 
 /// The most accepted connections that may wait for one worker.
 const MAX_WAITING: usize = 1024;
@@ -172,20 +189,16 @@ async fn work(arrivals: mpsc::Receiver<Arrival>, worker: Worker, spawner: Spawne
 /// Runs the worker's share of the background work. Never returns.
 async fn run_background_work(worker: &Worker) -> Infallible {
     let (node, number) = (worker.engine.node(), worker.number);
-    let expiring = keep("expiry", || expire(node, number));
+    let expiring = keep("expiry", || expire(&node.upkeep, number));
     if number != FIRST_WORKER {
         return expiring.await;
     }
-    // These two wait for a notification, which a failed attempt may have used up.
-    let revalidating =
-        keep_with("revalidation", || sweep::revalidate_slots(node), || node.groups.has_marks.notify_one());
-    let purging = keep_with("parts", || parts::purge(node), || node.freshness.parts.has_grown.notify_one());
     tokio::select! {
         never = expiring => never,
-        never = keep("compaction", || compaction::compact(node)) => never,
-        never = keep("eviction", || eviction::evict(node)) => never,
-        never = revalidating => never,
-        never = purging => never,
+        never = keep("compaction", || compaction::compact(&node.upkeep)) => never,
+        never = keep("eviction", || eviction::evict(&node.upkeep)) => never,
+        never = sweep::keep_revalidating(&node.cache) => never,
+        never = parts::keep_purging(&node.cache) => never,
     }
 }
 

@@ -3,7 +3,8 @@
 use forebay_cluster::state::Position;
 use forebay_store::UnixMillis;
 
-use super::{Kind, MalformedRecord};
+use super::Kind;
+use super::MalformedRecord;
 
 pub(super) struct FieldReader<'r> {
     rest: &'r [u8],

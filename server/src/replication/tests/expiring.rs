@@ -1,6 +1,7 @@
 //! Changes of large values that expire soon.
 
-use forebay_store::{ExpiryShare, Garbage};
+use forebay_store::ExpiryShare;
+use forebay_store::Garbage;
 
 use super::*;
 

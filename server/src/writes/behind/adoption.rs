@@ -9,16 +9,25 @@
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::state::{ClusterId, SlotSet};
-use forebay_cluster::{SLOT_COUNT, files};
-use forebay_journal::record::{KeyRecord, Version};
-use futures_util::{StreamExt, stream};
-use tracing::{info, warn};
+use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::files;
+use forebay_cluster::state::ClusterId;
+use forebay_cluster::state::SlotSet;
+use forebay_journal::record::KeyRecord;
+use forebay_journal::record::Version;
+use futures_util::StreamExt;
+use futures_util::stream;
+use tracing::info;
+use tracing::warn;
 
-use super::pending::{TOGETHER, append, visit_pending};
+use super::pending::TOGETHER;
+use super::pending::append;
+use super::pending::visit_pending;
 use super::store_key;
-use crate::node::Node;
-use crate::node::writes::behind::{Behind, LeftOver, record};
+use crate::writes::Writes;
+use crate::writes::behind::state::Behind;
+use crate::writes::behind::state::LeftOver;
+use crate::writes::behind::state::record;
 
 /// The file with the id of the journal's cluster has this suffix. It has the id twice, so that
 /// damage cannot pass for another cluster.
@@ -80,19 +89,19 @@ fn store(path: &Path, cluster: ClusterId) {
 ///
 /// # Errors
 /// When the journal cannot be written.
-pub async fn save_all_pending(node: &Node) -> Result<(), String> {
-    let behind = &node.writes.behind;
+pub async fn save_all_pending(writes: &Writes) -> Result<(), String> {
+    let behind = &writes.behind;
     let mut pending = Vec::new();
     for slot in 0..SLOT_COUNT {
-        visit_pending(node, slot, |_, key, record| pending.push((key, record)));
+        visit_pending(writes, slot, |_, key, record| pending.push((key, record)));
     }
-    let appending = stream::iter(pending).map(|(key, record)| append(node, key, record.version(), record.encode()));
+    let appending = stream::iter(pending).map(|(key, record)| append(writes, key, record.version(), record.encode()));
     if !appending.buffer_unordered(TOGETHER).all(std::future::ready).await {
         return Err(format!("{} cannot be written", forebay_journal::FILE));
     }
     let Some(journal) = behind.journal.lock().clone() else { return Ok(()) };
     for (key, version, _) in journal.records_outside(SlotSet::new()).await {
-        if is_written(node, &key, version) {
+        if is_written(writes, &key, version) {
             journal.confirm(key, version).await;
         }
     }
@@ -100,11 +109,11 @@ pub async fn save_all_pending(node: &Node) -> Result<(), String> {
 }
 
 /// True if the database has this version of the key, or a later one.
-fn is_written(node: &Node, key: &[u8], version: Version) -> bool {
-    let key = store_key(node, key);
-    match record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key) {
+fn is_written(writes: &Writes, key: &[u8], version: Version) -> bool {
+    let key = store_key(writes, key);
+    match record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key) {
         Some(KeyRecord::Pending { .. }) => false,
         Some(KeyRecord::Done { version: done }) if done >= version => true,
-        _ => node.writes.behind.cutoffs.load().is_obsolete(key.slot(), version),
+        _ => writes.behind.cutoffs.load().is_obsolete(key.slot(), version),
     }
 }

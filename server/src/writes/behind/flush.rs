@@ -2,23 +2,45 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_journal::dead_letters::{self, Letter};
-use forebay_journal::record::{Changes, KeyRecord, Version};
-use forebay_origin::{
-    GroupId, NewValue, Obstacle, Origin, Shape, Value, WriteChange, WriteError, WriteStrategy, Written, shown_key,
-};
-use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace, UnixMillis};
-use tracing::{error, warn};
+use forebay_journal::dead_letters;
+use forebay_journal::dead_letters::Letter;
+use forebay_journal::record::Changes;
+use forebay_journal::record::KeyRecord;
+use forebay_journal::record::Version;
+use forebay_origin::GroupId;
+use forebay_origin::NewValue;
+use forebay_origin::Obstacle;
+use forebay_origin::Origin;
+use forebay_origin::Shape;
+use forebay_origin::Value;
+use forebay_origin::WriteChange;
+use forebay_origin::WriteError;
+use forebay_origin::WriteStrategy;
+use forebay_origin::Written;
+use forebay_origin::shown_key;
+use forebay_store::Expiry;
+use forebay_store::FillOutcome;
+use forebay_store::KEPT;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::UnixMillis;
+use tracing::error;
+use tracing::warn;
 
+use super::LINGER;
+use super::REMEMBERED;
 use super::pending::may_flush;
-use super::{LINGER, REMEMBERED, store_key};
-use crate::freshness::fill;
-use crate::node::Node;
-use crate::node::writes::behind::{Logs, record};
-use crate::node::writes::schedule::{Due, Setbacks};
+use super::store_key;
+use crate::cache::freshness::fill;
+use crate::writes::Writes;
+use crate::writes::behind::schedule::Due;
+use crate::writes::behind::schedule::Setbacks;
+use crate::writes::behind::state::Logs;
+use crate::writes::behind::state::record;
 
 /// The pause after a failure. It doubles with each further failure, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -64,18 +86,18 @@ pub(super) fn pause(failures: u32) -> Duration {
 
 /// Writes keys that are due. Together, their writes wait for locks for at most `lock_wait`. Returns
 /// false if the database or the disk has failed, so that other keys would fail, too.
-pub(super) async fn round(node: &Node, due: Vec<Due>, lock_wait: Duration) -> bool {
+pub(super) async fn round(writes: &Writes, due: Vec<Due>, lock_wait: Duration) -> bool {
     let mut by_group: HashMap<Option<GroupId>, Vec<Item>> = HashMap::new();
     for due in due {
-        match item(node, &due) {
+        match item(writes, &due) {
             Ok(Some(item)) => by_group.entry(item.group).or_default().push(item),
             Ok(None) => {}
-            Err(()) => node.writes.behind.schedule.lock().postpone(due, Instant::now() + UNAVAILABLE),
+            Err(()) => writes.behind.schedule.lock().postpone(due, Instant::now() + UNAVAILABLE),
         }
     }
-    let mut round = Round { node, lock_wait, refused: Vec::new(), has_failed: false, is_logged: false };
+    let mut round = Round { writes, lock_wait, refused: Vec::new(), has_failed: false, is_logged: false };
     for (group, items) in by_group {
-        match group.zip(node.origin.as_deref()) {
+        match group.zip(writes.cache.origin.as_deref()) {
             Some((group, origin)) => round.write_group(origin, group, items).await,
             // If the writes stayed pending, reads would get their values for ever.
             None => {
@@ -94,24 +116,24 @@ pub(super) async fn round(node: &Node, due: Vec<Due>, lock_wait: Duration) -> bo
 ///
 /// # Errors
 /// When the record cannot be written now: this node is handing the slot over, has not claimed the
-/// slot's pending writes yet ([`crate::cluster::claims`]), has no valid lease from the cluster's
+/// slot's pending writes yet ([`crate::writes::behind::claims`]), has no valid lease from the cluster's
 /// leader, or does not use the cluster's latest groups yet. Also while the slot is held back.
-fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
-    let store_key = store_key(node, key);
-    let mut keyspace = node.store.lock(store_key.slot(), node.clock.unix_millis());
-    let role = node.roles.get(store_key.slot());
-    let may_flush = role.serves() && node.has_lease() && may_flush(node, store_key.slot());
-    let is_held_back = node.writes.behind.schedule.lock().held_until(key, Instant::now()).is_some();
+fn item(writes: &Writes, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
+    let store_key = store_key(writes, key);
+    let mut keyspace = writes.core.store.lock(store_key.slot(), writes.core.clock.unix_millis());
+    let role = writes.core.roles.get(store_key.slot());
+    let may_flush = role.serves() && writes.core.has_lease() && may_flush(writes, store_key.slot());
+    let is_held_back = writes.behind.schedule.lock().held_until(key, Instant::now()).is_some();
     if role.owns() && (!may_flush || is_held_back) {
         // The node may be allowed to write the record in a moment, so the key stays planned.
         return Err(());
     }
     let pending = if role.owns() { record(&mut keyspace, &store_key) } else { None };
     let Some(KeyRecord::Pending { version, changes, .. }) = pending else {
-        node.writes.behind.schedule.lock().done(&mut keyspace, key);
+        writes.behind.schedule.lock().done(&mut keyspace, key);
         return Ok(None);
     };
-    let origin = node.origin.as_ref().ok_or(())?;
+    let origin = writes.cache.origin.as_ref().ok_or(())?;
     let item = |group, name| {
         Ok(Some(Item { key: key.clone(), group, name, version, changes, setbacks: *setbacks, unknown: None }))
     };
@@ -119,7 +141,7 @@ fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
         return item(Some(group), rules.group.name.clone());
     }
     let groups = origin.groups();
-    match groups.version() == node.groups.agreed().version {
+    match groups.version() == writes.cache.groups.agreed().version {
         true => item(None, groups.rules_of(key).map(|rules| rules.group.name.clone()).unwrap_or_default()),
         false => Err(()),
     }
@@ -127,7 +149,7 @@ fn item(node: &Node, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
 
 /// The state of a call of [`round`].
 struct Round<'n> {
-    node: &'n Node,
+    writes: &'n Writes,
     lock_wait: Duration,
     refused: Vec<Refused>,
     has_failed: bool,
@@ -137,16 +159,16 @@ struct Round<'n> {
 impl Round<'_> {
     /// Writes the changes of these keys, which belong to one group.
     async fn write_group(&mut self, origin: &Origin, group: GroupId, mut items: Vec<Item>) {
-        let node = self.node;
+        let writes = self.writes;
         // The second pass writes the known fields of hashes.
         while !items.is_empty() {
             let (began, keys) = (Instant::now(), items.len());
-            let writes = items.iter().flat_map(|item| item.changes.writes(&item.key)).collect();
+            let batch = items.iter().flat_map(|item| item.changes.writes(&item.key)).collect();
             // The next owner of a slot waits only for batches that begin while this node still
             // serves the slot. So no batch may begin later.
-            let serves = |item: &Item| node.roles.get(forebay_cluster::slot_of(&item.key)).serves();
-            let may_begin = || node.has_lease() && items.iter().all(serves);
-            let mut outcomes = origin.write_unlocked(group, writes, self.lock_wait, &may_begin).await.into_iter();
+            let serves = |item: &Item| writes.core.roles.get(forebay_cluster::slot_of(&item.key)).serves();
+            let may_begin = || writes.core.has_lease() && items.iter().all(serves);
+            let mut outcomes = origin.write_unlocked(group, batch, self.lock_wait, &may_begin).await.into_iter();
             forebay_tasks::fail_point("write-result");
             for mut item in std::mem::take(&mut items) {
                 let steps = usize::from(item.changes.removes) + usize::from(item.changes.saves.is_some());
@@ -169,9 +191,9 @@ impl Round<'_> {
     }
 
     async fn accept(&mut self, mut item: Item, written: Written, began: Instant) {
-        self.node.writes.behind.counts.flushed.fetch_add(1, Relaxed);
+        self.writes.behind.counts.flushed.fetch_add(1, Relaxed);
         match item.unknown.take() {
-            None => end(self.node, &item, Some((&written, began))).await,
+            None => end(self.writes, &item, Some((&written, began))).await,
             Some((changes, error)) => {
                 self.refused.push(Refused { item: Item { changes, ..item }, error, written: Some((written, began)) });
             }
@@ -187,7 +209,7 @@ impl Round<'_> {
 
     /// Plans a key again whose batch of `keys` keys has failed.
     fn retry(&mut self, item: Item, error: &WriteError, keys: usize) {
-        let behind = &self.node.writes.behind;
+        let behind = &self.writes.behind;
         let (setbacks, pause) = match error {
             WriteError::TryAgain { obstacle: Obstacle::Lock, .. } => {
                 (item.setbacks.locked(), pause(item.setbacks.count + 1))
@@ -216,11 +238,11 @@ impl Round<'_> {
 
     /// Moves the refused writes to the dead letters, with one sync of the file.
     async fn give_up_refused(&mut self) {
-        let (node, refused) = (self.node, std::mem::take(&mut self.refused));
+        let (writes, refused) = (self.writes, std::mem::take(&mut self.refused));
         if refused.is_empty() {
             return;
         }
-        let (behind, at) = (&node.writes.behind, node.clock.unix_millis());
+        let (behind, at) = (&writes.behind, writes.core.clock.unix_millis());
         let directory = behind.directory.clone();
         let adding = forebay_platform::spawn_blocking(move || {
             let letters: Vec<_> = refused.iter().map(|refused| refused.letter(at)).collect();
@@ -245,7 +267,7 @@ impl Round<'_> {
         for refused in refused {
             refused.log(&behind.logs);
             behind.counts.dead_letters.fetch_add(1, Relaxed);
-            end(node, &refused.item, refused.written.as_ref().map(|(written, began)| (written, *began))).await;
+            end(writes, &refused.item, refused.written.as_ref().map(|(written, began)| (written, *began))).await;
         }
     }
 }
@@ -286,17 +308,17 @@ impl Refused {
 }
 
 /// Ends a pending write, because the database has accepted it, or because it never will (`None`).
-async fn end(node: &Node, item: &Item, written: Option<(&Written, Instant)>) {
-    let behind = &node.writes.behind;
-    let store_key = store_key(node, &item.key);
+async fn end(writes: &Writes, item: &Item, written: Option<(&Written, Instant)>) {
+    let behind = &writes.behind;
+    let store_key = store_key(writes, &item.key);
     let is_latest = {
-        let mut keyspace = node.store.lock(store_key.slot(), node.clock.unix_millis());
+        let mut keyspace = writes.core.store.lock(store_key.slot(), writes.core.clock.unix_millis());
         if let Some(xid) = written.and_then(|(written, _)| written.xid) {
-            node.freshness.memory.wrote(store_key.slot(), store_key.bytes(), xid, Instant::now());
+            writes.cache.freshness.memory.wrote(store_key.slot(), store_key.bytes(), xid, Instant::now());
         }
         let is_latest = record(&mut keyspace, &store_key).is_none_or(|record| record.version() <= item.version);
-        if is_latest && node.roles.get(store_key.slot()).serves() {
-            settle(node, &mut keyspace, &store_key, item, written);
+        if is_latest && writes.core.roles.get(store_key.slot()).serves() {
+            settle(writes, &mut keyspace, &store_key, item, written);
         }
         let mut schedule = behind.schedule.lock();
         match is_latest {
@@ -312,20 +334,26 @@ async fn end(node: &Node, item: &Item, written: Option<(&Written, Instant)>) {
 
 /// Marks the record as done. The cached entry either stays, as if it had been loaded, or is
 /// removed.
-fn settle(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, item: &Item, written: Option<(&Written, Instant)>) {
+fn settle(
+    writes: &Writes,
+    keyspace: &mut Keyspace<'_>,
+    key: &Key<'_>,
+    item: &Item,
+    written: Option<(&Written, Instant)>,
+) {
     let kept = key.in_database(KEPT);
     let done = KeyRecord::Done { version: item.version }.encode();
-    if let Some(takeover) = node.writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
+    if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
         takeover.sources.remove(&item.key);
     }
     let until = keyspace.now() + REMEMBERED;
     keyspace.set_string_shared(&kept, &done, Expiry::At(until));
     keyspace.void_loads(key);
-    let is_kept = written.is_some_and(|written| keep(node, keyspace, key, item, written));
+    let is_kept = written.is_some_and(|written| keep(writes, keyspace, key, item, written));
     if !is_kept {
         keyspace.discard(key);
     }
-    if let Some(member) = node.member() {
+    if let Some(member) = writes.core.member() {
         member.replication.record_entry(keyspace, key);
         member.replication.record_entry(keyspace, &kept);
     }
@@ -336,26 +364,27 @@ fn settle(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, item: &Item, 
 /// write has changed no row, the group no longer has `write = "behind"`, or the row may have
 /// changed again since.
 fn keep(
-    node: &Node,
+    writes: &Writes,
     keyspace: &mut Keyspace<'_>,
     key: &Key<'_>,
     item: &Item,
     (written, began): (&Written, Instant),
 ) -> bool {
     let Some(NewValue::Whole(value)) = &item.changes.saves else { return false };
-    let rules_now = node.origin.as_ref().zip(item.group).and_then(|(origin, group)| origin.rules(group, key.bytes()));
+    let rules_now =
+        writes.cache.origin.as_ref().zip(item.group).and_then(|(origin, group)| origin.rules(group, key.bytes()));
     let Some(rules_now) = rules_now.filter(|rules| rules.group.write == WriteStrategy::Behind) else { return false };
     let deadline = keyspace.deadline(key);
     let has_seen_all = rules_now.group.change_feed().is_none()
         || written.snapshot.as_ref().is_some_and(|snapshot| {
-            node.freshness.memory.admits_written(key.slot(), key.bytes(), snapshot, began, Instant::now())
+            writes.cache.freshness.memory.admits_written(key.slot(), key.bytes(), snapshot, began, Instant::now())
         });
     let has_row = written.rows > 0;
     // Only loads pass the fences of parts and spellings.
     if !has_row || !has_seen_all || rules_now.keying().is_some() || rules_now.group.as_ == Shape::List {
         return false;
     }
-    let rules = fill::rules(node, &rules_now, true, Duration::ZERO, keyspace.now()).until(deadline.flatten());
+    let rules = fill::rules(&writes.cache, &rules_now, true, Duration::ZERO, keyspace.now()).until(deadline.flatten());
     // The value is stored even if the entry is missing, because the change feed may already have
     // reported this write and removed the entry. No newer value can have been loaded, because a key
     // with a pending record is not loaded.
@@ -366,7 +395,7 @@ fn keep(
 /// The time at which the last statement of a slot's former owner has ended for certain, if this
 /// node takes the slot over now. The former owner begins its last statement within the load timeout
 /// from now, and the database ends each statement after the same time.
-pub(crate) fn former_owner_has_ended_by(node: &Node) -> Instant {
-    let limit = node.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
+pub(crate) fn former_owner_has_ended_by(writes: &Writes) -> Instant {
+    let limit = writes.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
     Instant::now() + 2 * limit + MARGIN
 }

@@ -5,10 +5,12 @@
 //! batch was too slow, or that are large. Its batches shrink until a slow key is alone. So a
 //! failing group holds up no other group, and a key with a problem holds up no healthy key.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use forebay_origin::GroupId;
@@ -17,9 +19,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
-use super::flush::{former_owner_has_ended_by, pause, round};
-use crate::node::Node;
-use crate::node::writes::schedule::{Due, Setbacks};
+use super::flush::former_owner_has_ended_by;
+use super::flush::pause;
+use super::flush::round;
+use crate::core::requests::OwnRequests;
+use crate::writes::Writes;
+use crate::writes::behind::schedule::Due;
+use crate::writes::behind::schedule::Setbacks;
 
 /// The most keys that are written together.
 const MAX_TOGETHER: usize = 2000;
@@ -56,16 +62,21 @@ struct Lane {
 }
 
 /// Starts the task that writes pending records to the database.
-pub fn start(node: &Arc<Node>, tasks: &mut Tasks) {
-    tasks.keep_with("write-behind", node, flush, |node| {
-        let mut schedule = node.writes.behind.schedule.lock();
+pub fn start(writes: &Arc<Writes>, requests: Arc<dyn OwnRequests>, tasks: &mut Tasks) {
+    match writes.core.cluster {
+        // No other node can own the keys, so the journal's records go straight into the store.
+        None => super::replay::put_back(writes),
+        Some(_) => tasks.keep("claims", &(Arc::clone(writes), requests), super::claims::claim),
+    }
+    tasks.keep_with("write-behind", writes, flush, |writes| {
+        let mut schedule = writes.behind.schedule.lock();
         let all = schedule.receipt(schedule.keys());
-        schedule.take_back(all, former_owner_has_ended_by(node));
+        schedule.take_back(all, former_owner_has_ended_by(writes));
     });
 }
 
-async fn flush(node: Arc<Node>) -> Infallible {
-    let (node, behind) = (&*node, &node.writes.behind);
+async fn flush(writes: Arc<Writes>) -> Infallible {
+    let (writes, behind) = (&*writes, &writes.behind);
     let (mut lanes, mut rounds) = (HashMap::<LaneId, Lane>::new(), FuturesUnordered::new());
     let mut is_hurried = false;
     loop {
@@ -75,7 +86,7 @@ async fn flush(node: Arc<Node>) -> Infallible {
             (schedule.take_due(now, MAX_TOGETHER), schedule.next(), schedule.is_hurried())
         };
         for due in due {
-            lanes.entry(LaneId::of(node, &due)).or_insert_with(|| Lane::new(now)).due.push_back(due);
+            lanes.entry(LaneId::of(writes, &due)).or_insert_with(|| Lane::new(now)).due.push_back(due);
         }
         if must_hurry && !std::mem::replace(&mut is_hurried, true) {
             for lane in lanes.values_mut() {
@@ -85,7 +96,7 @@ async fn flush(node: Arc<Node>) -> Infallible {
         lanes.retain(|_, lane| !lane.due.is_empty() || !lane.is_ready(now));
         for (&id, lane) in lanes.iter_mut().filter(|(_, lane)| lane.is_ready(now)) {
             let keys = lane.begin_round();
-            rounds.push(async move { (id, supervised_round(node, id, keys).await) });
+            rounds.push(async move { (id, supervised_round(writes, id, keys).await) });
         }
         let next =
             lanes.values().filter(|lane| !lane.due.is_empty()).filter_map(|lane| lane.ready_at).chain(next_due).min();
@@ -103,18 +114,18 @@ async fn flush(node: Arc<Node>) -> Infallible {
 
 /// Runs a round, whose panic affects only its own keys. Their statement may still be running then,
 /// so they wait as they would for a former owner's.
-async fn supervised_round(node: &Node, lane: LaneId, keys: Vec<Due>) -> bool {
-    let schedule = &node.writes.behind.schedule;
+async fn supervised_round(writes: &Writes, lane: LaneId, keys: Vec<Due>) -> bool {
+    let schedule = &writes.behind.schedule;
     let receipt = schedule.lock().receipt(keys.iter().map(|due| &due.key));
-    let outcome = forebay_tasks::attempt("write-batch", round(node, keys, lane.lock_wait(node))).await;
-    outcome.inspect_err(|_| schedule.lock().take_back(receipt, former_owner_has_ended_by(node))).unwrap_or(false)
+    let outcome = forebay_tasks::attempt("write-batch", round(writes, keys, lane.lock_wait(writes))).await;
+    outcome.inspect_err(|_| schedule.lock().take_back(receipt, former_owner_has_ended_by(writes))).unwrap_or(false)
 }
 
 /// Waits until [`flush`] has written all pending records, or has failed to. Stops early at the time
 /// limit. The journal keeps the rest, and a warning says so.
-pub async fn flush_before_the_end(node: &Node) {
-    let behind = &node.writes.behind;
-    let is_owned = |key: &&Bytes| node.roles.get(forebay_cluster::slot_of(key)).owns();
+pub async fn flush_before_the_end(writes: &Writes) {
+    let behind = &writes.behind;
+    let is_owned = |key: &&Bytes| writes.core.roles.get(forebay_cluster::slot_of(key)).owns();
     let held_until = {
         let (schedule, now) = (behind.schedule.lock(), Instant::now());
         let ends = schedule.keys().filter(is_owned).filter_map(|key| schedule.held_until(key, now));
@@ -139,13 +150,13 @@ pub async fn flush_before_the_end(node: &Node) {
 }
 
 impl LaneId {
-    fn of(node: &Node, due: &Due) -> LaneId {
-        let group = node.origin.as_ref().and_then(|origin| origin.writes_of(&due.key)).map(|(group, _)| group);
+    fn of(writes: &Writes, due: &Due) -> LaneId {
+        let group = writes.cache.origin.as_ref().and_then(|origin| origin.writes_of(&due.key)).map(|(group, _)| group);
         LaneId { group, is_second: due.setbacks != Setbacks::NONE }
     }
 
-    fn lock_wait(self, node: &Node) -> Duration {
-        let longest = node.origin.as_ref().map_or(LOCK_WAIT, |origin| origin.load_timeout() / 4);
+    fn lock_wait(self, writes: &Writes) -> Duration {
+        let longest = writes.cache.origin.as_ref().map_or(LOCK_WAIT, |origin| origin.load_timeout() / 4);
         if self.is_second { longest } else { longest.min(LOCK_WAIT) }
     }
 }

@@ -3,12 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_journal::record::{KeyRecord, Version};
-use forebay_store::{KEPT, Keyspace, SlotCursor};
+use forebay_journal::record::KeyRecord;
+use forebay_journal::record::Version;
+use forebay_store::KEPT;
+use forebay_store::Keyspace;
+use forebay_store::SlotCursor;
 
 use super::store_key;
-use crate::node::Node;
-use crate::node::writes::behind::record;
+use crate::writes::Writes;
+use crate::writes::behind::state::record;
 
 /// Entries of a slot that are read under one lock.
 const STEP: usize = 256;
@@ -16,17 +19,17 @@ const STEP: usize = 256;
 /// Slots whose records are written to the journal at the same time, so that they share its syncs.
 pub(crate) const TOGETHER: usize = 1024;
 
-pub(crate) fn has_groups(node: &Node) -> bool {
-    node.origin.as_ref().is_some_and(|origin| origin.groups().has_write_behind())
+pub(crate) fn has_groups(writes: &Writes) -> bool {
+    writes.cache.origin.as_ref().is_some_and(|origin| origin.groups().has_write_behind())
 }
 
 /// Adds a record of the store to the journal. Returns false if that cannot be written.
-pub(crate) async fn append(node: &Node, name: Bytes, version: Version, encoded: Bytes) -> bool {
-    let Ok(journal) = node.writes.behind.journal() else { return false };
+pub(crate) async fn append(writes: &Writes, name: Bytes, version: Version, encoded: Bytes) -> bool {
+    let Ok(journal) = writes.behind.journal() else { return false };
     let is_written = journal.append(name.clone(), version, encoded).await.is_ok();
     // A flush may have confirmed the record before the journal had it.
-    let key = store_key(node, &name);
-    let known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
+    let key = store_key(writes, &name);
+    let known = record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key);
     if let Some(KeyRecord::Done { version }) = known {
         journal.confirm(name, version).await;
     }
@@ -34,12 +37,12 @@ pub(crate) async fn append(node: &Node, name: Bytes, version: Version, encoded: 
 }
 
 /// Calls `found` for each pending record of the slot, under the lock of its shard.
-pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, KeyRecord)) {
+pub(crate) fn visit_pending(writes: &Writes, slot: u16, mut found: impl FnMut(&mut Keyspace<'_>, Bytes, KeyRecord)) {
     let mut cursor = Some(SlotCursor::kept());
     while let Some(from) = cursor {
         let mut names: Vec<Bytes> = Vec::new();
         let mut seen = 0;
-        let mut keyspace = node.store.lock(slot, node.clock.unix_millis());
+        let mut keyspace = writes.core.store.lock(slot, writes.core.clock.unix_millis());
         cursor = keyspace.visit_slot(slot, from, &mut |stored| {
             seen += 1;
             if stored.db() == KEPT {
@@ -48,7 +51,7 @@ pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut K
             seen < STEP
         });
         for name in names {
-            let known = record(&mut keyspace, &store_key(node, &name));
+            let known = record(&mut keyspace, &store_key(writes, &name));
             if let Some(pending @ KeyRecord::Pending { .. }) = known {
                 found(&mut keyspace, name, pending);
             }
@@ -58,7 +61,7 @@ pub(crate) fn visit_pending(node: &Node, slot: u16, mut found: impl FnMut(&mut K
 
 /// True if the slot's records may be written to the database. False while other nodes' journals
 /// may have records that this owner does not know.
-pub(crate) fn may_flush(node: &Node, slot: u16) -> bool {
-    let behind = &node.writes.behind;
-    !behind.is_used.load(Relaxed) || behind.unclaimed.lock().may_flush(slot) || !has_groups(node)
+pub(crate) fn may_flush(writes: &Writes, slot: u16) -> bool {
+    let behind = &writes.behind;
+    !behind.is_used.load(Relaxed) || behind.unclaimed.lock().may_flush(slot) || !has_groups(writes)
 }

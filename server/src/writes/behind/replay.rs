@@ -5,15 +5,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_journal::record::{Changes, KeyRecord};
+use forebay_journal::record::Changes;
+use forebay_journal::record::KeyRecord;
 use forebay_journal::sources::Sources;
 use forebay_origin::NewValue;
-use forebay_store::{Expiry, KEPT, Key, Keyspace};
+use forebay_store::Expiry;
+use forebay_store::KEPT;
+use forebay_store::Key;
+use forebay_store::Keyspace;
 use tracing::info;
 
-use super::{LINGER, flush, owner_since, store_key};
-use crate::node::Node;
-use crate::node::writes::behind::record;
+use super::LINGER;
+use super::flush;
+use super::owner_since;
+use super::store_key;
+use crate::writes::Writes;
+use crate::writes::behind::state::record;
 use crate::writes::scratch;
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
@@ -23,67 +30,67 @@ pub(crate) const DONE: i64 = 2;
 
 /// Stores the journal's records of a slot that this node takes over. They must be in the store
 /// before the slot's first request. Called with the slot's shard locked.
-pub fn inherit(node: &Node, keyspace: &mut Keyspace<'_>, slot: u16) {
-    let behind = &node.writes.behind;
-    if let Some(member) = node.member() {
+pub fn inherit(writes: &Writes, keyspace: &mut Keyspace<'_>, slot: u16) {
+    let behind = &writes.behind;
+    if let Some(member) = writes.core.member() {
         // The epoch at which the former owner took the slot over must be read here. After this
         // node's first change of the slot, that epoch is no longer known.
         let former = member.replication.inherited_from(slot);
-        behind.unclaimed.lock().insert(slot, owner_since(node, slot), former);
+        behind.unclaimed.lock().insert(slot, owner_since(writes, slot), former);
     }
     for (name, (_, record)) in behind.left_over.lock().take_slot(slot) {
-        let key = node.store.key(0, slot, &name);
-        take(node, keyspace, &key, &record);
+        let key = writes.core.store.key(0, slot, &name);
+        take(writes, keyspace, &key, &record);
     }
     // This happens before this node's first write of the slot, so that new writes cannot overtake
     // the former owner's last statement.
-    behind.schedule.lock().hold_back(slot, flush::former_owner_has_ended_by(node));
+    behind.schedule.lock().hold_back(slot, flush::former_owner_has_ended_by(writes));
     behind.is_used.store(true, Relaxed);
     behind.claim_again.notify_one();
 }
 
 /// Puts the journal's records into the store of a node without a cluster, before the first request.
-pub fn put_back(node: &Node) {
-    let left = node.writes.behind.left_over.lock().all();
+pub fn put_back(writes: &Writes) {
+    let left = writes.behind.left_over.lock().all();
     if !left.is_empty() {
         info!(keys = left.len(), "the journal has pending writes, which are now written to the database");
     }
     for (name, _, bytes) in left {
-        let key = node.store.key(0, forebay_cluster::slot_of(&name), &name);
-        let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-        take(node, &mut keyspace, &key, &bytes);
+        let key = writes.core.store.key(0, forebay_cluster::slot_of(&name), &name);
+        let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+        take(writes, &mut keyspace, &key, &bytes);
     }
 }
 
 /// Handles a record that a node has sent from its journal to this node, the owner of the record's
 /// key. Called with the key's shard locked.
-pub fn take_from_a_journal(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
-    node.writes.behind.is_used.store(true, Relaxed);
-    take(node, keyspace, key, bytes)
+pub fn take_from_a_journal(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
+    writes.behind.is_used.store(true, Relaxed);
+    take(writes, keyspace, key, bytes)
 }
 
 /// Takes the record that this node may have left as an earlier owner of the key. Call it before the
 /// first append of the key after a takeover, which replaces that record.
-pub(crate) async fn take_from_own_journal(node: &Node, name: &Bytes) {
-    let Some(journal) = node.writes.behind.journal.lock().clone() else { return };
+pub(crate) async fn take_from_own_journal(writes: &Writes, name: &Bytes) {
+    let Some(journal) = writes.behind.journal.lock().clone() else { return };
     let Some(bytes) = journal.find(name.clone()).await else { return };
-    let key = store_key(node, name);
-    let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-    if node.roles.get(key.slot()).owns() {
-        take(node, &mut keyspace, &key, &bytes);
+    let key = store_key(writes, name);
+    let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+    if writes.core.roles.get(key.slot()).owns() {
+        take(writes, &mut keyspace, &key, &bytes);
     }
 }
 
-fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
-    let next = match record_to_store(node, keyspace, key, bytes) {
+fn take(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
+    let next = match record_to_store(writes, keyspace, key, bytes) {
         Ok(answer) => return answer,
         Err(next) => next,
     };
-    put(node, keyspace, key, &next);
-    if let Some(takeover) = node.writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
+    put(writes, keyspace, key, &next);
+    if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
         takeover.has_offers = true;
     }
-    if let Some(member) = node.member() {
+    if let Some(member) = writes.core.member() {
         member.replication.record_entry(keyspace, key);
         member.replication.record_entry(keyspace, &key.in_database(KEPT));
     }
@@ -91,11 +98,16 @@ fn take(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -
 }
 
 /// `Ok` is the reply to a record that adds nothing new. `Err` is the record to store.
-fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> Result<i64, KeyRecord> {
+fn record_to_store(
+    writes: &Writes,
+    keyspace: &mut Keyspace<'_>,
+    key: &Key<'_>,
+    bytes: &[u8],
+) -> Result<i64, KeyRecord> {
     let Some(offered @ KeyRecord::Pending { .. }) = KeyRecord::decode(Bytes::copy_from_slice(bytes)) else {
         return Ok(DONE);
     };
-    if node.writes.behind.cutoffs.load().is_obsolete(key.slot(), offered.version()) {
+    if writes.behind.cutoffs.load().is_obsolete(key.slot(), offered.version()) {
         return Ok(DONE);
     }
     match record(keyspace, key) {
@@ -103,10 +115,10 @@ fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, byte
         Some(known) if known.version() == offered.version() => Ok(TAKEN),
         Some(known @ KeyRecord::Pending { .. }) => {
             // An owner's record contains its earlier ones.
-            if known.version() > offered.version() && offered.version().epoch >= owner_since(node, key.slot()) {
+            if known.version() > offered.version() && offered.version().epoch >= owner_since(writes, key.slot()) {
                 return Ok(TAKEN);
             }
-            let merged = match node.writes.behind.unclaimed.lock().sources(key, Some(&known)) {
+            let merged = match writes.behind.unclaimed.lock().sources(key, Some(&known)) {
                 Some(sources) => merge(sources, &known, offered),
                 None => merge(&mut Sources::of(Some(&known)), &known, offered),
             };
@@ -117,8 +129,8 @@ fn record_to_store(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, byte
 }
 
 /// Stores a pending record.
-fn put(node: &Node, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRecord) {
-    let behind = &node.writes.behind;
+fn put(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRecord) {
+    let behind = &writes.behind;
     behind.is_used.store(true, Relaxed);
     let encoded = next.encode();
     keyspace.void_loads(key);

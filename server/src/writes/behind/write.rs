@@ -4,43 +4,55 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_journal::record::{Changes, KeyRecord, Version};
-use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
+use forebay_journal::record::Changes;
+use forebay_journal::record::KeyRecord;
+use forebay_journal::record::Version;
+use forebay_store::Expiry;
+use forebay_store::FillOutcome;
+use forebay_store::KEPT;
+use forebay_store::Key;
+use forebay_store::Keyspace;
 use smallvec::SmallVec;
 
-use super::{LINGER, owner_since, put_absent, replay};
-use crate::error::CommandError;
-use crate::node::Node;
-use crate::node::writes::behind::record;
-use crate::node::writes::turns::Turn;
+use super::LINGER;
+use super::owner_since;
+use super::put_absent;
+use super::replay;
+use crate::base::error::CommandError;
 use crate::replication::Recorded;
+use crate::writes::Writes;
+use crate::writes::behind::state::record;
 use crate::writes::scratch;
-use crate::writes::store::{After, OriginWrite, Settled};
+use crate::writes::store::After;
+use crate::writes::store::OriginWrite;
+use crate::writes::store::Settled;
+use crate::writes::turns::Turn;
 
 /// Puts a change into the journal, and then into the cache. The function holds the key's turn until
 /// it returns, so that writes of one key run one after the other.
 ///
 /// # Errors
 /// When the write is refused. The cache is as before.
-pub async fn write(node: &Node, change: OriginWrite, _turn: Turn) -> Result<Settled, CommandError> {
-    match try_write(node, &change).await {
+pub async fn write(writes: &Writes, change: OriginWrite, _turn: Turn) -> Result<Settled, CommandError> {
+    match try_write(writes, &change).await {
         Ok(settled) => {
-            node.writes.behind.counts.accepted.fetch_add(1, Relaxed);
+            writes.behind.counts.accepted.fetch_add(1, Relaxed);
             Ok(settled)
         }
         Err(error) => {
-            node.writes.behind.counts.refused.fetch_add(1, Relaxed);
-            let key = key_of(node, &change);
-            let _as_before = node.store.lock(key.slot(), node.clock.unix_millis()).end_load(&key, &change.fence);
+            writes.behind.counts.refused.fetch_add(1, Relaxed);
+            let key = key_of(writes, &change);
+            let _as_before =
+                writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()).end_load(&key, &change.fence);
             Err(error)
         }
     }
 }
 
-async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, CommandError> {
-    let behind = &node.writes.behind;
-    let key = key_of(node, change);
-    if let Some(origin) = &node.origin
+async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<Settled, CommandError> {
+    let behind = &writes.behind;
+    let key = key_of(writes, change);
+    if let Some(origin) = &writes.cache.origin
         && let Some(error) = origin.refusal_of_all_fields(change.group, &change.key, &change.change).await
     {
         return Err(CommandError::from(format!("ORIGINERR {error}").replace(['\r', '\n'], " ")));
@@ -53,10 +65,10 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
     behind.is_used.store(true, Relaxed);
     let is_unclaimed = behind.unclaimed.lock().0.contains_key(&key.slot());
     if is_unclaimed {
-        replay::take_from_own_journal(node, &change.key).await;
+        replay::take_from_own_journal(writes, &change.key).await;
     }
-    let mut known = record(&mut node.store.lock(key.slot(), node.clock.unix_millis()), &key);
-    let mut next = next_record(node, known.as_ref(), is_unclaimed.then(Version::default), change);
+    let mut known = record(&mut writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()), &key);
+    let mut next = next_record(writes, known.as_ref(), is_unclaimed.then(Version::default), change);
     let room = behind.schedule.lock().check_room(&change.key, next.weight(&change.key));
     room.map_err(|reason| CommandError::from(format!("ORIGINBEHIND the write is refused: {reason}")))?;
     let mut encoded = next.encode();
@@ -67,15 +79,15 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
     let mut appended = Ok(());
     loop {
         known = {
-            let mut keyspace = node.store.lock(key.slot(), node.clock.unix_millis());
-            if !node.roles.get(key.slot()).owns() {
+            let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
+            if !writes.core.roles.get(key.slot()).owns() {
                 break;
             }
             let pending = record(&mut keyspace, &key).filter(|record| matches!(record, KeyRecord::Pending { .. }));
             let is_covered = pending.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
-            if is_covered && next.version().epoch >= owner_since(node, key.slot()) {
+            if is_covered && next.version().epoch >= owner_since(writes, key.slot()) {
                 // After a failure, the journal still has the first attempt, which only a flush removes.
-                let settled = store(node, keyspace, change, &next, &encoded);
+                let settled = store(writes, keyspace, change, &next, &encoded);
                 appended.map_err(|reason| {
                     format!("UNSURE the journal has failed, but may still have the write: {reason}")
                 })?;
@@ -83,7 +95,7 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
             }
             pending
         };
-        next = next_record(node, known.as_ref(), Some(next.version()), change);
+        next = next_record(writes, known.as_ref(), Some(next.version()), change);
         encoded = next.encode();
         appended = journal.append(change.key.clone(), next.version(), encoded.clone()).await;
     }
@@ -99,8 +111,14 @@ async fn try_write(node: &Node, change: &OriginWrite) -> Result<Settled, Command
 }
 
 /// Puts a record that the journal has into the cache and the replicas, and plans its flush.
-fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &KeyRecord, encoded: &Bytes) -> Settled {
-    let (behind, key) = (&node.writes.behind, key_of(node, change));
+fn store(
+    writes: &Writes,
+    mut keyspace: Keyspace<'_>,
+    change: &OriginWrite,
+    next: &KeyRecord,
+    encoded: &Bytes,
+) -> Settled {
+    let (behind, key) = (&writes.behind, key_of(writes, change));
     let mut unclaimed = behind.unclaimed.lock();
     if unclaimed.0.contains_key(&key.slot())
         && let Some(sources) = unclaimed.sources(&key, record(&mut keyspace, &key).as_ref())
@@ -124,7 +142,7 @@ fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &K
     keyspace.set_string_shared(&kept, encoded, Expiry::None);
     let rows = u64::from(change.existed);
     let mut settled = Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: false };
-    if let Some(member) = node.member() {
+    if let Some(member) = writes.core.member() {
         settled.recorded = member.replication.record_entry(&mut keyspace, &key);
         settled.recorded.absorb(&member.replication.record_entry(&mut keyspace, &kept));
         settled.revocations.extend(member.hot.grants.under_way(key.slot(), key.db(), key.bytes()));
@@ -137,13 +155,18 @@ fn store(node: &Node, mut keyspace: Keyspace<'_>, change: &OriginWrite, next: &K
 
 /// The next record of a key whose present record is `known`, with all changes that are still to be
 /// written. `attempt` is a further version to replace, and is set if offers may have arrived.
-fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>, change: &OriginWrite) -> KeyRecord {
+fn next_record(
+    writes: &Writes,
+    known: Option<&KeyRecord>,
+    attempt: Option<Version>,
+    change: &OriginWrite,
+) -> KeyRecord {
     let last = known.map(KeyRecord::version).max(attempt).unwrap_or_default();
     // Claims and new clusters replace the epoch, so the sequence must rise even if this owner's
     // clock is behind the former one's.
     let version = Version {
-        epoch: owner_since(node, forebay_cluster::slot_of(&change.key)).max(last.epoch),
-        sequence: (node.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
+        epoch: owner_since(writes, forebay_cluster::slot_of(&change.key)).max(last.epoch),
+        sequence: (writes.core.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
     };
     let before = match known {
         Some(KeyRecord::Pending { changes, .. }) => changes.clone(),
@@ -160,6 +183,6 @@ fn next_record(node: &Node, known: Option<&KeyRecord>, attempt: Option<Version>,
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
-fn key_of<'c>(node: &Node, change: &'c OriginWrite) -> Key<'c> {
-    node.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
+fn key_of<'c>(writes: &Writes, change: &'c OriginWrite) -> Key<'c> {
+    writes.core.store.key(0, forebay_cluster::slot_of(&change.key), &change.key)
 }

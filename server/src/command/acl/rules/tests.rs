@@ -2,7 +2,7 @@ use forebay_resp::Args;
 use proptest::prelude::*;
 
 use super::*;
-use crate::call::permission::denial;
+use crate::command::call::permission::denial;
 use crate::command::table::Table;
 
 fn user(rules: &str) -> Result<User, RuleError> {

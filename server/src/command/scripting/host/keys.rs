@@ -1,16 +1,20 @@
 //! The keys of a script's commands. The engine has prepared only the declared ones.
 
 use bytes::Bytes;
-use forebay_origin::{Reads, shown_key};
+use forebay_origin::Reads;
+use forebay_origin::shown_key;
 use forebay_resp::Args;
-use forebay_store::{Key, Presence};
+use forebay_store::Key;
+use forebay_store::Presence;
 
 use super::ScriptHost;
-use crate::call::command::Command;
-use crate::call::spec::{Flags, KeyUse};
-use crate::error::CommandError;
-use crate::freshness::{parts, sweep};
-use crate::tracking;
+use crate::base::error::CommandError;
+use crate::cache::freshness::parts;
+use crate::cache::freshness::sweep;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeyUse;
+use crate::redis::tracking;
 
 /// The most undeclared keys that are loaded for one request. The script starts again for each of
 /// them.
@@ -32,16 +36,16 @@ impl ScriptHost<'_, '_> {
                 shown_key(key.bytes())
             )));
         }
-        if self.node.groups.foreign.exist() {
-            self.node.refuse_foreign(keys.iter())?;
+        if self.node.cache.groups.foreign.exist() {
+            self.node.cache.refuse_foreign(keys.iter())?;
         }
-        if self.node.origin.is_none() || self.session.db != 0 {
+        if self.node.cache.origin.is_none() || self.session.db != 0 {
             return Ok(());
         }
-        if command.spec.flags.contains(Flags::WRITE) && self.node.writes_to_origin() {
+        if command.spec.flags.contains(Flags::WRITE) && self.node.cache.writes_to_origin() {
             self.refuse_writes_to_origin(command, args)?;
         }
-        for key in keys.iter().filter(|key| self.node.is_in_group(key.bytes())) {
+        for key in keys.iter().filter(|key| self.node.cache.is_in_group(key.bytes())) {
             if !self.is_prepared(key) {
                 self.prepare(command, args, key)?;
             }
@@ -55,7 +59,7 @@ impl ScriptHost<'_, '_> {
         let reads = command.spec.flags.intersects(Flags::READONLY | Flags::READS);
         if let Some(tracks) = self.session.tracks().filter(|tracks| reads && tracks.remembers()) {
             for key in keys.iter().chain(self.declared) {
-                tracking::remember(self.node, key.slot(), key.bytes(), tracks.reader);
+                tracking::remember(&self.node.tracking, key.slot(), key.bytes(), tracks.reader);
             }
         }
         if let Some(member) = self.node.member() {
@@ -72,7 +76,8 @@ impl ScriptHost<'_, '_> {
         let uses = command.spec.key_uses(args).unwrap_or_default();
         let mut written =
             uses.into_iter().filter(|(_, uses)| !uses.contains(KeyUse::RO)).filter_map(|(at, _)| args.get(at));
-        match written.find(|key| self.node.origin.as_ref().is_some_and(|origin| origin.writes_of(key).is_some())) {
+        match written.find(|key| self.node.cache.origin.as_ref().is_some_and(|origin| origin.writes_of(key).is_some()))
+        {
             Some(key) => Err(CommandError::from(format!(
                 "ERR a script is not possible with '{}', whose group is written to the origin",
                 String::from_utf8_lossy(key)
@@ -92,9 +97,9 @@ impl ScriptHost<'_, '_> {
     fn prepare(&mut self, command: &Command, args: Args<'_>, key: &Key<'_>) -> Result<(), CommandError> {
         let (node, keys) = (self.node, std::slice::from_ref(key));
         let may_write = !self.flags.contains(forebay_script::ScriptFlags::NO_WRITES);
-        sweep::look_through_keys(node, self.keyspace, keys, may_write);
-        if may_write && node.has_parts() {
-            parts::enter_written(node, keys);
+        sweep::look_through_keys(&node.cache, self.keyspace, keys, may_write);
+        if may_write && node.cache.has_parts() {
+            parts::enter_written(&node.cache, keys);
         }
         if !command.spec.loads(args) {
             return Ok(());
@@ -108,7 +113,7 @@ impl ScriptHost<'_, '_> {
 
     fn must_be_current(&self, key: &Key<'_>) -> bool {
         let groups =
-            self.node.origin.as_ref().filter(|origin| origin.has_current_reads()).map(|origin| origin.groups());
+            self.node.cache.origin.as_ref().filter(|origin| origin.has_current_reads()).map(|origin| origin.groups());
         groups
             .is_some_and(|groups| groups.rules_of(key.bytes()).is_some_and(|rules| rules.group.reads == Reads::Current))
     }

@@ -5,14 +5,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_resp::Args;
-use forebay_script::{Sha, Stop};
-use tracing::{info, warn};
+use forebay_script::Sha;
+use forebay_script::Stop;
+use tracing::info;
+use tracing::warn;
 
-use crate::client::scripting::ScriptKind;
+use crate::base::clock::Instant;
+use crate::base::stall;
+use crate::base::stall::Stall;
 use crate::node::Node;
-use crate::node::scripts::running::LongScript;
-use crate::system::clock::Instant;
-use crate::system::stall::{self, Stall};
+use crate::redis::scripts::request::ScriptKind;
+use crate::redis::scripts::running::LongScript;
 
 /// A script stalls the node after this time. It is far below the timeouts between nodes.
 const STALLS_AFTER: Duration = Duration::from_millis(100);

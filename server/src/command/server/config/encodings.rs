@@ -1,7 +1,12 @@
 //! The limits up to which small collections have compact encodings.
 
-use super::parameter::{Effect, Parameter};
-use super::parameters::{INT, LONG, LONG_SIZE, integer, size};
+use super::parameter::Effect;
+use super::parameter::Parameter;
+use super::parameters::INT;
+use super::parameters::LONG;
+use super::parameters::LONG_SIZE;
+use super::parameters::integer;
+use super::parameters::size;
 
 pub(super) static ENCODINGS: &[Parameter] = &[
     Parameter::new(

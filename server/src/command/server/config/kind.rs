@@ -1,6 +1,6 @@
 //! The types of values that parameters accept, and the errors for other values.
 
-use crate::system::size::parse_size;
+use crate::base::size::parse_size;
 
 /// A type of value.
 #[derive(Clone, Copy)]

@@ -1,11 +1,17 @@
 //! A parameter of `CONFIG`: its name, the values that it accepts, and their effect.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::kind::{Kind, Refusal, Value};
-use crate::client::session::EntryPort;
+use super::kind::Kind;
+use super::kind::Refusal;
+use super::kind::Value;
+use crate::command::session::EntryPort;
+use crate::core::settings::Settings;
 use crate::node::Node;
-use crate::node::settings::Settings;
 
 /// A parameter of `CONFIG`.
 pub(super) struct Parameter {
@@ -101,7 +107,7 @@ impl Parameter {
             Effect::Unsigned(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Size(cell) => cell(settings).load(Relaxed).to_string(),
             Effect::Custom { read, .. } | Effect::Fact { read, .. } => read(node),
-            Effect::EventClasses => node.channels.classes().to_string(),
+            Effect::EventClasses => node.pubsub.channels.classes().to_string(),
             Effect::Always { value, .. } => value.to_owned(),
             Effect::OfPort { read, .. } => read(port).to_owned(),
             Effect::None(default) => settings.remembered(self.name).unwrap_or_else(|| default.to_owned()),

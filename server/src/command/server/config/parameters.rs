@@ -18,15 +18,19 @@ use forebay_store::EvictionPolicy;
 
 use super::checks;
 use super::encodings::ENCODINGS;
-use super::kind::{Kind, Value};
-use super::parameter::{Access, Effect, Parameter};
-use crate::client::output_limits::CLASSES;
-use crate::client::session::EntryPort;
+use super::kind::Kind;
+use super::kind::Value;
+use super::parameter::Access;
+use super::parameter::Effect;
+use super::parameter::Parameter;
+use crate::base::budget;
+use crate::base::memory;
+use crate::cache::freshness::meter::samples::MOST_SAMPLES;
+use crate::command::session::EntryPort;
+use crate::core::identity::DebugCommands;
+use crate::core::output_limits::CLASSES;
 use crate::node::Node;
-use crate::node::freshness::meter::MOST_SAMPLES;
-use crate::node::identity::DebugCommands;
 use crate::replication::read_leases::ReplicaReads;
-use crate::system::{budget, memory};
 
 /// The limits of the C types that Redis uses for numbers.
 pub(super) const INT: i64 = i32::MAX as i64;
@@ -482,7 +486,7 @@ fn policy(node: &Node) -> String {
 fn set_maxmemory(node: &Node, limit: u64) {
     node.settings.maxmemory.store(limit, Relaxed);
     budget::set_maxmemory(limit);
-    if let Some(origin) = &node.origin {
+    if let Some(origin) = &node.cache.origin {
         origin.set_maxmemory(limit);
     }
     let used = memory::used();

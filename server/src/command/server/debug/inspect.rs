@@ -1,9 +1,11 @@
 //! Subcommands of DEBUG that show how a value is stored.
 
-use forebay_store::{Encoding, EntryRef};
+use forebay_store::Encoding;
+use forebay_store::EntryRef;
 
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
 
 /// As in Redis, `lru` has only the lowest 24 bits of the last use's Unix time in seconds.
 const LRU_CLOCK_MASK: i64 = (1 << 24) - 1;

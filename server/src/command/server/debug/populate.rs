@@ -1,9 +1,11 @@
 //! DEBUG POPULATE: creates string keys.
 
-use forebay_store::{Expiry, Presence};
+use forebay_store::Expiry;
+use forebay_store::Presence;
 
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
 
 pub(super) fn populate(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let count = positive(call, 2)?;

@@ -2,8 +2,9 @@
 
 use forebay_resp::Protocol;
 
-use crate::call::{Call, Flow};
-use crate::error::CommandError;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
 
 /// The sample value of Redis. It is not meant to be π.
 #[expect(clippy::approx_constant)]

@@ -1,14 +1,15 @@
 //! Facts about the process and its connections.
 
+use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
 
 use super::Report;
-use crate::client::session::EntryPort;
+use crate::base::process;
 use crate::command::cluster::Role;
-use crate::node::gates::PauseMode;
-use crate::node::identity::REDIS_VERSION;
-use crate::system::process;
+use crate::command::session::EntryPort;
+use crate::core::gates::PauseMode;
+use crate::core::identity::REDIS_VERSION;
 
 /// The seconds of a day.
 const DAY: i64 = 24 * 60 * 60;
@@ -56,7 +57,7 @@ pub(super) fn server(report: &mut Report<'_>) {
 pub(super) fn clients(report: &mut Report<'_>) {
     let node = report.node;
     let clients = node.clients.all();
-    let most = |bytes: fn(&crate::client::clients::Client) -> usize| {
+    let most = |bytes: fn(&crate::redis::clients::Client) -> usize| {
         clients.iter().map(|client| bytes(client)).max().unwrap_or(0)
     };
     report.field("connected_clients", clients.len());

@@ -3,17 +3,22 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BreakerState, FeedState, OriginStatus, TargetRole};
+use forebay_origin::BreakerState;
+use forebay_origin::FeedState;
+use forebay_origin::OriginStatus;
+use forebay_origin::TargetRole;
 
 use super::Report;
-use crate::hot::Hot;
-use crate::node::freshness::Freshness;
-use crate::node::freshness::meter::{AGES, Place, Verdict};
+use crate::cache::freshness::Freshness;
+use crate::cache::freshness::meter::samples::AGES;
+use crate::cache::freshness::meter::samples::Place;
+use crate::cache::freshness::meter::samples::Verdict;
+use crate::replication::hot::Hot;
 
 pub(super) fn forebay(report: &mut Report<'_>) {
     let counts = &report.node.telemetry.loads;
     let store = report.node.store.counters();
-    let status = report.node.origin.as_ref().map(|origin| origin.status());
+    let status = report.node.cache.origin.as_ref().map(|origin| origin.status());
     report.fields([
         ("loads", counts.loads.load(Relaxed)),
         ("coalesced", counts.coalesced.load(Relaxed)),
@@ -24,9 +29,9 @@ pub(super) fn forebay(report: &mut Report<'_>) {
         ("refreshed", counts.refreshed.load(Relaxed)),
         ("failed_loads", counts.failed.load(Relaxed)),
         ("waiting", counts.waiting.load(Relaxed)),
-        ("pubsub_queue_bytes", report.node.channels.queued_bytes() as u64),
+        ("pubsub_queue_bytes", report.node.pubsub.channels.queued_bytes() as u64),
         ("tracking_queue_bytes", report.node.tracking.subscribers.queued_bytes() as u64),
-        ("feed_lag_ms", report.node.freshness.lag_ms()),
+        ("feed_lag_ms", report.node.cache.freshness.lag_ms()),
     ]);
     freshness(report);
     meter(report);
@@ -66,7 +71,7 @@ pub(super) fn forebay(report: &mut Report<'_>) {
 /// The effects of changes in the database, and the state of the change feeds. Only the feed leader,
 /// the node that reads these feeds, reports their state.
 fn freshness(report: &mut Report<'_>) {
-    let Freshness { counts, delays, parts, .. } = &report.node.freshness;
+    let Freshness { counts, delays, parts, .. } = &report.node.cache.freshness;
     report.fields([
         ("changed_keys", counts.changed.load(Relaxed)),
         ("invalidated_entries", counts.dropped.load(Relaxed)),
@@ -76,22 +81,22 @@ fn freshness(report: &mut Report<'_>) {
         ("reverse_lookups_failed", counts.failed_lookups.load(Relaxed)),
         ("reverse_queries", counts.reverse_queries.load(Relaxed)),
         ("keys_indexed_by_part", parts.size() as u64),
-        ("fence_bytes", report.node.freshness.memory.bytes() as u64),
+        ("fence_bytes", report.node.cache.freshness.memory.bytes() as u64),
         ("change_delay_p50_us", delays.quantile(0.5)),
         ("change_delay_p99_us", delays.quantile(0.99)),
         ("change_delay_max_us", delays.quantile(1.0)),
     ]);
-    for (verdict, count) in report.node.freshness.audits.by_verdict() {
+    for (verdict, count) in report.node.cache.freshness.audits.by_verdict() {
         report.field(&format!("audited_{verdict}"), count);
     }
-    let unfollowed = report.node.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
+    let unfollowed = report.node.cache.origin.as_ref().map_or(0, |origin| origin.groups().unfollowed().count());
     report.field("unfollowed_groups", unfollowed);
-    let groups = report.node.origin.as_ref().map(|origin| origin.groups());
+    let groups = report.node.cache.origin.as_ref().map(|origin| origin.groups());
     report.field("suspended_groups", groups.iter().flat_map(|it| it.rules()).filter(|it| it.is_suspended).count());
-    if let Some(bytes) = report.node.freshness.leftover_bytes() {
+    if let Some(bytes) = report.node.cache.freshness.leftover_bytes() {
         report.field("feed_wal_retained_bytes", bytes);
     }
-    for (feed, status) in report.node.freshness.feeds() {
+    for (feed, status) in report.node.cache.freshness.feeds() {
         let mut write =
             |name: &str, value: &dyn std::fmt::Display| report.field(&format!("feed_{}{name}", feed.as_str()), value);
         write("", &status.state.as_str());
@@ -112,10 +117,10 @@ fn freshness(report: &mut Report<'_>) {
     }
 }
 
-/// The results of the freshness meter ([`crate::freshness::meter`]) for the whole
+/// The results of the freshness meter ([`crate::cache::freshness::meter`]) for the whole
 /// cluster, since the cluster's start. A new feed leader continues the totals of the one before.
 fn meter(report: &mut Report<'_>) {
-    let totals = report.node.freshness.meter.totals();
+    let totals = report.node.cache.freshness.meter.totals();
     for (age, (_, name)) in AGES.iter().enumerate() {
         let share = totals.share(age);
         report.field(&format!("fresh_ratio_{name}"), share);
@@ -134,7 +139,7 @@ fn meter(report: &mut Report<'_>) {
 
 /// Panics, and guards that are off.
 fn safeguards(report: &mut Report<'_>) {
-    let off = report.node.freshness.guards.off();
+    let off = report.node.guards.off();
     report.fields([("panics", forebay_tasks::panics()), ("guards_off", off.len() as u64)]);
     if !off.is_empty() {
         report.field("guards_off_names", off.join(" "));
@@ -164,19 +169,19 @@ fn writes(report: &mut Report<'_>) {
         ("behind_pending_bytes", bytes),
         ("behind_oldest_ms", oldest.as_millis() as u64),
         ("behind_dead_letters", counts.dead_letters.load(Relaxed)),
-        ("damaged_files", report.node.damaged_files()),
+        ("damaged_files", report.node.snapshots.damaged_files()),
     ]);
 }
 
 /// The groups in use, and the faults of the groups that the cluster has agreed on.
 fn groups(report: &mut Report<'_>) {
-    let used = report.node.origin.as_ref().map_or(0, |origin| origin.groups().version());
-    let agreed = report.node.groups.agreed();
+    let used = report.node.cache.origin.as_ref().map_or(0, |origin| origin.groups().version());
+    let agreed = report.node.cache.groups.agreed();
     report.fields([
         ("groups_version", used),
         ("groups_agreed_version", agreed.version),
         ("groups_faults", agreed.faults.len() as u64),
-        ("groups_dropped_entries", report.node.groups.dropped()),
+        ("groups_dropped_entries", report.node.cache.groups.dropped()),
     ]);
     if let Some(fault) = agreed.faults.first() {
         report.field("groups_first_fault", fault);

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Report, ratio};
-use crate::client::channels::ChannelKind;
+use super::Report;
+use super::ratio;
 use crate::command::table::Table;
-use crate::users::log::DenialReason;
+use crate::redis::pubsub::channels::ChannelKind;
+use crate::redis::users::log::DenialReason;
 
 pub(super) fn stats(report: &mut Report<'_>) {
     let node = report.node;
@@ -62,7 +63,7 @@ pub(super) fn stats(report: &mut Report<'_>) {
 fn channels_and_tracking(report: &mut Report<'_>) {
     for (name, kind) in ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"].into_iter().zip(ChannelKind::ALL)
     {
-        report.field(name, report.node.channels.local_names(kind));
+        report.field(name, report.node.pubsub.channels.local_names(kind));
     }
     report.zeros(&["latest_fork_usec", "total_forks"]);
     report.zeros(&["migrate_cached_sockets", "slave_expires_tracked_keys"]);
@@ -78,7 +79,7 @@ fn channels_and_tracking(report: &mut Report<'_>) {
 /// In these fields, a hit is a memory block that was moved. The keys that these blocks belong to
 /// are not counted.
 fn compactions(report: &mut Report<'_>) {
-    let compactions = &report.node.compactions;
+    let compactions = &report.node.upkeep.compactions;
     let (moved, looked_at, millis) = (compactions.moved(), compactions.looked_at(), compactions.time().as_millis());
     report.field("active_defrag_hits", moved);
     report.field("active_defrag_misses", looked_at.saturating_sub(moved));

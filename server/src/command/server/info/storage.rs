@@ -2,9 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{Human, Report, ratio};
+use super::Human;
+use super::Report;
+use super::ratio;
+use crate::base::memory;
 use crate::node::Node;
-use crate::system::memory;
 
 pub(super) fn memory(report: &mut Report<'_>) {
     let node = report.node;
@@ -37,7 +39,7 @@ pub(super) fn memory(report: &mut Report<'_>) {
     report.field("mem_clients_normal", clients);
     report.zeros(&["mem_cluster_links", "mem_aof_buffer"]);
     report.field("mem_allocator", if cfg!(feature = "system-allocator") { "libc" } else { "mimalloc" });
-    report.field("active_defrag_running", u8::from(node.compactions.running()));
+    report.field("active_defrag_running", u8::from(node.upkeep.compactions.running()));
     report.field("lazyfree_pending_objects", node.reclaimer.pending());
     report.field("lazyfreed_objects", node.reclaimer.reclaimed());
 }
@@ -75,8 +77,8 @@ fn fragmentation(report: &mut Report<'_>, used: u64, resident: u64) {
 /// Many zeros, because there is neither a fork nor an append-only file.
 pub(super) fn persistence(report: &mut Report<'_>) {
     let snapshots = &report.node.snapshots;
-    let (status, requests) = (snapshots.status.borrow().clone(), *snapshots.requests.borrow());
-    report.field("loading", u8::from(snapshots.is_loading.load(Relaxed)));
+    let (status, requests) = (snapshots.status(), snapshots.requests());
+    report.field("loading", u8::from(snapshots.is_loading()));
     report.zeros(&["async_loading", "current_cow_peak", "current_cow_size", "current_cow_size_age"]);
     report.field("current_fork_perc", "0.00");
     report.zeros(&["current_save_keys_processed", "current_save_keys_total"]);

@@ -2,8 +2,13 @@
 
 use forebay_resp::Reply;
 
-use crate::call::command::Command;
-use crate::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse};
+use crate::command::call::command::Command;
+use crate::command::call::spec::Begin;
+use crate::command::call::spec::Categories;
+use crate::command::call::spec::Find;
+use crate::command::call::spec::Flags;
+use crate::command::call::spec::KeySpec;
+use crate::command::call::spec::KeyUse;
 
 /// Redis' names of the flags, in Redis' order.
 const FLAGS: &[(Flags, &str)] = &[

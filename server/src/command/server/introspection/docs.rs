@@ -2,13 +2,18 @@
 
 use forebay_resp::Reply;
 
-use super::describe::{number, statuses, text};
-use crate::call::command::Command;
-use crate::call::spec::Flags;
-use crate::call::{Call, Flow};
+use super::describe::number;
+use super::describe::statuses;
+use super::describe::text;
+use crate::base::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::Flow;
+use crate::command::call::command::Command;
+use crate::command::call::spec::Flags;
 use crate::command::table::Table;
-use crate::command::table::syntax::{Argument, Kind, arguments};
-use crate::error::CommandError;
+use crate::command::table::syntax::Argument;
+use crate::command::table::syntax::Kind;
+use crate::command::table::syntax::arguments;
 
 pub(super) fn docs(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let table = Table::get();

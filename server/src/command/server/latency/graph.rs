@@ -1,6 +1,7 @@
 //! LATENCY GRAPH: draws each spike as a column of characters, with its age below.
 
-use crate::telemetry::latency::{LatencyEvent, LatencySample};
+use crate::base::telemetry::latency::LatencyEvent;
+use crate::base::telemetry::latency::LatencySample;
 
 /// The most columns of a drawing. If an event has more spikes, the drawing shows the latest ones.
 const COLUMNS: usize = 80;

@@ -1,6 +1,6 @@
 //! LATENCY DOCTOR: explains the spikes.
 
-use crate::telemetry::latency::LatencyEvent;
+use crate::base::telemetry::latency::LatencyEvent;
 
 /// Advice for the spikes of an event.
 fn advice(event: &str) -> &'static str {
@@ -47,7 +47,7 @@ fn describe(name: &str, event: &LatencyEvent) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::telemetry::latency::LatencySample;
+    use crate::base::telemetry::latency::LatencySample;
 
     use super::*;
 

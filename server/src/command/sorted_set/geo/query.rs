@@ -3,14 +3,16 @@
 use forebay_resp::Args;
 use forebay_store::SortedSetRef;
 
-use super::area::{Area, Outline};
+use super::AFTER_MEMBER;
+use super::AFTER_POINT;
+use super::area::Area;
+use super::area::Outline;
 use super::grid::Point;
-use super::{AFTER_MEMBER, AFTER_POINT};
-use crate::call::Call;
-use crate::call::options::OptionParser;
-use crate::call::spec::Flags;
+use crate::base::error::CommandError;
 use crate::command::argument::scores::parse_score;
-use crate::error::CommandError;
+use crate::command::call::Call;
+use crate::command::call::options::OptionParser;
+use crate::command::call::spec::Flags;
 
 /// The units of distances, with their meters.
 const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];

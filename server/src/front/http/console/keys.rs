@@ -2,13 +2,16 @@
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use forebay_origin::{JsonText, KeyPattern};
+use forebay_origin::JsonText;
+use forebay_origin::KeyPattern;
 use serde::Serialize;
 
-use super::views::{Refusal, ViewRequest};
-use crate::front::http::api::{self, decoded_parameter};
+use super::views::Refusal;
+use super::views::ViewRequest;
+use crate::front::http::api;
+use crate::front::http::api::decoded_parameter;
 use crate::front::http::parsed_reply::ParsedReply;
-use crate::inspect::groups;
+use crate::observe::inspect::groups;
 
 /// A page ends as soon as it has this many keys.
 const PAGE_KEYS: usize = 50;

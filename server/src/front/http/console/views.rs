@@ -4,23 +4,29 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::Path;
+use axum::extract::RawQuery;
+use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
+use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::keys;
-use crate::call::permission;
+use crate::command::call::permission;
 use crate::command::table::Table;
 use crate::engine::Engine;
-use crate::front::http::api::{self, JSON, MAX_RUNNING, parameter};
+use crate::front::http::api;
+use crate::front::http::api::JSON;
+use crate::front::http::api::MAX_RUNNING;
+use crate::front::http::api::parameter;
 use crate::front::http::serve::Connection;
-use crate::inspect::changes::ChangesView;
-use crate::inspect::cluster::ClusterView;
-use crate::inspect::groups::GroupsView;
-use crate::inspect::overview::OverviewView;
-use crate::inspect::trouble::TroubleView;
+use crate::observe::inspect::changes::ChangesView;
+use crate::observe::inspect::cluster::ClusterView;
+use crate::observe::inspect::groups::GroupsView;
+use crate::observe::inspect::overview::OverviewView;
+use crate::observe::inspect::trouble::TroubleView;
 
 /// The status and the text of an error.
 pub(super) type Refusal = (StatusCode, String);

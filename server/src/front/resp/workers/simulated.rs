@@ -1,16 +1,24 @@
 //! The only worker of a simulated node. Its connections are local tasks of the node's runtime.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_platform::net::Pipe;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
-use super::{ClientSocket, FIRST_WORKER, MAX_WAITING, RegisteredClient, Worker, Workers, run_background_work};
-use crate::client::session::EntryPort;
+use super::ClientSocket;
+use super::FIRST_WORKER;
+use super::MAX_WAITING;
+use super::RegisteredClient;
+use super::Worker;
+use super::Workers;
+use super::run_background_work;
+use crate::command::session::EntryPort;
 use crate::engine::Engine;
 
 pub(super) type Arrival = (Pipe, SocketAddr, EntryPort);
@@ -37,7 +45,7 @@ impl Workers {
 }
 
 async fn serve(worker: Rc<Worker>, (pipe, peer, entry_port): Arrival) {
-    let node = Arc::clone(worker.engine.node());
+    let node = worker.engine.node().clone();
     let (limit, local) = (node.settings.maxclients.load(Relaxed), (Ipv4Addr::UNSPECIFIED, node.identity.port).into());
     if let Some(client) = node.clients.admit(limit, peer, local, -1, node.clock.unix_millis()) {
         worker.run_session(pipe, &RegisteredClient { node, client, entry_port }).await;

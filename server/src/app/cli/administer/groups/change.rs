@@ -1,0 +1,138 @@
+//! `forebay groups apply`, `rollback` and `history`.
+
+use std::io;
+use std::io::Write;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
+
+use forebay_cluster::membership::admin::Admin;
+use forebay_cluster::membership::groups::AppliedGroups;
+use forebay_cluster::membership::groups::ApplyGroups;
+use forebay_cluster::membership::groups::ListedGroup;
+use forebay_origin::Fault;
+use forebay_origin::GroupsFile;
+use forebay_origin::read_groups;
+
+use super::read;
+use crate::app::cli::administer::AdministerError;
+use crate::app::config::ChangeOptions;
+use crate::app::config::is_setting;
+use crate::cache::groups::differences;
+use crate::cache::groups::history::History;
+use crate::cache::groups::history::KeptVersion;
+use crate::core::member::level::SETS;
+
+pub(super) async fn apply(admin: &Admin, file: &str, options: &ChangeOptions) -> Result<(), AdministerError> {
+    let text = read(file)?;
+    // Check the file first, so that its faults are reported even if no node answers.
+    check_file(&text, file).map_err(AdministerError::Faults)?;
+    send(admin, ApplyGroups { text, file: file.to_owned(), ..request(options) }).await
+}
+
+pub(super) async fn roll_back(
+    admin: &Admin,
+    version: Option<u64>,
+    options: &ChangeOptions,
+) -> Result<(), AdministerError> {
+    let history = read_history(admin).await?;
+    let version = version.or_else(|| history.previous(options.set.as_deref())).ok_or_else(|| {
+        let of = options.set.as_ref().map_or_else(|| "the groups".to_owned(), |set| format!("the set {set:?}"));
+        AdministerError::Refused(format!(
+            "the cluster keeps no earlier version of {of}\n  hint: see `forebay groups history`"
+        ))
+    })?;
+    send(admin, ApplyGroups { restores: Some(version), ..request(options) }).await
+}
+
+pub(super) async fn history(admin: &Admin) -> Result<(), AdministerError> {
+    let history = read_history(admin).await?;
+    let mut out = io::stdout().lock();
+    if history.versions.is_empty() {
+        writeln!(out, "no groups were applied to the cluster")?;
+    }
+    for (version, KeptVersion { applied_at, source, .. }) in history.versions.iter().rev() {
+        let age = applied_at.map(|time| format!(", {} ago", age(time))).unwrap_or_default();
+        let colon = if source.is_empty() { "" } else { ": " };
+        writeln!(out, "version {version}{age}{colon}{}", source.replace(char::is_control, " "))?;
+        let before = version.checked_sub(1).and_then(|version| history.groups(version));
+        if let Some((before, after)) = before.zip(history.groups(*version)) {
+            print_differences(&mut out, "  ", &differences(&before.groups, &after.groups))?;
+        }
+    }
+    Ok(())
+}
+
+async fn read_history(admin: &Admin) -> Result<History, AdministerError> {
+    let status = admin.status().await?;
+    if status.state.epoch() == 0 {
+        return Err(AdministerError::Refused(format!("the node is in no cluster yet: {}", status.phase)));
+    }
+    Ok(History::of(&status.state))
+}
+
+fn age(unix_seconds: u64) -> String {
+    let seconds = (UNIX_EPOCH + Duration::from_secs(unix_seconds)).elapsed().unwrap_or_default().as_secs();
+    let units = [(86_400, "days"), (3_600, "h"), (60, "min")];
+    let (unit, name) = units.into_iter().find(|(unit, _)| seconds >= 2 * unit).unwrap_or((1, "s"));
+    format!("{} {name}", seconds / unit)
+}
+
+fn request(options: &ChangeOptions) -> ApplyGroups {
+    let ChangeOptions { set, unchecked, allow_empty, dry_run } = options.clone();
+    ApplyGroups { set, unchecked, may_be_empty: allow_empty, is_dry_run: dry_run, ..ApplyGroups::default() }
+}
+
+async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError> {
+    let is_dry_run = wanted.is_dry_run;
+    let needs_sets = is_dry_run || wanted.set.is_some() || wanted.restores.is_some();
+    let listed = if needs_sets { admin.list_groups().await? } else { Default::default() };
+    let applied = match wanted {
+        ApplyGroups { set: Some(_), .. } | ApplyGroups { restores: Some(_), .. } if !listed.knows_sets => {
+            let problem = format!("sets and rollbacks need a node of version {SETS} or later");
+            return Err(AdministerError::Refused(format!("{problem}\n  hint: upgrade the cluster first")));
+        }
+        _ if is_dry_run && !listed.knows_sets => compare(&listed.groups, &wanted).map_err(AdministerError::Faults)?,
+        _ => admin.apply_groups(wanted).await?,
+    };
+    let (mut out, AppliedGroups { version, unchanged, .. }) = (io::stdout().lock(), &applied);
+    let is_same = print_differences(&mut out, "", &applied)?;
+    if is_dry_run {
+        return Ok(writeln!(out, "dry run: {}", if is_same { "nothing differs" } else { "nothing was changed" })?);
+    }
+    let result = if is_same { "nothing differs" } else { "done" };
+    Ok(writeln!(out, "{result}: the cluster uses version {version} of its groups, {unchanged} of them unchanged")?)
+}
+
+/// The dry run for a node of an earlier release, which would apply the file.
+fn compare(present: &[ListedGroup], ApplyGroups { text, file, .. }: &ApplyGroups) -> Result<AppliedGroups, Vec<Fault>> {
+    let mut before = Vec::new();
+    for listed in present {
+        for mut group in read_groups(&listed.toml, file)?.groups {
+            group.is_of_table = listed.is_of_table;
+            before.push(group);
+        }
+    }
+    let notes = vec![format!("a node before version {SETS} checks no SQL in a dry run: run `forebay check`")];
+    Ok(AppliedGroups { notes, ..differences(&before, &read_groups(text, file)?.groups) })
+}
+
+/// Returns true if there are none.
+fn print_differences(
+    out: &mut impl Write,
+    indent: &str,
+    AppliedGroups { added, changed, removed, notes, .. }: &AppliedGroups,
+) -> io::Result<bool> {
+    for (change, names) in [("new", added), ("changed", changed), ("removed", removed)] {
+        names.iter().try_for_each(|name| writeln!(out, "{indent}{change:<8} {name}"))?;
+    }
+    notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))?;
+    Ok(added.is_empty() && changed.is_empty() && removed.is_empty())
+}
+
+/// Refuses invalid groups, probable mistakes and unknown top-level keys. Accepts the settings of a
+/// node, so that users can also pass a complete configuration file.
+fn check_file(text: &str, file: &str) -> Result<(), Vec<Fault>> {
+    let GroupsFile { mut warnings, other_keys, .. } = read_groups(text, file)?;
+    warnings.extend(other_keys.into_iter().filter(|key| !is_setting(&key.place)));
+    if warnings.is_empty() { Ok(()) } else { Err(warnings) }
+}

@@ -1,0 +1,59 @@
+//! `forebay groups suggest` prints a groups file for the tables or the queries of a database.
+
+use std::io;
+use std::io::Write;
+
+use forebay_origin::OriginConfig;
+use forebay_origin::Queries;
+use forebay_origin::SuggestedGroups;
+use forebay_origin::TableSelection;
+use forebay_origin::TablesError;
+use forebay_origin::examine;
+use forebay_origin::script_of;
+use forebay_origin::serve_tables;
+use forebay_origin::suggest_groups;
+
+use super::read;
+use crate::app::cli::administer::AdministerError;
+use crate::app::cli::administer::progress::ProgressLine;
+use crate::app::config::Config;
+use crate::app::config::Suggestion;
+use crate::app::start::tables;
+
+pub(super) async fn suggest(config: &Config, source: &Suggestion) -> Result<(), AdministerError> {
+    let Some((origin, selection)) = tables::wanted(config) else { return Ok(()) };
+    match source {
+        Suggestion::Tables => for_tables(origin, selection).await,
+        Suggestion::Workload { top } => for_queries(origin, Queries::Workload { top: usize::from(*top) }).await,
+        Suggestion::Sql { file } => for_queries(origin, Queries::Pasted { file, text: &read(file)? }).await,
+    }
+}
+
+async fn for_queries(origin: &OriginConfig, queries: Queries<'_>) -> Result<(), AdministerError> {
+    let mut line = ProgressLine::new();
+    let mut progress = |done, all| drop(line.show(done, all, "examining the queries"));
+    let SuggestedGroups { file, groups, left_out } =
+        suggest_groups(origin, queries, &mut progress).await.map_err(AdministerError::Faults)?;
+    drop(line);
+    io::stdout().write_all(file.as_bytes())?;
+    if groups == 0 {
+        return Err(AdministerError::Refused(
+            "no query has got a group\n  hint: the printed file has the reasons".to_owned(),
+        ));
+    }
+    if left_out > 0 {
+        writeln!(io::stderr(), "groups: {groups}; statements left out: {left_out}, see the end of the file")?;
+    }
+    Ok(())
+}
+
+async fn for_tables(origin: &OriginConfig, selection: &TableSelection) -> Result<(), AdministerError> {
+    let served = serve_tables(origin, selection, &[]).await;
+    let served = served.map_err(TablesError::into_faults).map_err(AdministerError::Faults)?;
+    // The other groups select by primary keys.
+    let mut derived = Vec::from_iter(served.suggested.iter().filter(|group| group.is_auto).cloned());
+    // In a file, they get the checks of any other group.
+    derived.iter_mut().for_each(|group| group.is_of_table = false);
+    let script = script_of(&examine(origin.clone(), derived).await.advice);
+    Ok(io::stdout().write_all(served.suggestion(&script).as_bytes())?)
+}

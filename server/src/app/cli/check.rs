@@ -1,0 +1,159 @@
+//! `forebay check`: finds the faults of a configuration before a node starts with it.
+
+use std::fmt;
+
+use forebay_cluster::discovery::Seeds;
+use forebay_origin::CheckReport;
+use forebay_origin::DerivedGroups;
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::ServedTables;
+use forebay_origin::script_of;
+use forebay_origin::serve_tables;
+use forebay_origin::without_repeated_fixes;
+
+use crate::app::config::ClusterRole;
+use crate::app::config::Config;
+use crate::app::start::tables;
+use crate::front::tls::ClientTls;
+
+/// The result of a check.
+pub struct Findings {
+    has_origin: bool,
+    groups: Vec<GroupConfig>,
+    derived: DerivedGroups,
+    /// Sentences about the tables of `--tables`. They say how a node learns of the changes of a
+    /// table (from the write-ahead log, from triggers, or not at all), and what prevents a better
+    /// way.
+    following: Vec<String>,
+    /// Faults that prevent a start or make loads fail, and mistakes that a node logs at its start.
+    pub faults: Vec<Fault>,
+    /// Warnings: the configuration works, but probably not as intended.
+    pub advice: Vec<Fault>,
+    /// The SQL that creates the objects of the change feeds in the primary.
+    feed_sql: String,
+}
+
+/// Reads the files that a node reads at its start, and connects to every database of the origin.
+/// Prepares every group's statements there, and starts the feed `wal` for a moment. Leaves
+/// the databases unchanged. The process's rustls provider must be installed before this is called.
+pub async fn check(config: &Config) -> Findings {
+    let mut faults = file_faults(config);
+    faults.extend_from_slice(&config.warnings);
+    let (served, table_faults) = list_tables(config).await;
+    let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
+    let mut checked = match &config.origin {
+        Some(origin) => forebay_origin::examine(origin.clone(), groups.clone()).await,
+        None => CheckReport::default(),
+    };
+    let (advice, feed_sql) = (std::mem::take(&mut checked.advice), std::mem::take(&mut checked.feed_sql));
+    let derived = std::mem::take(&mut checked.derived);
+    let (undiscoverable, own_port) = discovery_faults(config);
+    faults.extend(undiscoverable);
+    // If the primary does not answer, `checked` already has a fault that says so.
+    if checked.primary_unreachable.is_none() {
+        faults.extend(table_faults);
+    }
+    faults.extend(checked.into_faults());
+    if let Some(origin) = config.origin.as_ref().filter(|_| faults.is_empty()) {
+        faults.extend(forebay_origin::try_feeds(origin, &groups).await);
+    }
+    Findings {
+        has_origin: config.origin.is_some(),
+        groups,
+        derived,
+        following: served.sentences(),
+        advice: own_port
+            .into_iter()
+            .chain(tables::forgotten_groups(config))
+            .chain(served.passed_over)
+            .chain(served.warnings)
+            .chain(without_repeated_fixes(advice))
+            .collect(),
+        feed_sql,
+        faults,
+    }
+}
+
+/// The groups of `--tables`, or the reasons why there are none.
+async fn list_tables(config: &Config) -> (ServedTables, Vec<Fault>) {
+    let Some((origin, selection)) = tables::wanted(config) else { return Default::default() };
+    match serve_tables(origin, selection, &config.groups).await {
+        Ok(served) => (served, Vec::new()),
+        Err(error) => (ServedTables::default(), error.into_faults()),
+    }
+}
+
+/// Faults of the certificates. With any of them, a node would not start.
+fn file_faults(config: &Config) -> Vec<Fault> {
+    let mut faults = config.tls.as_ref().and_then(|files| ClientTls::read(files).err()).unwrap_or_default();
+    if let Err(error) = config.access() {
+        faults.push(Fault::unplaced("--peer-tls-cert, --peer-tls-key, --peer-tls-ca", error.to_string(), ""));
+    }
+    faults
+}
+
+/// A fault of `--discover` with which a node would not start, or else a warning. With
+/// `--peer-port 0`, the system chooses the node's port at the start. A node starts even if it then
+/// has only this port to look for the others, but it will hardly find them.
+fn discovery_faults(config: &Config) -> (Option<Fault>, Option<Fault>) {
+    let ClusterRole::Member(cluster) = &config.role else { return (None, None) };
+    let fault_with = |peer_port| {
+        let seeds = Seeds::new(cluster.join.clone(), cluster.discover.as_ref(), peer_port, cluster.dns_server);
+        seeds.err().map(|error| Fault::unplaced("--discover", error.to_string(), ""))
+    };
+    match fault_with(cluster.peer_port.max(1)) {
+        None => (None, fault_with(cluster.peer_port)),
+        fault => (fault, None),
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.feed_sql)?;
+        let script = script_of(self.faults.iter().chain(&self.advice));
+        if !script.is_empty() {
+            write!(f, "-- Forebay does not run this script; the warnings and errors explain it\n{script}")?;
+        }
+        if !self.faults.is_empty() {
+            return Ok(());
+        }
+        if !self.has_origin {
+            return writeln!(f, "ok: no origin is configured, so this is a plain cache");
+        }
+        self.following.iter().try_for_each(|sentence| writeln!(f, "  {sentence}"))?;
+        for group in &self.groups {
+            writeln!(f, "  group \"{}\": {} as {}", group.name, group.key, group.as_.as_str())?;
+            for sentence in self.derived.get(&group.name).iter().flat_map(|derived| &derived.sentences) {
+                writeln!(f, "    {sentence}")?;
+            }
+        }
+        let count = self.groups.len();
+        let groups = if count == 1 { "group is" } else { "groups are" };
+        writeln!(f, "ok: the origin answers, and {count} {groups} prepared")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+
+    use super::*;
+    use crate::app::config::Invocation;
+
+    #[test]
+    fn discovery_without_a_port_is_a_fault_only_if_the_node_would_not_start() {
+        let check = |discover: &str, peer_port: &str| {
+            let arguments =
+                ["forebay", "check", "--dns-server", "127.0.0.1:1", "--discover", discover, "--peer-port", peer_port];
+            let invocation = Invocation::read(arguments.into_iter().map(OsString::from), &|_| None);
+            let (fault, warning) = discovery_faults(&invocation.expect("a valid configuration").config);
+            assert!(fault.is_none(), "{fault:?}");
+            warning.map(|warning| warning.to_string())
+        };
+        assert_eq!(check("dns:nodes.example", "8001"), None);
+        assert_eq!(check("dns:nodes.example:8001", "0"), None);
+        let warning = check("dns:nodes.example", "0").expect("a warning");
+        assert!(warning.contains("write dns:nodes.example:PORT"), "{warning}");
+    }
+}

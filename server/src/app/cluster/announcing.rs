@@ -1,0 +1,115 @@
+//! Keeps this member's settings in the cluster's state ([`crate::core::member::settings`]).
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::ClusterState;
+use forebay_cluster::NodeNumber;
+use forebay_cluster::Standing;
+use forebay_cluster::membership::NODE_TIMEOUT;
+use forebay_cluster::state::Applied;
+use forebay_cluster::state::SETTINGS_SINCE;
+use forebay_cluster::state::StateChange;
+use forebay_origin::length;
+use tracing::debug;
+use tracing::info;
+
+use crate::base::beat;
+use crate::cache::groups::foreign;
+use crate::core::member::LocalMember;
+use crate::core::member::settings::DATABASES;
+use crate::core::member::settings::GROUPS;
+use crate::core::member::settings::KEYS;
+use crate::core::member::settings::LAST_COPY_WAIT;
+use crate::core::member::settings::MIN_ACKS;
+use crate::core::member::settings::ON_UNSURE;
+use crate::core::member::settings::ORIGIN;
+use crate::core::member::settings::POLICY;
+use crate::core::member::settings::PRESET;
+use crate::core::member::settings::TABLES;
+use crate::core::member::settings::UNSET;
+use crate::node::Node;
+
+/// The interval of the checks, because `CONFIG SET` and new tables change the settings.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns.
+pub async fn keep_announced(node: Node) -> Infallible {
+    let Some(here) = node.member() else { return std::future::pending().await };
+    let mut checks = beat::every(INTERVAL);
+    loop {
+        checks.tick().await;
+        let state = Arc::clone(&here.membership.state().borrow());
+        let Some(number) = node.topology.load().number_here().filter(|_| node.is_taking_part()) else { continue };
+        announce(&node, &state, number).await;
+        unfollow_lacked_groups(&node, here, &state, number).await;
+        if node.cache.groups.foreign.exist() && here.membership.leads().is_some() {
+            leave_the_feed_to_another(here, &state, number).await;
+        }
+    }
+}
+
+/// Proposes the settings that `state` lacks. Returns true if a later state may have them.
+pub(super) async fn announce(node: &Node, state: &ClusterState, number: NodeNumber) -> bool {
+    let Some(here) = node.member().filter(|_| state.level() >= SETTINGS_SINCE) else { return false };
+    let lacking =
+        own_settings(node, here).into_iter().filter(|(name, value)| state.setting(number, name) != Some(value));
+    let settings: Vec<_> = lacking.map(|(name, value)| (name.to_owned(), value)).collect();
+    let groups = node.cache.groups.file.to_share(state, number);
+    if settings.is_empty() && groups.is_none() {
+        return false;
+    }
+    if groups.is_some() && state.groups_file().is_some() && state.members().nth(1).is_some() {
+        info!(file = node.cache.groups.file.hash, "this node's groups file replaces the former one on all nodes");
+    }
+    let change = StateChange::Describe { number, incarnation: here.membership.incarnation(), settings, groups };
+    let result = here.membership.propose(change).await;
+    debug!(?result, "this node has announced its settings");
+    let epoch = match result {
+        Ok(Applied::Refused(_)) => return false,
+        Ok(Applied::Done { epoch }) => epoch,
+        Ok(_) | Err(_) => state.epoch() + 1,
+    };
+    let mut states = here.membership.state();
+    let _in_time = tokio::time::timeout(INTERVAL, states.wait_for(|state| state.epoch() >= epoch)).await.is_ok();
+    true
+}
+
+fn own_settings(node: &Node, here: &LocalMember) -> [(&'static str, String); 11] {
+    [
+        (PRESET, node.identity.preset.name().to_owned()),
+        (ON_UNSURE, node.on_unsure().name().to_owned()),
+        (MIN_ACKS, here.min_acks.to_string()),
+        (POLICY, node.reported_policy().to_string()),
+        (NODE_TIMEOUT, format!("{}ms", here.settings.node_timeout.as_millis())),
+        (LAST_COPY_WAIT, length(here.settings.last_copy_wait)),
+        (DATABASES, node.identity.databases.to_string()),
+        (ORIGIN, if node.cache.origin.is_some() { "set" } else { UNSET }.to_owned()),
+        (TABLES, here.settings.tables.as_deref().unwrap_or(UNSET).to_owned()),
+        (GROUPS, node.cache.groups.file.hash.clone()),
+        (KEYS, node.cache.origin.as_ref().map(|origin| foreign::describe(&origin.groups())).unwrap_or_default()),
+    ]
+}
+
+/// The Raft leader follows the feeds, but only for its own groups. So a voter with more groups leads.
+async fn leave_the_feed_to_another(here: &LocalMember, state: &ClusterState, own: NodeNumber) {
+    let count = |number: &NodeNumber| state.setting(*number, KEYS).unwrap_or_default().lines().count();
+    let is_up = |number: &NodeNumber| state.member(*number).is_some_and(|member| member.standing == Standing::Up);
+    let best = here.membership.status().voters.into_iter().filter(is_up).max_by_key(count);
+    if let Some(best) = best.filter(|best| count(best) > count(&own)) {
+        info!("node {best} has groups that this node lacks, so it takes over as the leader, and follows their changes");
+        here.membership.hand_leadership_to(best).await;
+    }
+}
+
+/// Gives the groups that the leader lacks a short TTL. Their invalidation makes this node apply it.
+async fn unfollow_lacked_groups(node: &Node, here: &LocalMember, state: &ClusterState, own: NodeNumber) {
+    let Some((origin, leader)) = node.cache.origin.as_ref().zip(here.membership.leader()) else { return };
+    let lacked = foreign::lacked_by(state, leader, own, &origin.groups());
+    let former = std::mem::replace(&mut *node.cache.groups.lacked_by_leader.lock(), lacked.clone());
+    let groups: Vec<String> = lacked.symmetric_difference(&former).cloned().collect();
+    if !groups.is_empty() {
+        here.membership.see_through(StateChange::invalidate(groups)).await;
+    }
+}

@@ -1,0 +1,180 @@
+//! Reads the settings that keep strangers out, and finds the risks that remain.
+
+use std::path::PathBuf;
+
+use forebay_cluster::Access;
+use forebay_cluster::PeerTls;
+use forebay_cluster::PeerTlsError;
+use forebay_cluster::PeerTlsFiles;
+use forebay_cluster::peer::ClusterSecrets;
+use forebay_origin::Fault;
+
+use super::Config;
+use super::TlsConfig;
+use super::parse;
+use super::reader::Complaint;
+use super::reader::SettingsReader;
+use crate::command::acl::file;
+use crate::command::acl::rules::RuleContext;
+use crate::redis::users::user::DEFAULT;
+
+/// The fewest characters of a cluster's secret. A stranger at the address of a former node can
+/// test guesses against a proof without any limit.
+const SHORTEST_SECRET: usize = 16;
+
+pub(super) fn read_other_password(reader: &mut SettingsReader<'_>, has_requirepass: bool) -> Option<String> {
+    let other = reader.optional("other-requirepass", parse::text).filter(|password| !password.is_empty());
+    if other.is_some() && !has_requirepass {
+        reader.refuse("other-requirepass", Complaint::new("the password is not set", "set FOREBAY_REQUIREPASS, too"));
+    }
+    other
+}
+
+/// Checks the file. Also returns true if clients must log in, by its rules or else by the password.
+pub(super) fn read_aclfile(
+    reader: &mut SettingsReader<'_>,
+    config_file: Option<&PathBuf>,
+    has_requirepass: bool,
+) -> (Option<PathBuf>, bool) {
+    let path = reader.file_path("aclfile", config_file).filter(|_| !reader.command_line.task.is_command());
+    let demands_login = match path.as_ref().map(|path| file::read(path, &RuleContext::default())) {
+        None => has_requirepass,
+        Some(Ok(users)) if users.is_empty() => has_requirepass,
+        Some(Ok(users)) => {
+            let (default, passwords) = (&users[DEFAULT], &users[DEFAULT].passwords);
+            let is_open = passwords.has_requirepass && !has_requirepass && passwords.hashes.is_empty();
+            !default.is_enabled || !passwords.any && !is_open
+        }
+        Some(Err(problem)) => {
+            reader.refuse("aclfile", Complaint::new(problem, "write a line `user NAME RULE…` for each user"));
+            true
+        }
+    };
+    (path, demands_login)
+}
+
+pub(super) fn read_tls(reader: &mut SettingsReader<'_>) -> Option<TlsConfig> {
+    let cert = reader.optional("tls-cert", parse::path);
+    let key = reader.optional("tls-key", parse::path);
+    let ca = reader.optional("tls-ca", parse::path);
+    let is_optional = reader.value("tls-optional", parse::switch);
+    match (cert, key) {
+        (Some(cert), Some(key)) => Some(TlsConfig { cert, key, ca, is_optional }),
+        (None, None) if ca.is_none() && !is_optional => None,
+        (given, _) => {
+            let lacking = if given.is_some() { "tls-key" } else { "tls-cert" };
+            reader.refuse(lacking, Complaint::new("it is missing", "give both the certificate and its private key"));
+            None
+        }
+    }
+}
+
+pub(super) fn read_peer_tls(reader: &mut SettingsReader<'_>) -> Option<PeerTlsFiles> {
+    let name = reader.optional("peer-tls-name", parse::text);
+    let parts = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"].map(|name| (name, reader.optional(name, parse::path)));
+    match parts {
+        [(_, Some(cert)), (_, Some(key)), (_, Some(ca))] => Some(PeerTlsFiles { cert, key, ca, name }),
+        [(_, None), (_, None), (_, None)] if name.is_none() => None,
+        some => {
+            let hint = "give all three: the certificate, its private key, and the authority of the nodes' certificates";
+            let lacking = some.into_iter().filter(|(_, path)| path.is_none());
+            lacking.for_each(|(name, _)| reader.refuse(name, Complaint::new("it is missing", hint)));
+            None
+        }
+    }
+}
+
+pub(super) fn read_secrets(reader: &mut SettingsReader<'_>) -> Option<ClusterSecrets> {
+    let faults = reader.faults.len();
+    let first = reader.optional("cluster-secret", secret);
+    let is_missing = first.is_none() && reader.faults.len() == faults;
+    let other = reader.optional("other-cluster-secret", secret);
+    let is_required = reader.value("require-cluster-secret", parse::switch);
+    for (name, is_given) in [("other-cluster-secret", other.is_some()), ("require-cluster-secret", is_required)] {
+        if is_given && is_missing {
+            reader.refuse(name, Complaint::new("the cluster's secret is not set", "set FOREBAY_CLUSTER_SECRET, too"));
+        }
+    }
+    Some(ClusterSecrets { secret: first?, other, is_required })
+}
+
+/// Complaints never quote the secret.
+fn secret(text: &str) -> Result<String, Complaint> {
+    let problem = || format!("it has fewer than {SHORTEST_SECRET} characters");
+    match text.chars().count() >= SHORTEST_SECRET {
+        true => Ok(text.to_owned()),
+        false => Err(Complaint::new(problem(), "use a random text, such as the output of `openssl rand -hex 32`")),
+    }
+}
+
+impl Config {
+    /// The proofs that this process exchanges with nodes.
+    ///
+    /// # Errors
+    /// When the files of `--peer-tls-…` cannot be used.
+    pub fn access(&self) -> Result<Access, PeerTlsError> {
+        let tls = self.peer_tls.as_ref().map(PeerTls::read).transpose()?;
+        let access = Access { tls, secrets: self.cluster_secrets.clone(), ..Access::default() };
+        access.password.set(self.requirepass.clone().map(String::into_bytes));
+        access.password.set_other(self.other_requirepass.clone().map(String::into_bytes));
+        Ok(access)
+    }
+
+    /// True if only the password keeps clients on other machines out.
+    pub fn relies_on_password(&self) -> bool {
+        !self.listeners.bind.is_loopback() && self.tls.as_ref().is_none_or(|tls| tls.ca.is_none() || tls.is_optional)
+    }
+
+    /// True if the ports for clients take only TLS.
+    pub fn demands_tls(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.is_optional)
+    }
+
+    /// Warnings about open ports and about ignored variables. They do not prevent a start.
+    pub fn risks(&self) -> Vec<Fault> {
+        let ports = self.risk_of_client_ports().into_iter().chain(self.risk_of_peer_ports());
+        ports.chain(self.ignored_variables.iter().cloned()).collect()
+    }
+
+    fn risk_of_client_ports(&self) -> Option<Fault> {
+        let is_open = self.relies_on_password() && !self.demands_login && self.tls.is_some();
+        let problem = format!(
+            "any machine that can connect to {} can read and write every key: a server certificate encrypts, but keeps \
+             no client out",
+            self.listeners.bind.main()
+        );
+        let hint = "set FOREBAY_REQUIREPASS, or demand client certificates with --tls-ca";
+        is_open.then(|| Fault::unplaced("--bind", problem, hint))
+    }
+
+    /// A single node on the loopback interface without a password gets no warning, because its
+    /// ports for clients are open to the same processes.
+    fn risk_of_peer_ports(&self) -> Option<Fault> {
+        let member = self.role.member().filter(|_| self.peer_tls.is_none())?;
+        let is_local = self.listeners.bind.is_loopback();
+        let is_alone = member.join.is_empty() && member.discover.is_none();
+        let hint = match &self.cluster_secrets {
+            Some(secrets) if secrets.is_required => return None,
+            Some(_) => "set --require-cluster-secret as soon as all nodes and frontends have the secret",
+            None if is_local && is_alone && !self.demands_login => return None,
+            None => {
+                "set FOREBAY_CLUSTER_SECRET and then --require-cluster-secret, or --peer-tls-cert, --peer-tls-key and \
+                 --peer-tls-ca; a single node can have --peer-port off"
+            }
+        };
+        let stranger = if is_local { "any process of this machine" } else { "any machine" };
+        let (bind, peer, raft) = (self.listeners.bind.main(), member.peer_port, member.raft_port);
+        let problem = match self.insecure {
+            true => "the ports for nodes demand no proof, so only the network that --insecure trusts protects them"
+                .to_owned(),
+            false => format!(
+                "{stranger} that can connect to {bind} at port {peer} (nodes) or {raft} (Raft) can read and write every key \
+                 without a password, take over the cluster, and run SQL as its database role"
+            ),
+        };
+        Some(Fault::unplaced("--cluster-secret", problem, hint))
+    }
+}
+
+#[cfg(test)]
+mod tests;

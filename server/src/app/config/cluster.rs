@@ -1,0 +1,170 @@
+//! The process's role in a cluster, and the settings for it.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use forebay_cluster::discovery::Discovery;
+use forebay_cluster::membership::Timing;
+use forebay_cluster::state::Placement;
+
+use super::Task;
+use super::parse;
+use super::reader::Complaint;
+use super::reader::SettingsReader;
+
+/// A member that is down for a minute counts as lost, so a failover must end well before.
+const LONGEST_NODE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The process's role in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClusterRole {
+    /// A process without a peer port. It is a single node, which no other node can join, or it runs
+    /// a command such as `forebay cluster status`.
+    Alone,
+    Member(ClusterConfig),
+    Frontend(FrontendConfig),
+}
+
+/// How a frontend finds its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FrontendConfig {
+    /// Known nodes: host and peer port.
+    pub join: Vec<String>,
+    /// A source that lists more nodes.
+    pub discover: Option<Discovery>,
+    /// The peer port of nodes that `discover` lists without a port.
+    pub peer_port: u16,
+    /// `None`: the system's DNS server.
+    pub dns_server: Option<SocketAddr>,
+}
+
+/// How the node finds other nodes, and shares its data with them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterConfig {
+    /// 0 takes a free port.
+    pub peer_port: u16,
+    /// 0 takes a free port.
+    pub raft_port: u16,
+    /// Known nodes: host and peer port.
+    pub join: Vec<String>,
+    /// A source that lists more nodes.
+    pub discover: Option<Discovery>,
+    /// `None`: the system's DNS server.
+    pub dns_server: Option<SocketAddr>,
+    pub bootstrap_expect: usize,
+    /// Replicas of each entry, the owner's included.
+    pub copies: u8,
+    /// How a new cluster places its slots.
+    pub placement: Placement,
+    /// Replicas that must have a write before it is acknowledged, the owner's included.
+    pub min_acks: u8,
+    /// The silence after which a node is declared down.
+    pub node_timeout: Duration,
+    /// How long lost slots wait for the memory of a node that is down.
+    pub last_copy_wait: Duration,
+    pub allows_other_origin: bool,
+    /// The text of `--tables`, which the members compare.
+    pub tables: Option<String>,
+    /// Forwarded reads per second that make a key hot; 0: no key becomes hot.
+    pub hot_key_reads: u64,
+    /// The node's capacity relative to other nodes (`--weight`), in thousandths.
+    pub weight: u32,
+}
+
+impl ClusterRole {
+    pub(super) fn read(reader: &mut SettingsReader<'_>) -> ClusterRole {
+        match reader.command_line.task {
+            Task::Frontend => ClusterRole::Frontend(FrontendConfig::read(reader)),
+            Task::Cluster(_)
+            | Task::Groups(_)
+            | Task::Feed(_)
+            | Task::Migrate(_)
+            | Task::Completions(_)
+            | Task::Manual(_) => ClusterRole::Alone,
+            Task::Node | Task::Check | Task::Demo(_) => {
+                ClusterConfig::read(reader).map_or(ClusterRole::Alone, ClusterRole::Member)
+            }
+        }
+    }
+
+    /// The settings of a cluster's node, if the process is one.
+    pub fn member(&self) -> Option<&ClusterConfig> {
+        match self {
+            ClusterRole::Member(config) => Some(config),
+            ClusterRole::Alone | ClusterRole::Frontend(_) => None,
+        }
+    }
+}
+
+impl FrontendConfig {
+    fn read(reader: &mut SettingsReader<'_>) -> FrontendConfig {
+        let config = FrontendConfig {
+            join: reader.all("join", parse::host_and_port),
+            discover: reader.optional("discover", parse::discovery),
+            peer_port: reader.value("peer-port", parse::port),
+            dns_server: reader.optional("dns-server", parse::socket),
+        };
+        if config.join.is_empty() && config.discover.is_none() {
+            let hint = "give --join HOST:PEER_PORT of a node, or of several, or --discover";
+            reader.refuse("join", Complaint::new("a frontend needs a node of its cluster", hint));
+        }
+        config
+    }
+}
+
+impl ClusterConfig {
+    fn read(reader: &mut SettingsReader<'_>) -> Option<ClusterConfig> {
+        let peer_port = reader.port_or_off("peer-port");
+        let mut config = ClusterConfig {
+            peer_port: peer_port.unwrap_or_default(),
+            raft_port: reader.port("raft-port"),
+            join: reader.all("join", parse::host_and_port),
+            discover: reader.optional("discover", parse::discovery),
+            dns_server: reader.optional("dns-server", parse::socket),
+            bootstrap_expect: reader.value("bootstrap-expect", parse::at_least_one),
+            copies: reader.value("copies", parse::copies),
+            placement: reader.value("placement", parse::placement),
+            min_acks: reader.value("min-acks", parse::copies),
+            node_timeout: reader.value("node-timeout", node_timeout),
+            last_copy_wait: reader.value("last-copy-wait", parse::time),
+            allows_other_origin: reader.value("allow-other-origin", parse::switch),
+            tables: reader.optional("tables", |text| Ok(text.to_owned())),
+            hot_key_reads: reader.value("hot-key-reads", parse::count),
+            weight: reader.value("weight", parse::weight),
+        };
+        if reader.is_of_preset("min-acks") {
+            config.min_acks = config.min_acks.min(config.copies);
+        } else if config.min_acks > config.copies {
+            let ClusterConfig { copies, min_acks, .. } = config;
+            let problem =
+                format!("a write needs acknowledgements from {min_acks} replicas, but an entry has only {copies}");
+            reader.refuse("min-acks", Complaint::new(problem, "write a number up to that of --copies"));
+        }
+        let has_seeds = !config.join.is_empty() || config.discover.is_some();
+        if config.bootstrap_expect > 1 && !has_seeds {
+            let hint = "give --join HOST:PEER_PORT for at least one of the others, or --discover";
+            reader.refuse("bootstrap-expect", Complaint::new("the node needs the address of another one", hint));
+        }
+        // The demo is not checked: the settings in its environment can be those of a node.
+        if peer_port.is_none() && has_seeds && matches!(reader.command_line.task, Task::Node | Task::Check) {
+            let setting = if config.join.is_empty() { "discover" } else { "join" };
+            reader.refuse(
+                setting,
+                Complaint::new(
+                    "--peer-port is off",
+                    "give the node a peer port, because a cluster's nodes connect to it",
+                ),
+            );
+        }
+        peer_port.map(|_| config)
+    }
+}
+
+fn node_timeout(text: &str) -> Result<Duration, Complaint> {
+    let (time, shortest) = (parse::time(text)?, Timing::default().down_after);
+    if (shortest..=LONGEST_NODE_TIMEOUT).contains(&time) {
+        return Ok(time);
+    }
+    let hint = format!("write a time from {}ms to {LONGEST_NODE_TIMEOUT:?}", shortest.as_millis());
+    Err(Complaint::new(format!("`{text}` is out of range"), hint))
+}

@@ -1,0 +1,115 @@
+//! Reads the settings of the origin, which is the database behind the cache: its connections, its
+//! change feed, and the groups and tables that are loaded from it.
+
+use std::path::PathBuf;
+
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::GroupsFile;
+use forebay_origin::OriginConfig;
+use forebay_origin::TableSelection;
+use forebay_origin::read_groups_file;
+
+use super::GroupsAction;
+use super::Task;
+use super::kafka::read_kafka;
+use super::origin_url::with_default_user;
+use super::origin_url::with_password_file;
+use super::parse;
+use super::read_file;
+use super::reader::Complaint;
+use super::reader::SettingsReader;
+
+pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfig> {
+    let environment = reader.environment;
+    let password_file = reader.optional("origin-password-file", parse::path);
+    let complete = |url: String| with_password_file(with_default_user(url, environment), password_file.as_deref());
+    let url = reader.optional("origin", parse::origin_url).map(complete);
+    let replicas: Vec<String> = reader.all("origin-replica", parse::origin_url).into_iter().map(complete).collect();
+    let feed_origin = reader.optional("feed-origin", parse::origin_url).map(complete);
+    if url.is_none() && feed_origin.is_some() {
+        reader.refuse("feed-origin", Complaint::new("a feed is of no use without its origin", "give --origin, too"));
+    }
+    if url.is_none() && !replicas.is_empty() {
+        reader.refuse(
+            "origin-replica",
+            Complaint::new("a replica is of no use without its origin", "give --origin, too"),
+        );
+    }
+    let mut origin = OriginConfig::new(url.unwrap_or_default());
+    origin.replicas = replicas;
+    origin.feed_origin = feed_origin;
+    origin.max_connections = reader.value("origin-pool-size", parse::at_least_one);
+    origin.load_timeout = reader.value("origin-load-timeout", parse::time_above_zero);
+    origin.batch_window = reader.value("origin-batch-window", parse::time);
+    origin.batch_max = reader.value("origin-batch-max", parse::at_least_one);
+    origin.max_value = reader.optional("origin-max-value", parse::size_above_zero);
+    origin.max_waiting_loads = reader.value("origin-max-waiting", parse::at_least_one);
+    origin.idle_timeout = reader.value("origin-idle-timeout", parse::time_above_zero);
+    origin.max_lifetime = reader.value("origin-max-lifetime", parse::time_above_zero);
+    origin.feed_name = reader.value("feed-name", parse::feed_name);
+    origin.feed_max_retained = reader.value("feed-max-retained", parse::size_above_zero);
+    origin.replica_identity = reader.value("feed-replica-identity", parse::replica_identity);
+    origin.feed_down_ttl = reader.value("feed-down-ttl", parse::time_above_zero);
+    origin.is_feed_required = reader.value("feed-required", parse::switch);
+    origin.tables_use_triggers = reader.value("feed", parse::uses_triggers);
+    origin.tables_are_read_only = reader.value("tables-read-only", parse::switch);
+    origin.tables_reads = reader.value("tables-reads", parse::reads);
+    origin.kafka = read_kafka(reader);
+    if origin.batch_window >= origin.load_timeout {
+        reader.refuse(
+            "origin-batch-window",
+            Complaint::new("it is not shorter than --origin-load-timeout", "the defaults are 0s and 2s"),
+        );
+    }
+    (!origin.url.is_empty()).then_some(origin)
+}
+
+/// The groups of the configuration file, then those of the groups file, and the warnings about
+/// both.
+pub(super) fn read_groups(
+    reader: &mut SettingsReader<'_>,
+    config_file: Option<&PathBuf>,
+    has_origin: bool,
+) -> (Vec<GroupConfig>, Vec<Fault>) {
+    if !reader.command_line.task.has_groups() {
+        return Default::default();
+    }
+    let file = reader.file.as_mut().map(|file| std::mem::take(&mut file.groups)).unwrap_or_default();
+    let GroupsFile { mut groups, mut warnings, .. } = file;
+    let path = reader.file_path("groups", config_file);
+    if let Some(path) = path {
+        let text = read_file(&path, "--groups", &mut reader.faults);
+        match text.map(|text| read_groups_file(&text, &path.display().to_string())) {
+            Some(Ok(more)) => {
+                warnings.extend(more.warnings);
+                groups.extend(more.groups);
+            }
+            Some(Err(faults)) => reader.faults.extend(faults),
+            None => {}
+        }
+    }
+    if !groups.is_empty() && !has_origin {
+        reader.refuse(
+            "origin",
+            Complaint::new("there are groups, but no database to load them from", "give --origin postgres://…"),
+        );
+    }
+    (groups, warnings)
+}
+
+/// The tables that are served. `forebay groups suggest` uses all tables unless some are named.
+pub(super) fn read_tables(reader: &mut SettingsReader<'_>, has_origin: bool) -> Option<TableSelection> {
+    let is_suggestion = matches!(reader.command_line.task, Task::Groups(GroupsAction::Suggest(_)));
+    // Joined again, because the environment's value was split at blanks, and a quoted name can
+    // contain blanks.
+    let names = reader.all("tables", parse::text);
+    let tables = match names.is_empty() {
+        true => is_suggestion.then(TableSelection::all),
+        false => parse::tables(&names.join(" ")).map_err(|complaint| reader.refuse("tables", complaint)).ok(),
+    };
+    if !has_origin && tables.is_some() && reader.faults.is_empty() {
+        reader.refuse("origin", Complaint::new("no database is given for the tables", "give --origin postgres://…"));
+    }
+    tables
+}

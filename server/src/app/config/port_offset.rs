@@ -1,0 +1,79 @@
+//! `--port-offset`, which lets several nodes share a machine and a configuration.
+
+use std::path::PathBuf;
+
+use super::parse;
+use super::reader::Complaint;
+use super::reader::SettingsReader;
+
+impl SettingsReader<'_> {
+    pub(super) fn port_offset(&mut self) -> u16 {
+        self.value("port-offset", |text| {
+            let complaint = |_| Complaint::new(format!("`{text}` is not an offset"), "write a number such as 10");
+            text.parse().map_err(complaint)
+        })
+    }
+
+    /// The port of a listener, with the offset.
+    pub(super) fn port(&mut self, name: &str) -> u16 {
+        let port = self.value(name, parse::port);
+        self.moved(port)
+    }
+
+    /// As [`Self::port`], for a listener that can be off.
+    pub(super) fn port_or_off(&mut self, name: &str) -> Option<u16> {
+        self.value(name, parse::port_or_off).map(|port| self.moved(port))
+    }
+
+    /// Each offset has its own default directory, because two nodes must not share one.
+    pub(super) fn data_dir(&mut self) -> Option<PathBuf> {
+        let is_given = self.optional("data-dir", parse::text).is_some();
+        let directory = self.value("data-dir", parse::path_or_none)?;
+        let offset = self.port_offset();
+        Some(if is_given || offset == 0 { directory } else { format!("{}-{offset}", directory.display()).into() })
+    }
+
+    /// Snapshots need a data directory.
+    pub(super) fn save_interval(&mut self) -> Option<std::time::Duration> {
+        let interval = self.value("save", parse::save_interval)?;
+        if self.data_dir().is_none() {
+            self.refuse("save", Complaint::new("snapshots need a data directory", "set --data-dir, or --save off"));
+            return None;
+        }
+        Some(interval)
+    }
+
+    fn moved(&mut self, port: u16) -> u16 {
+        if port == 0 {
+            return 0;
+        }
+        port.checked_add(self.port_offset()).unwrap_or_else(|| {
+            self.refuse("port-offset", Complaint::new("it moves a port beyond 65535", "write a smaller number"));
+            port
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::app::config::tests::config;
+    use crate::app::config::tests::faults;
+
+    #[test]
+    fn all_ports_move_unless_they_are_free_or_off() {
+        let moved = config(&["--port-offset=10", "--http-port=80", "--direct-port=0", "--metrics-port=off"], &[]);
+        let (listeners, member) = (&moved.listeners, moved.role.member().expect("a peer port"));
+        assert_eq!((listeners.port, member.peer_port, member.raft_port), (6389, 8011, 7010));
+        assert_eq!((listeners.http_port, listeners.direct_port, listeners.metrics_port), (Some(90), Some(0), None));
+        assert_eq!(config(&["cluster", "status", "--port-offset=10"], &[]).node, "127.0.0.1:8011");
+        assert_eq!(faults(&["--port-offset=65000"], &[]).len(), 1);
+    }
+
+    #[test]
+    fn only_the_default_data_directory_moves() {
+        let directory = |arguments: &[&str]| config(arguments, &[]).identity.data_dir;
+        assert_eq!(directory(&[]), Some("./forebay-data".into()));
+        assert_eq!(directory(&["--port-offset=10"]), Some("./forebay-data-10".into()));
+        assert_eq!(directory(&["--port-offset=10", "--data-dir=mine"]), Some("mine".into()));
+    }
+}

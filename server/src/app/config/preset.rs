@@ -1,0 +1,53 @@
+//! `--preset`: other defaults for several settings at once.
+
+use super::parse;
+use super::reader::Complaint;
+use crate::core::identity::Preset;
+
+/// The defaults for an application that was written for one Redis server.
+const SINGLE_SERVER: [(&str, &str); 5] = [
+    ("placement", "together"),
+    ("min-acks", "2"),
+    ("on-unsure", "disconnect"),
+    ("maxmemory-policy", "noeviction"),
+    ("lua-unpack-limit", "8000"),
+];
+
+pub(super) fn parse(text: &str) -> Result<Preset, Complaint> {
+    parse::choice(text, &[Preset::None, Preset::SingleServer].map(|preset| (preset.name(), preset)))
+}
+
+/// The value of a setting that no flag, variable or file gives.
+pub(super) fn value(preset: Preset, setting: &str) -> Option<&'static str> {
+    SINGLE_SERVER
+        .into_iter()
+        .find(|(name, _)| preset == Preset::SingleServer && *name == setting)
+        .map(|(_, value)| value)
+}
+
+#[cfg(test)]
+mod tests {
+    use forebay_cluster::state::Placement;
+    use forebay_store::EvictionPolicy;
+
+    use crate::app::config::tests::config;
+    use crate::app::config::tests::faults;
+
+    #[test]
+    fn single_settings_override_the_preset() {
+        let chosen = |arguments: &[&str], environment: &[(&str, &str)]| {
+            let config = config(arguments, environment);
+            config.role.member().map(|member| (member.placement, member.min_acks, config.maxmemory_policy)).unwrap()
+        };
+        let (preset, policy) = ("--preset=single-server", Some(EvictionPolicy::NoEviction));
+        assert_eq!(chosen(&["--preset=none"], &[("FOREBAY_PRESET", "single-server")]), (Placement::Spread, 1, None));
+        assert_eq!(chosen(&[preset], &[("FOREBAY_MIN_ACKS", "")]), (Placement::Together, 2, policy));
+        assert_eq!(
+            chosen(&[preset, "--placement=spread"], &[("FOREBAY_MIN_ACKS", "3")]),
+            (Placement::Spread, 3, policy)
+        );
+        assert_eq!(chosen(&[preset, "--copies=1"], &[]), (Placement::Together, 1, policy));
+        assert_eq!(faults(&[preset, "--copies=1", "--min-acks=2"], &[]).len(), 1);
+        assert_eq!(faults(&["--preset=single"], &[]).len(), 1);
+    }
+}

@@ -1,0 +1,216 @@
+//! Finds the value of a setting. A flag overrides the environment, the environment overrides the
+//! file, the file overrides the preset, the preset overrides the default.
+
+use std::cmp::Ordering;
+use std::ffi::OsString;
+use std::path::Path;
+use std::path::PathBuf;
+
+use forebay_origin::Fault;
+use forebay_origin::Span;
+use forebay_origin::TextFileError;
+use forebay_origin::read_text_file;
+
+use super::command_line::CommandLine;
+use super::file::ConfigFile;
+use super::setting::Setting;
+use super::setting::Topic;
+use crate::core::identity::Preset;
+
+/// Looks up the value of an environment variable.
+pub(super) type Environment<'e> = dyn Fn(&str) -> Option<OsString> + 'e;
+
+/// Reads settings and collects their faults.
+pub(super) struct SettingsReader<'r> {
+    pub(super) command_line: &'r CommandLine,
+    pub(super) environment: &'r Environment<'r>,
+    pub(super) file: Option<ConfigFile>,
+    pub(super) faults: Vec<Fault>,
+    /// Warnings about variables that have no effect.
+    pub(super) ignored: Vec<Fault>,
+    pub(super) preset: Preset,
+}
+
+/// Why a text is not a valid value of a setting.
+pub(super) struct Complaint {
+    pub(super) problem: String,
+    pub(super) hint: String,
+}
+
+/// Where a value comes from.
+#[derive(Clone)]
+enum Source {
+    Flag,
+    Environment,
+    File(Span),
+    Default,
+}
+
+impl Source {
+    fn priority(&self) -> u8 {
+        match self {
+            Source::Flag => 3,
+            Source::Environment => 2,
+            Source::File(_) => 1,
+            Source::Default => 0,
+        }
+    }
+}
+
+impl Complaint {
+    pub(super) fn new(problem: impl Into<String>, hint: impl Into<String>) -> Complaint {
+        Complaint { problem: problem.into(), hint: hint.into() }
+    }
+}
+
+impl SettingsReader<'_> {
+    /// The value of a setting that has a default.
+    ///
+    /// # Panics
+    /// When the default in the table of settings is not valid, which is a mistake in the table.
+    pub(super) fn value<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, Complaint>) -> T {
+        let setting = Setting::named(name);
+        self.optional(name, &parse).unwrap_or_else(|| match parse(self.command_line.task.default_of(setting)) {
+            Ok(value) => value,
+            Err(complaint) => panic!("the default of {name} is not valid: {}", complaint.problem),
+        })
+    }
+
+    /// The value of a setting, if a valid one is given.
+    pub(super) fn optional<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, Complaint>) -> Option<T> {
+        self.all(name, parse).pop()
+    }
+
+    /// Every valid value of a setting that may be given several times.
+    pub(super) fn all<T>(&mut self, name: &str, parse: impl Fn(&str) -> Result<T, Complaint>) -> Vec<T> {
+        let (setting, texts, sources) = self.given_or_read(Setting::named(name));
+        let mut values = Vec::new();
+        for (text, source) in texts.iter().zip(sources) {
+            match parse(text) {
+                Ok(value) => values.push(value),
+                Err(complaint) => self.fault(setting, &source, complaint),
+            }
+        }
+        values
+    }
+
+    /// The path of a file that a setting names. A relative path in the configuration file is looked
+    /// up in the working directory, and then beside the configuration file. So both files can be
+    /// moved together.
+    pub(super) fn file_path(&mut self, name: &str, config_file: Option<&PathBuf>) -> Option<PathBuf> {
+        let path = self.optional(name, super::parse::path)?;
+        let (_, sources) = self.given(Setting::named(name));
+        let is_in_file = matches!(sources.last(), Some(Source::File(_)));
+        let beside = config_file.filter(|_| is_in_file && !path.exists()).and_then(|file| file.parent());
+        let beside = beside.map(|directory| directory.join(&path)).filter(|path| path.exists());
+        Some(beside.unwrap_or(path))
+    }
+
+    pub(super) fn is_of_preset(&self, name: &str) -> bool {
+        matches!(self.given(Setting::named(name)).1[..], [Source::Default])
+    }
+
+    /// Adds a fault of a setting whose value is valid by itself, but does not fit the other
+    /// settings.
+    pub(super) fn refuse(&mut self, name: &str, complaint: Complaint) {
+        let setting = Setting::named(name);
+        let (_, sources) = self.given(setting);
+        let source = sources.into_iter().next_back().unwrap_or(Source::Default);
+        self.fault(setting, &source, complaint);
+    }
+
+    /// As [`Self::given`], but reads a secret from its file if that is named at a source with a
+    /// higher priority. Also returns the setting that was given.
+    fn given_or_read(&mut self, setting: &'static Setting) -> (&'static Setting, Vec<String>, Vec<Source>) {
+        let (texts, sources) = self.given(setting);
+        let named = setting.file().and_then(|file| {
+            let (mut paths, mut sources) = self.given(file);
+            Some((file, paths.pop()?, sources.pop()?))
+        });
+        let Some((file, path, source)) = named else { return (setting, texts, sources) };
+        let lines = match sources.last().map(|direct| direct.priority().cmp(&source.priority())) {
+            Some(Ordering::Greater) => return (setting, texts, sources),
+            // A container's start script may have read the file into the variable itself.
+            Some(Ordering::Equal) if matches!(source, Source::Environment) => {
+                if lines_of_secret(&path, setting).ok().as_ref() != Some(&texts) {
+                    let problem = format!("it is ignored, because {} has another value", setting.variable());
+                    self.ignored.push(Fault::unplaced(file.variable(), problem, "set only one of them"));
+                }
+                return (setting, texts, sources);
+            }
+            Some(Ordering::Equal) => {
+                Err(Complaint::new(format!("{} is given, too", setting.flag()), "give only one of them"))
+            }
+            Some(Ordering::Less) | None => lines_of_secret(&path, setting),
+        };
+        let lines = lines.map_err(|complaint| self.fault(file, &source, complaint)).unwrap_or_default();
+        let sources = vec![source; lines.len()];
+        (file, lines, sources)
+    }
+
+    /// The values of the setting, as text, from the source with the highest priority that has it.
+    /// An empty variable counts as unset, because a compose file can only unset an inherited
+    /// variable by making it empty.
+    fn given(&self, setting: &Setting) -> (Vec<String>, Vec<Source>) {
+        if !self.command_line.task.has(setting) {
+            return Default::default();
+        }
+        let flags = self.command_line.values(setting);
+        if !flags.is_empty() {
+            let sources = vec![Source::Flag; flags.len()];
+            return (flags, sources);
+        }
+        if let Some(text) = variable(self.environment, setting) {
+            let texts: Vec<String> = match setting.repeats {
+                true => text.split_whitespace().map(str::to_owned).collect(),
+                false => vec![text],
+            };
+            let sources = vec![Source::Environment; texts.len()];
+            return (texts, sources);
+        }
+        let values = self.file.iter().flat_map(|file| file.values(setting));
+        let mut values = values.map(|value| (value.text.clone(), Source::File(value.span.clone()))).peekable();
+        let of_preset = super::preset::value(self.preset, setting.name).filter(|_| values.peek().is_none());
+        values.chain(of_preset.map(|text| (text.to_owned(), Source::Default))).unzip()
+    }
+
+    fn fault(&mut self, setting: &Setting, source: &Source, complaint: Complaint) {
+        let Complaint { problem, hint } = complaint;
+        let fault = match (source, &self.file) {
+            (Source::File(span), Some(file)) => file.fault(span, setting, problem, hint),
+            // Earlier releases start with any value in these variables.
+            (Source::Environment, _) if matches!(setting.topic, Topic::Tuning | Topic::Snapshots) => {
+                let problem = format!("it is ignored, because {problem}");
+                return self.ignored.push(Fault::unplaced(setting.variable(), problem, hint));
+            }
+            (Source::Environment, _) => Fault::unplaced(setting.variable(), problem, hint),
+            (Source::Flag | Source::Default | Source::File(_), _) => Fault::unplaced(setting.flag(), problem, hint),
+        };
+        if !self.faults.contains(&fault) {
+            self.faults.push(fault);
+        }
+    }
+}
+
+/// The values in the file of a secret. An empty file is refused, because a node would otherwise
+/// start without its password.
+fn lines_of_secret(path: &str, secret: &Setting) -> Result<Vec<String>, Complaint> {
+    let complaint = |problem: &str, hint| Complaint::new(format!("{path} {problem}"), hint);
+    let text = read_text_file(Path::new(path)).map_err(|error| match error {
+        TextFileError::Io(error) => complaint(&format!("cannot be read: {error}"), ""),
+        TextFileError::Encoding(_) => complaint("is not text", "save it in UTF-8"),
+    })?;
+    let lines: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    match lines.len() {
+        0 => Err(complaint("is empty", "write the value into it")),
+        2.. if !secret.repeats => Err(complaint("has several lines", "write only the value into it")),
+        _ => Ok(lines),
+    }
+}
+
+/// The value of a setting's environment variable. Bytes that are not UTF-8 become U+FFFD. Most
+/// parsers refuse this character, but some accept it, such as those of passwords, URLs and paths.
+pub(super) fn variable(environment: &Environment<'_>, setting: &Setting) -> Option<String> {
+    let value = environment(&setting.variable())?;
+    Some(value.to_string_lossy().into_owned()).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,211 @@
+//! The ordered shutdown of a node: it accepts no new connections, answers the requests that have
+//! arrived, and then closes everything.
+//!
+//! No request is lost:
+//! - The node closes a connection right after a reply, if no other request has arrived by then.
+//! - If a client sends nothing for [`SILENCE`], the node closes the connection without waiting for
+//!   a request.
+//! - A client may send new requests before it has all replies, so that another request has always
+//!   arrived. After [`BUSY`], the node closes such a connection after its next reply.
+//!
+//! The node does not run requests that arrive during or after the close. The client of such a
+//! request sees a normal close without a byte of a reply, so it may send the request to another
+//! node. Every request that has run is answered, unless its connection must be cut before the reply
+//! is complete. Then the connection is reset, so that the client can tell the two cases apart.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_cluster::SLOT_COUNT;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tracing::info;
+use tracing::warn;
+
+use crate::app::start::app::App;
+use crate::base::stall;
+use crate::cache::feed::footprint::remove_at_the_end;
+use crate::core::member::revoking::revoke;
+use crate::engine::Engine;
+use crate::front::resp::Threads;
+use crate::keyspace::snapshot::schedule;
+use crate::node::Node;
+use crate::redis::clients::Order;
+use crate::writes::behind;
+
+/// Time between two checks whether the last connection has ended. Polling is enough, because it
+/// happens only during a shutdown.
+const GONE_POLL: Duration = Duration::from_millis(5);
+
+/// A connection that has sent nothing for this long is closed without waiting for a request.
+const SILENCE: Duration = Duration::from_millis(250);
+
+/// Time after which a connection is closed although its client keeps sending. Until then, most
+/// clients reach a point where no request is on its way.
+const BUSY: Duration = Duration::from_millis(500);
+
+/// Time between two searches for connections to close.
+const SEARCH: Duration = Duration::from_millis(50);
+
+/// Time until other nodes know that this node owns no slots any more. They learn it with the Raft
+/// leader's next heartbeat. Until then, some of them forward requests to this node, and it replies
+/// that the slot has moved.
+const TOPOLOGY_DELAY: Duration = Duration::from_millis(250);
+
+/// Time for connections to notice that they were killed. They check whenever they wait for
+/// something.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for other nodes to become owners of this node's slots.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The shutdown waits for the Raft log to close, and then for the loads from the database to end.
+/// Each of the two waits lasts at most this long.
+const LOADS_END: Duration = Duration::from_secs(1);
+
+impl App {
+    /// Hands this node's slots to other nodes, and then shuts down. `grace` begins after the
+    /// handover. Connections that are still open at the end of `grace`, or when `hurry` completes,
+    /// are cut. Meanwhile `/health` answers 503. HTTP is served until the last RESP connection has
+    /// closed. The result is false if the last snapshot was not saved.
+    pub fn drain<'h>(self, grace: Duration, hurry: BoxFuture<'h, ()>) -> BoxFuture<'h, bool> {
+        // Shared, because `end` waits for it again, even if it has completed here.
+        let hurry = hurry.shared();
+        async move {
+            let node = self.node().clone();
+            node.gates.drain();
+            tokio::select! {
+                () = leave(&node) => {}
+                () = hurry.clone() => {}
+            }
+            self.end(grace, hurry.boxed()).await
+        }
+        .boxed()
+    }
+
+    /// Like [`Self::drain`], but keeps the node's slots. Use this when the whole cluster ends.
+    pub async fn end(mut self, grace: Duration, mut hurry: BoxFuture<'_, ()>) -> bool {
+        let node = self.node().clone();
+        node.gates.drain();
+        self.closing.cancel();
+        while self.accepting.join_next().await.is_some() {}
+        info!(connections = node.clients.len(), ?grace, "draining");
+        tokio::select! {
+            () = close_connections(&node) => {}
+            () = tokio::time::sleep(grace) => warn!(connections = node.clients.len(), "the grace period is over"),
+            () = &mut hurry => warn!(connections = node.clients.len(), "cutting all connections at once"),
+        }
+        node.clients.order(Order::Kill, |_| true);
+        if tokio::time::timeout(KILL_TIMEOUT, all_gone(&node)).await.is_err() {
+            // The worker threads of these connections would never end either, so the shutdown does
+            // not wait for them.
+            warn!(connections = node.clients.len(), "killed connections have not ended, so the shutdown is cut short");
+            if stall::is_on() {
+                return schedule::give_up_the_last_save(&node.snapshots);
+            }
+            schedule::before_the_end(&node.snapshots).await;
+            self.tasks.shutdown().await;
+            return schedule::save_at_the_end(&node.snapshots).await;
+        }
+        self.http.stop().await;
+        node.pubsub.channels.delivered().await;
+        behind::flush_before_the_end(&node.writes).await;
+        schedule::before_the_end(&node.snapshots).await;
+        self.tasks.shutdown().await;
+        node.writes.behind.close();
+        remove_at_the_end(&node.cache).await;
+        if let Some(member) = node.member() {
+            // Other nodes may take over the slots as soon as they have the report.
+            tokio::select! {
+                biased;
+                () = member.replication.suspend_all(0..SLOT_COUNT) => {}
+                // Its task has ended, and no revocation under way would end without it.
+                never = revoke(Arc::clone(&node.core)) => match never {},
+            }
+            // From here on, this node acknowledges no writes to slots of which it has replicas.
+            // Without this report, the slots' owners would still wait for its acknowledgements.
+            member.membership.report_end().await;
+        }
+        let is_saved = schedule::save_at_the_end(&node.snapshots).await;
+        release(&self.engine, self.threads).await;
+        is_saved
+    }
+
+    /// Stops the node as a crash would, for `forebay demo`. It hands nothing over, and the other
+    /// nodes have to notice its silence.
+    pub(crate) async fn crash(mut self) {
+        self.closing.cancel();
+        self.tasks.shutdown().await;
+        schedule::cancel(&self.node().snapshots).await;
+        self.accepting.shutdown().await;
+        self.node().clients.order(Order::Kill, |_| true);
+        self.http.stop().await;
+        self.engine.node().writes.behind.close();
+        release(&self.engine, self.threads).await;
+    }
+}
+
+/// Ends the threads of a node that no longer serves, and closes its files.
+async fn release(engine: &Engine, threads: Threads) {
+    let node = engine.node();
+    if let Some(cluster) = &node.cluster {
+        cluster.thread.stop();
+    }
+    if let Some(member) = node.member() {
+        // This closes the Raft log, which the next process with this data directory opens.
+        let _late = tokio::time::timeout(LOADS_END, member.membership.close()).await;
+    }
+    if tokio::time::timeout(LOADS_END, engine.close()).await.is_err() {
+        warn!("loads from the database have not ended in time");
+    }
+    if forebay_platform::spawn_blocking(move || threads.join()).await.is_err() {
+        warn!("the wait for the worker threads has failed");
+    }
+    info!("ended");
+}
+
+/// Makes replicas the owners of this node's slots, so that clients miss no key.
+async fn leave(node: &Node) {
+    let Some(member) = node.member() else { return };
+    if !node.topology.load().has_heir() {
+        return;
+    }
+    let mut changes = node.changes.subscribe();
+    let left = async {
+        member.membership.leave().await;
+        let owns_nothing = |_: &u64| (0..SLOT_COUNT).all(|slot| !node.topology.load().is_here(slot));
+        let _gone = changes.wait_for(owns_nothing).await;
+    };
+    match tokio::time::timeout(LEAVE_TIMEOUT, left).await {
+        Ok(()) => {
+            info!("other nodes own this node's slots now");
+            tokio::time::sleep(TOPOLOGY_DELAY).await;
+        }
+        Err(_) => warn!(
+            "some slots of this node could not be handed to other nodes in time. Slots without a replica need `forebay cluster drain` first"
+        ),
+    }
+}
+
+/// Ends each connection when its client waits for no reply, and returns when the last one has
+/// ended.
+async fn close_connections(node: &Node) {
+    let began = Instant::now();
+    node.clients.order(Order::Leave, |_| true);
+    while tokio::time::timeout(SEARCH, all_gone(node)).await.is_err() {
+        if began.elapsed() >= BUSY {
+            node.clients.order(Order::Drain, |_| true);
+        } else if began.elapsed() >= SILENCE {
+            let before = node.clock.unix_millis() - SILENCE.as_millis() as i64;
+            node.clients.order(Order::Drain, |client| client.last_active_at.load(Relaxed) <= before);
+        }
+    }
+}
+
+async fn all_gone(node: &Node) {
+    while !node.clients.is_empty() {
+        tokio::time::sleep(GONE_POLL).await;
+    }
+}

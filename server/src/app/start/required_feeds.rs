@@ -1,0 +1,46 @@
+//! `--feed-required`: a node starts only if its change feeds can run.
+
+use std::time::Instant;
+
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::examine;
+use forebay_origin::try_feeds;
+use tracing::warn;
+
+use super::error::StartError;
+use super::tables::DATABASE_WAIT;
+use super::tables::PAUSE;
+use crate::app::config::Config;
+
+/// Checks the feeds of the configuration's groups as `forebay check` does, if they are required.
+/// Waits for a database that does not answer yet.
+///
+/// # Errors
+/// When the database does not answer in time, or when the check finds faults.
+pub(crate) async fn check(config: &Config) -> Result<(), StartError> {
+    let groups: Vec<GroupConfig> =
+        config.groups.iter().filter(|group| group.change_feed().is_some()).cloned().collect();
+    let Some(origin) = config.origin.as_ref().filter(|origin| origin.is_feed_required && !groups.is_empty()) else {
+        return Ok(());
+    };
+    let began = Instant::now();
+    let mut checked = examine(origin.clone(), groups.clone()).await;
+    if let Some(fault) = &checked.primary_unreachable {
+        warn!("--feed-required waits up to {DATABASE_WAIT:?} for the database: {}", fault.problem);
+    }
+    while checked.primary_unreachable.is_some() && began.elapsed() < DATABASE_WAIT {
+        tokio::time::sleep(PAUSE).await;
+        checked = examine(origin.clone(), groups.clone()).await;
+    }
+    let mut faults: Vec<Fault> = checked.primary_unreachable.into_iter().chain(checked.faults).collect();
+    if faults.is_empty() {
+        faults.extend(try_feeds(origin, &groups).await);
+    }
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let hint = "solve the problems above; without this setting, the node starts and limits the lifetime of entries";
+    faults.push(Fault::unplaced("--feed-required", "the change feeds cannot run", hint));
+    Err(StartError::Faults(faults))
+}

@@ -1,0 +1,87 @@
+//! `--tables`: adds a group for each selected table to the groups of the configuration.
+
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::OriginConfig;
+use forebay_origin::ServedTables;
+use forebay_origin::TableSelection;
+use forebay_origin::TablesError;
+use forebay_origin::serve_tables;
+use tracing::warn;
+
+use super::error::StartError;
+use crate::app::config::Config;
+use crate::cache::groups::tables::report;
+use crate::cache::groups::tables::report_lines;
+
+/// How long a node waits at its start for a database that does not answer. Containers start
+/// together, and a database that recovers from a crash takes a while. After this time, the node
+/// ends, so that its supervisor sees the fault.
+pub(super) const DATABASE_WAIT: Duration = Duration::from_secs(60);
+
+/// The pause between two attempts.
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
+
+/// The configuration with the groups of its tables, and the notes for [`log_advice`]. Waits for a
+/// database that does not answer yet.
+///
+/// # Errors
+/// When the database does not answer in time or refuses to list its tables, when a table that
+/// `--tables` names cannot be served, or when there would be too many groups.
+pub async fn with_table_groups(config: &Config) -> Result<(Config, Option<ServedTables>), StartError> {
+    if let Some(Fault { place, problem, hint, .. }) = forgotten_groups(config) {
+        warn!("{place}: {problem}: {hint}");
+    }
+    let Some((origin, selection)) = wanted(config) else { return Ok((config.clone(), None)) };
+    let served = wait_for_tables(origin, selection, &config.groups).await?;
+    let tables = Some(selection.after(&served));
+    let tables_log = report_lines(&served).into_iter().map(|(_, line)| line).collect();
+    let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
+    Ok((Config { groups, tables, tables_log, ..config.clone() }, Some(served)))
+}
+
+/// Logs the tables that are not served, and those that could have a better feed.
+pub fn log_advice(mut served: ServedTables) {
+    served.following.retain(|following| !following.obstacles.is_empty());
+    report(&served, &mut Vec::new());
+}
+
+/// The database and its tables that the configuration selects.
+pub(crate) fn wanted(config: &Config) -> Option<(&OriginConfig, &TableSelection)> {
+    config.origin.as_ref().zip(config.tables.as_ref())
+}
+
+/// A warning if the configuration has an origin, but neither groups nor `--tables`. The node then
+/// loads nothing until its cluster has groups.
+pub(crate) fn forgotten_groups(config: &Config) -> Option<Fault> {
+    let is_forgotten = config.origin.is_some() && config.groups.is_empty() && config.tables.is_none();
+    let problem = "no group says which keys to load, so this node loads nothing until its cluster has groups \
+                   (`forebay groups apply`)";
+    let hint = "give --tables all to serve every table with a primary key, or --groups FILE for queries of your own";
+    is_forgotten.then(|| Fault::unplaced("--origin", problem, hint))
+}
+
+async fn wait_for_tables(
+    origin: &OriginConfig,
+    selection: &TableSelection,
+    own: &[GroupConfig],
+) -> Result<ServedTables, StartError> {
+    let began = Instant::now();
+    let mut is_reported = false;
+    loop {
+        match serve_tables(origin, selection, own).await {
+            Ok(served) => return Ok(served),
+            Err(TablesError::Unreachable(fault)) if began.elapsed() < DATABASE_WAIT => {
+                if !is_reported {
+                    warn!("--tables waits up to {DATABASE_WAIT:?} for the database: {}", fault.problem);
+                }
+                is_reported = true;
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(error) => return Err(StartError::Faults(error.into_faults())),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The cache in front of the database: which keys are loaded ([`groups`]), how changes arrive
+//! ([`feed`]), and why no old value is served ([`freshness`]).
+
+pub mod feed;
+pub mod freshness;
+pub mod groups;
+pub mod origins;
+
+use std::sync::Arc;
+
+use forebay_origin::KeyKind;
+use forebay_origin::Origin;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use forebay_store::OwnedEntry;
+use forebay_tasks::Tasks;
+
+use crate::core::Core;
+use crate::core::requests::OwnRequests;
+use crate::redis::pubsub::PubSub;
+use freshness::Freshness;
+use groups::Agreement;
+
+pub struct Cache {
+    pub(crate) core: Arc<Core>,
+    pubsub: Arc<PubSub>,
+    unfinished: Box<dyn UnfinishedWrites>,
+    /// `None` without a database.
+    pub origin: Option<Arc<Origin>>,
+    pub groups: Agreement,
+    pub freshness: Freshness,
+}
+
+/// What an invalidation must know of the writes that are on their way to the database. Both methods
+/// are called with the key's shard locked.
+pub trait UnfinishedWrites: Send + Sync {
+    /// True if the cached value is newer than the row.
+    fn is_pending(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool;
+
+    /// Calls `take` if a running write wants to build on the entry that is about to be removed.
+    fn offer_entry(&self, key: &[u8], take: &mut dyn FnMut() -> Option<OwnedEntry>);
+}
+
+/// The cache, for its tasks that also run commands.
+#[derive(Clone)]
+pub struct CacheDriver {
+    pub cache: Arc<Cache>,
+    pub requests: Arc<dyn OwnRequests>,
+}
+
+impl Cache {
+    pub fn new(
+        core: Arc<Core>,
+        pubsub: Arc<PubSub>,
+        unfinished: Box<dyn UnfinishedWrites>,
+        origin: Option<Arc<Origin>>,
+        groups: Agreement,
+    ) -> Cache {
+        Cache { core, pubsub, unfinished, origin, groups, freshness: Freshness::default() }
+    }
+
+    /// True if there is a group, so that missing keys may be loaded.
+    #[inline]
+    pub fn reads_through(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| !origin.is_empty())
+    }
+
+    /// True if some group writes its keys to the origin.
+    #[inline]
+    pub fn writes_to_origin(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.writes())
+    }
+
+    /// True if some group has `reads = "current"`.
+    #[inline]
+    pub fn has_current_reads(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_current_reads())
+    }
+
+    /// True if changes can name parts of some group.
+    #[inline]
+    pub fn has_parts(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.has_parts())
+    }
+
+    /// True if the key belongs to a group.
+    pub fn is_in_group(&self, key: &[u8]) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.group_of(key).is_some())
+    }
+
+    /// True if the key belongs to a group, unless it is known that no row can have it.
+    pub fn may_be_row(&self, key: &[u8]) -> bool {
+        matches!(self.kind_of(key), Some(KeyKind::Row | KeyKind::Unknown))
+    }
+
+    /// `None` if the key belongs to no group.
+    pub fn kind_of(&self, key: &[u8]) -> Option<KeyKind> {
+        self.origin.as_ref()?.kind_of(key)
+    }
+}
+
+impl CacheDriver {
+    /// Starts the permanent tasks of a node with a database.
+    pub(crate) fn start(&self, tasks: &mut Tasks) -> std::io::Result<feed::FeedThread> {
+        tasks.keep("preload", self, groups::warm::preload);
+        tasks.keep("refresh", self, groups::warm::refresh);
+        tasks.keep("tables", self, |driver| async move { groups::tables::follow(&driver).await });
+        tasks.keep("key-types", &self.cache, groups::key_types::find);
+        tasks.keep("horizon", &self.cache, freshness::horizon::watch);
+        tasks.keep("freshness-audit", &self.cache, freshness::audit::sample);
+        feed::start(self, tasks)
+    }
+}

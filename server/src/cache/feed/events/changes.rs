@@ -1,0 +1,232 @@
+//! Reports the keys of a change to their owners. Keys that a change names by a part or by a joined
+//! row are found first.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::UNIX_EPOCH;
+
+use bytes::Bytes;
+use forebay_origin::Affected;
+use forebay_origin::AffectedKeys;
+use forebay_origin::Feed;
+use forebay_origin::FeedChange;
+use forebay_origin::Lookup;
+use forebay_origin::Seen;
+use forebay_origin::Xid;
+use forebay_origin::is_plain_part;
+use forebay_resp::bulks;
+use forebay_resp::take_number;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tracing::warn;
+
+use super::EventHandler;
+use super::until_done;
+use crate::base::guards::Guard;
+use crate::base::telemetry::commits::AppliedCommit;
+use crate::cache::freshness::parts;
+use crate::cache::freshness::parts::Listed;
+use crate::cache::freshness::sync::SYNC_SINCE;
+use crate::core::member::level::ROSTERS;
+use crate::redis::pubsub::changes as announce;
+
+/// The most keys or parts in one request.
+const KEYS_OF_REQUEST: usize = 256;
+
+/// The argument for a transaction or a time that is not known.
+const UNKNOWN: &str = "-";
+
+/// The first arguments of the requests for one change, and their results.
+pub(super) struct Commit {
+    xid: String,
+    at: String,
+    applied: Mutex<AppliedCommit>,
+}
+
+impl Commit {
+    /// The arguments of a request that stands for this many changes, including this one.
+    pub(super) fn shared_by(&self, changes: u64) -> Commit {
+        let xid = if changes == 1 { &self.xid } else { UNKNOWN };
+        Commit { xid: xid.to_owned(), at: self.at.clone(), applied: Mutex::default() }
+    }
+
+    /// The reported keys that had an entry.
+    pub(super) fn removed(&self) -> u64 {
+        self.applied.lock().removed
+    }
+}
+
+impl EventHandler {
+    /// Notes a change in the order of the feed. If it needs a reverse query, returns the earlier
+    /// transactions that may not be visible yet.
+    pub(super) fn begin_change(&self, feed: Feed, change: &FeedChange) -> Vec<Xid> {
+        let mut under_way = self.transactions.lock();
+        let has_rows = change.affected.iter().any(|affected| matches!(affected.keys, AffectedKeys::Rows(..)));
+        let earlier = if has_rows { under_way.iter().map(|(_, xid)| *xid).collect() } else { Vec::new() };
+        under_way.extend(change.xid.map(|xid| (feed, xid)));
+        earlier
+    }
+
+    /// Reports a change when new snapshots see its transaction. If it were reported earlier, the
+    /// next load would still read the old row, and would have to be repeated. The transaction can
+    /// stay invisible for long, for example while a synchronous replica of the database is stalled.
+    /// So after two seconds, the change is reported, and once more when it is visible. The first
+    /// report removes the outdated entry. Until the transaction is visible, a load can read the old
+    /// row once more. The second report removes that value if the owner has stored it.
+    ///
+    /// If the database has undone the transaction, the change is reported without its id, because
+    /// no load would ever see it.
+    ///
+    /// Reverse queries also wait for the `earlier` transactions. A read replica shows commits in
+    /// the order of the log, so a load there may have followed a link that the primary does not
+    /// show yet.
+    pub(super) async fn report_until_visible(
+        &self,
+        change: &FeedChange,
+        earlier: Vec<Xid>,
+        place: OwnedSemaphorePermit,
+    ) -> AppliedCommit {
+        let (Some(visibility), Some(xid)) = (&self.visibility, change.xid) else {
+            return self.report(change, change.xid, Some(place)).await;
+        };
+        let mut seen = visibility.wait_briefly(xid).await;
+        if seen == Seen::NotYet {
+            warn!(
+                "transaction {xid} is committed, but not visible yet; its keys are invalidated now, and once more when it is visible; until then, the database keeps its write-ahead log from this transaction on"
+            );
+            self.report(change, Some(xid), None).await;
+            seen = visibility.wait_for(xid).await;
+        }
+        self.transactions.lock().retain(|(_, other)| *other != xid);
+        for other in earlier.into_iter().filter(|other| !visibility.has_seen(*other)) {
+            if visibility.wait_briefly(other).await == Seen::NotYet {
+                self.report(change, Some(xid), None).await;
+                visibility.wait_for(other).await;
+            }
+        }
+        self.report(change, (seen == Seen::Visible).then_some(xid), Some(place)).await
+    }
+
+    async fn report(
+        &self,
+        change: &FeedChange,
+        xid: Option<Xid>,
+        place: Option<OwnedSemaphorePermit>,
+    ) -> AppliedCommit {
+        let at = change.committed_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        let commit = Commit {
+            xid: xid.map_or_else(|| UNKNOWN.to_owned(), |xid| xid.to_string()),
+            at: at.map_or_else(|| UNKNOWN.to_owned(), |at| at.as_micros().to_string()),
+            applied: Mutex::default(),
+        };
+        let mut rest = Vec::new();
+        for affected in &change.affected {
+            if !self.report_named(&commit, &affected.group, &affected.keys).await {
+                rest.push(self.report_rest(&commit, affected));
+            }
+        }
+        drop(place);
+        join_all(rest).await;
+        commit.applied.into_inner()
+    }
+
+    /// False if the keys need a reverse query, or the whole group must be invalidated.
+    async fn report_named(&self, commit: &Commit, group: &str, keys: &AffectedKeys) -> bool {
+        match keys {
+            AffectedKeys::These(keys) => {
+                self.report_keys(commit, keys).await;
+                announce::changed(&self.driver.cache.pubsub, group, keys).await;
+            }
+            AffectedKeys::Parts(parts) => {
+                if !self.report_parts(commit, parts).await {
+                    return false;
+                }
+                // Only the cached keys of a part are known.
+                announce::reload(&self.driver.cache.pubsub, group).await;
+            }
+            AffectedKeys::All | AffectedKeys::Rows(..) => return false,
+        }
+        true
+    }
+
+    async fn report_rest(&self, commit: &Commit, Affected { group, keys, table }: &Affected) {
+        if let AffectedKeys::Rows(lookup, rows) = keys {
+            if !self.has(Guard::Lookups) || self.is_unused(group, commit).await {
+                return;
+            }
+            let found = self.look_up(lookup, rows).await;
+            let _place = self.reports.acquire().await;
+            if self.report_named(commit, group, &found).await {
+                return;
+            }
+        }
+        if !self.has(Guard::WholeGroups) {
+            return;
+        }
+        commit.applied.lock().whole_groups.push(group.to_string());
+        self.record_cause(group, table.as_ref());
+        if !self.empty_roster(group, commit).await {
+            self.invalidate(vec![group.to_string()], None).await;
+        }
+    }
+
+    async fn look_up(&self, lookup: &Arc<Lookup>, rows: &[Bytes]) -> AffectedKeys {
+        let (counts, Some(lookups)) = (&self.driver.cache.freshness.counts, &self.lookups) else {
+            return AffectedKeys::All;
+        };
+        let found = lookups.find(lookup, rows, &counts.reverse_queries).await;
+        if found == AffectedKeys::All {
+            counts.failed_lookups.fetch_add(1, Relaxed);
+        }
+        counts.most_joins.fetch_max(lookup.joins(), Relaxed);
+        counts.lookups.fetch_add(1, Relaxed);
+        found
+    }
+
+    pub(super) async fn report_keys(&self, commit: &Commit, keys: &[Bytes]) {
+        for some in keys.chunks(KEYS_OF_REQUEST) {
+            let head = ["FOREBAY.CHANGED", &commit.xid, &commit.at];
+            let mut reply = self.deliver(|| self.run_for_served(&head, some)).await;
+            commit.applied.lock().add_keys(some, take_number(&mut reply, b':').unwrap_or_default() as u64);
+        }
+    }
+
+    /// False if the whole group must be invalidated instead.
+    async fn report_parts(&self, commit: &Commit, parts: &[Bytes]) -> bool {
+        for some in parts.chunks(KEYS_OF_REQUEST).filter(|_| self.has(Guard::Parts)) {
+            let Listed::Keys(keys) = until_done(|| self.list(commit, some)).await else { return false };
+            self.report_keys(commit, &keys).await;
+        }
+        true
+    }
+
+    /// Asks all nodes for the keys of these parts.
+    pub(super) async fn list(&self, commit: &Commit, parts: &[Bytes]) -> Result<Listed, String> {
+        if !self.can_all_list(parts) {
+            return Ok(Listed::TooMany);
+        }
+        let answers = self.run(&request(&["FOREBAY.PARTS", &commit.xid], parts)).await?;
+        let (listed, uncovered) = bulks(answers).and_then(parts::read).ok_or("an answer is malformed")?;
+        if !uncovered.is_empty() {
+            let state = Box::pin(self.confirmed_state()).await?;
+            if !uncovered.iter().all(|slot| state.slot(*slot).is_lost()) {
+                return Err("a slot is being moved".to_owned());
+            }
+        }
+        Ok(listed)
+    }
+
+    fn can_all_list(&self, parts: &[Bytes]) -> bool {
+        let Some(member) = self.driver.cache.core.member().filter(|member| !member.has_level(ROSTERS)) else {
+            return true;
+        };
+        let state = Arc::clone(&member.membership.state().borrow());
+        parts.iter().all(|part| is_plain_part(part))
+            && state.oldest_member().is_none_or(|it| it.release() >= SYNC_SINCE)
+    }
+}
+
+pub(super) fn request<'r>(head: &[&'r str], names: &'r [Bytes]) -> Vec<&'r [u8]> {
+    head.iter().map(|word| word.as_bytes()).chain(names.iter().map(Bytes::as_ref)).collect()
+}

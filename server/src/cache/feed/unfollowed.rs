@@ -1,0 +1,187 @@
+//! Limits the lifetime of entries while no feed reports their changes.
+//!
+//! Without this, a feed that cannot start would leave old values in the cache for ever. The feed
+//! leader decides which groups are *unfollowed*, and the cluster agrees on them. Their entries are
+//! invalidated once, and new ones expire after `--feed-down-ttl`.
+//!
+//! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
+//! and the entries are needed most. A feed that panics or [lapses](crate::cache::freshness::horizon) makes
+//! its groups unfollowed at once.
+//!
+//! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
+//! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_origin::Feed;
+use forebay_origin::FeedState;
+use forebay_origin::FeedStatus;
+use forebay_origin::GroupConfig;
+use forebay_origin::Origin;
+use forebay_origin::Unfollowed;
+use tracing::error;
+use tracing::info;
+
+use super::events::EventHandler;
+use crate::cache::Cache;
+use crate::cache::freshness::sync::suspendable;
+use crate::cache::groups::one_line;
+use crate::cache::groups::unfollowed::agreed;
+use crate::cache::groups::unfollowed::notice;
+
+/// The interval at which the feed leader looks at its feeds.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A feed works if it has run for this long. A feed may fail right after each start.
+const STEADY: Duration = Duration::from_millis(500);
+
+/// The interval at which the feed leader checks the primary while a feed fails.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval of the log's errors about unfollowed groups.
+const REMINDER: Duration = Duration::from_secs(60);
+
+/// How long the error waits if the feeds only exclude groups of `--tables`. After a migration, the
+/// node removes or replaces such a group at its next look at the tables, within about 10 s.
+const MIGRATION_GRACE: Duration = Duration::from_secs(15);
+
+/// The observations of one feed.
+#[derive(Default)]
+struct Observed {
+    /// The time since which the feed has not worked, although the primary has answered.
+    failing_since: Option<Instant>,
+    /// The start of the present run, and the number of interruptions before it.
+    run: Option<(Instant, u64)>,
+    probed_at: Option<Instant>,
+}
+
+/// Decides which groups are unfollowed, as long as this node is the feed leader.
+pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
+    let cache = &handler.driver.cache;
+    let Some(origin) = &cache.origin else { return std::future::pending().await };
+    let mut announced = Unfollowed::default();
+    announced.groups.extend(origin.groups().unfollowed().map(str::to_owned));
+    let mut observed: BTreeMap<&'static str, Observed> = BTreeMap::new();
+    let mut next_error = Instant::now();
+    loop {
+        let next_check = crate::base::beat::next(CHECK_INTERVAL, Instant::now());
+        let _elapsed = tokio::time::timeout_at(next_check.into(), handler.failure.notified()).await;
+        // A former leader that was paused may have announced its own view since the last check.
+        if let Some(member) = cache.core.member() {
+            announced = agreed(&member.membership.state().borrow());
+        }
+        let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
+        let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;
+        let mut suspended = BTreeSet::new();
+        for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
+            let names = groups.iter().filter(|group| group.change_feed() == Some(feed)).map(|group| &group.name);
+            let names: Vec<&String> = names.collect();
+            if names.is_empty() {
+                observed.remove(feed.as_str());
+                continue;
+            }
+            let (observed, status) = (observed.entry(feed.as_str()).or_default(), status_of(cache, feed));
+            let has_panicked = handler.has_failed[feed as usize].swap(false, Relaxed);
+            if has_panicked {
+                observed.run = None;
+                // The status may be that of the restarted feed already.
+                panicked = Some(format!("feed {}: its task has failed with an internal error", feed.as_str()));
+            }
+            observed.note(&status);
+            let is_down = has_panicked
+                || cache.freshness.horizons.has_lapsed(feed)
+                || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
+            let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);
+            let is_unfollowed = |name: &&String| is_down || stays(name) || status.excluded.contains(name);
+            suspended.extend(suspendable(cache, feed).into_iter().filter(|name| wanted.contains(name)));
+            unfollowed.extend(names.into_iter().filter(is_unfollowed).cloned());
+        }
+        let unfollowed = Unfollowed { suspended: &suspended & &unfollowed, groups: unfollowed };
+        if unfollowed != announced {
+            let (newly, again) = (&unfollowed.groups - &announced.groups, &announced.groups - &unfollowed.groups);
+            if !again.is_empty() {
+                info!(groups = ?Vec::from_iter(again), "entries have their usual lifetime again");
+            }
+            if !newly.is_empty() || !unfollowed.suspended.is_subset(&announced.suspended) {
+                let may_pass = groups
+                    .iter()
+                    .filter(|it| unfollowed.groups.contains(&it.name))
+                    .all(|it| is_excluded_table(cache, it));
+                next_error = Instant::now() + if may_pass { MIGRATION_GRACE } else { Duration::ZERO };
+            }
+            // The end of a suspension voids the loads that have begun during it.
+            let invalidated = &newly | &(&unfollowed.suspended ^ &announced.suspended);
+            cache.groups.suspensions.lock().agreed.retain(|name| unfollowed.suspended.contains(name));
+            handler.announce_unfollowed(unfollowed.clone(), Vec::from_iter(invalidated)).await;
+            announced = unfollowed;
+        }
+        if !announced.suspended.is_subset(&cache.groups.suspensions.lock().agreed) {
+            handler.await_present_epoch().await;
+        }
+        cache.groups.suspensions.lock().agreed.clone_from(&announced.suspended);
+        if let Some(notice) = notice(origin).filter(|_| Instant::now() >= next_error) {
+            error!("{notice}; {}", panicked.unwrap_or_else(|| causes(cache)));
+            next_error = Instant::now() + REMINDER;
+        }
+    }
+}
+
+impl Observed {
+    fn note(&mut self, status: &FeedStatus) {
+        let (now, interruptions) = (Instant::now(), status.counts.interruptions);
+        let run = self.run.filter(|(_, before)| *before == interruptions).unwrap_or((now, interruptions));
+        // A feed may also fail again and again at the same large transaction.
+        self.run = (status.state == FeedState::Following && !status.is_catching_up).then_some(run);
+        let works = self.run.is_some_and(|(since, _)| now - since >= STEADY);
+        self.failing_since = (!works).then(|| self.failing_since.unwrap_or(now));
+    }
+
+    /// True if the feed has failed for `--feed-down-ttl`, and the primary has answered meanwhile.
+    async fn is_down(&mut self, origin: &Origin) -> bool {
+        let Some(since) = self.failing_since.filter(|_| self.run.is_none()) else { return false };
+        let is_over = since.elapsed() >= origin.unfollowed_ttl();
+        if !is_over && self.probed_at.unwrap_or(since).max(since).elapsed() < PROBE_INTERVAL {
+            return false;
+        }
+        let answers = origin.primary_answers().await;
+        self.probed_at = Some(Instant::now());
+        if !answers {
+            self.failing_since = self.probed_at;
+        }
+        is_over && answers
+    }
+}
+
+fn is_excluded_table(cache: &Cache, group: &GroupConfig) -> bool {
+    group.is_of_table && group.change_feed().is_some_and(|feed| status_of(cache, feed).excluded.contains(&group.name))
+}
+
+/// The status of a feed. A feed that cannot be opened counts as starting.
+fn status_of(cache: &Cache, feed: Feed) -> FeedStatus {
+    cache.freshness.feeds().into_iter().find(|(known, _)| *known == feed).map(|(_, status)| status).unwrap_or_default()
+}
+
+/// The first problem of each feed that has one, with its hint.
+fn causes(cache: &Cache) -> String {
+    let feeds = cache.freshness.feeds();
+    let causes = feeds.iter().filter(|(feed, status)| {
+        cache.freshness.horizons.has_lapsed(*feed)
+            || status.state != FeedState::Following
+            || status.is_catching_up
+            || !status.excluded.is_empty()
+    });
+    let causes = causes.map(|(feed, status)| {
+        if status.state == FeedState::Following && status.excluded.is_empty() {
+            return format!("feed {}: it lags, because of a large transaction or a session that hangs", feed.as_str());
+        }
+        let fault = status.faults.iter().find(|fault| fault.problem == status.last_error);
+        let fault = fault.or(status.faults.first().filter(|_| status.last_error.is_empty()));
+        format!("feed {}: {}", feed.as_str(), fault.map_or_else(|| status.last_error.clone(), one_line))
+    });
+    causes.reduce(|all, next| format!("{all}; {next}")).unwrap_or_else(|| "the feed has just caught up".to_owned())
+}

@@ -1,0 +1,115 @@
+//! Audits a few recently read entries from time to time.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+use bytes::Bytes;
+use forebay_cluster::SLOT_COUNT;
+use forebay_origin::Groups;
+use forebay_origin::Rules;
+use forebay_store::SlotCursor;
+use rand::seq::SliceRandom;
+use tracing::info;
+
+use super::Audit;
+use super::feed_of;
+use crate::cache::Cache;
+
+const KEYS_OF_ROUND: usize = 8;
+
+/// A round chooses its keys among this many.
+const CANDIDATES: usize = 128;
+
+/// The most entries that a round visits in one slot, and in all slots.
+const VISITS_IN_SLOT: usize = 256;
+const VISITS: usize = 32_768;
+
+/// The audit uses the database for at most this long in each interval, on average.
+const TIME_PER_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Entries that were read within this many seconds are equally recent.
+const RECENT: u64 = 60;
+
+const LONGEST_REST: Duration = Duration::from_secs(600);
+
+/// A group's pause after a failure. It doubles with each failure in a row, because the query may
+/// write or be too slow. After a passing failure, such as a lagging feed, the audit is soon back.
+struct Rest {
+    length: Duration,
+    until: Instant,
+}
+
+/// A node whose groups have no reads sends no query, so that an idle database stays idle.
+pub async fn sample(cache: Arc<Cache>) -> Infallible {
+    let (Some(origin), Some(interval)) = (&cache.origin, cache.core.settings.audit_interval.load()) else {
+        return std::future::pending().await;
+    };
+    let (mut audit, mut reads, mut resting) = (Audit::new(&cache, origin), 0, HashMap::<String, Rest>::new());
+    loop {
+        let intervals = std::mem::take(&mut audit.look.took).div_duration_f64(TIME_PER_INTERVAL);
+        tokio::time::sleep(interval.mul_f64(intervals.max(1.0))).await;
+        let groups = origin.groups();
+        if std::mem::replace(&mut reads, groups.usage().reads) == reads
+            || cache.core.is_upkeep_paused(cache.core.clock.unix_millis())
+        {
+            audit.look.close().await;
+            continue;
+        }
+        let now = Instant::now();
+        resting.retain(|_, rest| now < rest.until + LONGEST_REST);
+        let is_due = |rules: &Rules| {
+            feed_of(rules).is_some()
+                && rules.unfollowed_ttl.is_none()
+                && resting.get(&rules.group.name).is_none_or(|rest| rest.until <= now)
+        };
+        for key in choose(&cache, &groups, is_due).await {
+            if audit.look.took < TIME_PER_INTERVAL {
+                audit.check(&key).await;
+            }
+        }
+        for (group, audited) in std::mem::take(&mut audit.groups) {
+            let last = resting.remove(&group);
+            if let Some(error) = audited.error {
+                info!(group, error, "the audit cannot compare this group's entries, and tries again later");
+                let length = last.map_or(interval, |rest| 2 * rest.length).min(LONGEST_REST);
+                resting.insert(group, Rest { length, until: Instant::now() + length });
+            }
+        }
+    }
+}
+
+async fn choose(cache: &Cache, groups: &Groups, is_due: impl Fn(&Rules) -> bool) -> Vec<Bytes> {
+    if !groups.rules().any(&is_due) {
+        return Vec::new();
+    }
+    let (first, mut candidates, mut visits) = (rand::random_range(0..SLOT_COUNT), Vec::new(), 0);
+    for slot in (first..SLOT_COUNT).chain(0..first).filter(|slot| cache.core.roles.get(*slot).serves()) {
+        visits += collect(cache, slot, |key| groups.rules_of(key).is_some_and(&is_due), &mut candidates);
+        if candidates.len() >= CANDIDATES || visits >= VISITS {
+            break;
+        }
+        tokio::task::consume_budget().await;
+    }
+    candidates.shuffle(&mut rand::rng());
+    candidates.sort_by_key(|(idle, _)| idle / RECENT);
+    candidates.into_iter().take(KEYS_OF_ROUND).map(|(_, key)| key).collect()
+}
+
+/// Adds loaded keys with their idle seconds, and returns the number of visited entries.
+fn collect(cache: &Cache, slot: u16, is_due: impl Fn(&[u8]) -> bool, candidates: &mut Vec<(u64, Bytes)>) -> usize {
+    let (mut keyspace, mut keys, mut visits) =
+        (cache.core.store.lock(slot, cache.core.clock.unix_millis()), Vec::new(), 0);
+    keyspace.visit_slot(slot, SlotCursor::default(), &mut |entry| {
+        keys.extend((entry.filled_by().is_some() && is_due(entry.key())).then(|| Bytes::copy_from_slice(entry.key())));
+        visits += 1;
+        visits < VISITS_IN_SLOT
+    });
+    for key in keys {
+        let idle = keyspace.peek(&cache.core.store.key(0, slot, &key)).and_then(|entry| entry.idle_seconds());
+        candidates.push((idle.unwrap_or_default(), key));
+    }
+    visits
+}

@@ -1,0 +1,218 @@
+//! Limits how old a served value can be.
+//!
+//! **Invariant.** *While the primary answers, no node serves a loaded value more than [`limit`]
+//! after a commit has replaced it.*
+//!
+//! 1. A feed sends a mark after the events of all commits up to a moment. When these have taken
+//!    effect on all nodes, that moment is the feed's *horizon*.
+//! 2. Other nodes ask the feed leader for the horizon's age, and count it from the time of their
+//!    question. So only monotonic clocks matter, and a slow answer errs on the safe side.
+//! 3. When the horizon nears the limit, the feed *lapses* at this node. The node drops the loaded
+//!    entries that would live longer than `--feed-down-ttl`, and gives new ones that lifetime. It
+//!    needs no other node for that.
+//! 4. Requests check the time, too, because they may come before any timer after a pause of the
+//!    process.
+//! 5. Lifetimes go by the time of day. When it steps back, or at a new owner whose clock is behind,
+//!    entries that would live for longer than `--feed-down-ttl` from now are dropped.
+
+pub(super) mod marks;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::Release;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_origin::Origin;
+use forebay_origin::Rules;
+use forebay_origin::length;
+use forebay_store::Stamp;
+use forebay_store::UnixMillis;
+use tracing::warn;
+
+use super::sweep::revalidate_all;
+use super::sync;
+use crate::base::beat;
+use crate::base::guards::Guard;
+use crate::base::peer_topic::PeerTopic;
+use crate::base::stall;
+use crate::cache::Cache;
+use crate::cache::freshness::horizon::marks::Horizon;
+use crate::cache::freshness::horizon::marks::MARKED;
+use crate::core::member::level::HORIZONS;
+
+/// The request for the ages of the horizons. Earlier releases answer it with nothing.
+pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX];
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// With a shorter limit, a feed that keeps up could lapse between two marks.
+pub(super) const LEAST_LIMIT: Duration = Duration::from_secs(5);
+
+/// A feed lapses this long before the limit. That covers the leases of other nodes, and the delay
+/// of an asynchronous commit.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// NTP corrects a smaller error without a step.
+const CLOCK_STEP: Duration = Duration::from_millis(128);
+
+/// The longest wait for the feed leader, and for the primary.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest wait for another thread that marks the slots, which takes some milliseconds.
+const LOCK_WAIT: Duration = Duration::from_millis(200);
+
+pub fn limit(origin: &Origin) -> Duration {
+    origin.unfollowed_ttl().max(LEAST_LIMIT)
+}
+
+/// Call it before requests that have just arrived.
+#[inline]
+pub fn check(cache: &Cache, now: UnixMillis) {
+    // During a stall, this thread may hold a lock of the store.
+    if now >= cache.freshness.horizons.due.load(Acquire) && !stall::is_on() {
+        enforce(cache);
+    }
+}
+
+/// The longest lifetime of a group's new entries. `None` while a feed follows the group.
+pub(super) fn longest_lifetime(cache: &Cache, rules: &Rules) -> Option<Duration> {
+    let has_lapsed = || rules.group.change_feed().is_some_and(|feed| cache.freshness.horizons.has_lapsed(feed));
+    rules
+        .unfollowed_ttl
+        .or_else(|| cache.origin.as_ref().filter(|_| has_lapsed()).map(|origin| origin.unfollowed_ttl()))
+}
+
+/// True if a loaded entry relies on a feed that does not follow its group.
+pub(super) fn lives_too_long(cache: &Cache, rules: &Rules, entry: Stamp) -> bool {
+    let lifetime = || {
+        entry
+            .deadline
+            .zip(entry.filled_at)
+            .map(|(deadline, filled_at)| deadline - filled_at.min(cache.core.clock.unix_millis()))
+    };
+    longest_lifetime(cache, rules)
+        .is_some_and(|longest| lifetime().is_none_or(|it| it > longest.as_millis() as UnixMillis))
+}
+
+/// The answer to [`QUESTION`].
+pub fn answer(cache: &Cache) -> Vec<u8> {
+    let horizons = *cache.freshness.horizons.feeds.lock();
+    serde_json::to_vec(&MARKED.map(|feed| Some(horizons[feed as usize]?.mark?.elapsed()))).unwrap_or_default()
+}
+
+/// Keeps the horizons up to date, and enforces the limit.
+pub async fn watch(cache: Arc<Cache>) -> Infallible {
+    let Some(origin) = &cache.origin else { return std::future::pending().await };
+    let enforcing = || async {
+        select_feeds(&cache, origin);
+        enforce(&cache);
+    };
+    tokio::join!(
+        repeat(enforcing),
+        repeat(|| ask_leader(&cache)),
+        probe_primary(&cache, origin),
+        watch_clock(&cache, origin)
+    )
+    .0
+}
+
+async fn watch_clock(cache: &Cache, origin: &Origin) -> Infallible {
+    let mut ticks = beat::every(INTERVAL);
+    loop {
+        let (before, since) = (cache.core.clock.unix(), Instant::now());
+        ticks.tick().await;
+        if let Some(member) = cache.core.member() {
+            member.replication.clock_steps.matter();
+        }
+        let has_stepped_back = before + since.elapsed() > cache.core.clock.unix() + CLOCK_STEP;
+        if has_stepped_back && origin.groups().rules().any(|rules| longest_lifetime(cache, rules).is_some()) {
+            revalidate_all(cache);
+        }
+    }
+}
+
+async fn repeat<F: Future>(step: impl Fn() -> F) -> Infallible {
+    let mut ticks = beat::every(INTERVAL);
+    loop {
+        ticks.tick().await;
+        step().await;
+    }
+}
+
+/// A feed leader of an earlier release tells no horizon.
+fn select_feeds(cache: &Cache, origin: &Origin) {
+    let oldest = cache.core.member().and_then(|it| Some(it.membership.state().borrow().oldest_member()?.release()));
+    let (groups, mut horizons) = (origin.groups(), cache.freshness.horizons.feeds.lock());
+    for feed in MARKED {
+        let is_watched = groups.user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= HORIZONS);
+        let new = Horizon { watched_since: Instant::now(), mark: None, outage: None };
+        horizons[feed as usize] = horizons[feed as usize].or(Some(new)).filter(|_| is_watched);
+    }
+}
+
+async fn ask_leader(cache: &Cache) -> Option<()> {
+    let (horizons, asked) = (&cache.freshness.horizons, Instant::now());
+    MARKED.into_iter().find_map(|feed| horizons.lag(feed))?;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, sync::call_leader(cache, &QUESTION)?).await.ok()?.ok()?;
+    let ages: Vec<Option<Duration>> = serde_json::from_slice(&answer).ok()?;
+    for (feed, age) in MARKED.into_iter().zip(ages) {
+        if let Some(mark) = age.and_then(|age| asked.checked_sub(age)) {
+            horizons.advance(feed, mark);
+        }
+    }
+    Some(())
+}
+
+/// No row changes while the primary is down, and the entries are needed most.
+async fn probe_primary(cache: &Cache, origin: &Origin) -> Infallible {
+    let (horizons, half, mut ticks) = (&cache.freshness.horizons, limit(origin) / 2, beat::every(INTERVAL));
+    let is_at_risk = |feed| {
+        !horizons.has_lapsed(feed) && horizons.feeds.lock()[feed as usize].is_some_and(|it| it.exposure() >= half)
+    };
+    let (timeout, mut is_down) = (ANSWER_TIMEOUT.min(half - MARGIN - INTERVAL), false);
+    loop {
+        let answered = origin.queries_of_primary();
+        ticks.tick().await;
+        // The probes go on until the primary is back, so that the feed has the whole limit to
+        // connect.
+        if is_down || MARKED.into_iter().any(is_at_risk) {
+            let accepts = tokio::time::timeout(timeout, origin.primary_answers()).await.unwrap_or(false);
+            is_down = !accepts && origin.queries_of_primary() == answered;
+            for horizon in horizons.feeds.lock().iter_mut().flatten().filter(|_| is_down) {
+                horizon.outage = Some(Instant::now());
+            }
+        }
+    }
+}
+
+#[cold]
+fn enforce(cache: &Cache) {
+    let (horizons, Some(origin)) = (&cache.freshness.horizons, &cache.origin) else { return };
+    // The holder of the lock may be waiting for the shards of a long script.
+    let Some(_alone) = horizons.enforcing.try_lock_for(LOCK_WAIT) else { return };
+    let mut due = UnixMillis::MAX;
+    for feed in MARKED {
+        let exposure = horizons.feeds.lock()[feed as usize].map(|horizon| horizon.exposure());
+        // A feed that hovers around the limit must not empty its groups again and again.
+        let allowed = if horizons.has_lapsed(feed) { limit(origin) / 2 } else { limit(origin) - MARGIN };
+        let left = exposure.map(|exposure| allowed.saturating_sub(exposure));
+        let has_lapsed = left == Some(Duration::ZERO) && cache.core.guards.has(Guard::Horizon);
+        if !horizons.lapsed[feed as usize].swap(has_lapsed, Relaxed) && has_lapsed {
+            revalidate_all(cache);
+            warn!(
+                feed = feed.as_str(),
+                "commits of the last {} s may not have taken effect, so this node drops its loaded entries, and new ones \
+                 expire after {} (--feed-down-ttl)",
+                exposure.unwrap_or_default().as_secs(),
+                length(origin.unfollowed_ttl())
+            );
+        }
+        if let Some(left) = left.filter(|left| !left.is_zero()) {
+            due = due.min(cache.core.clock.unix_millis().saturating_add(left.as_millis() as UnixMillis));
+        }
+    }
+    horizons.due.store(due, Release);
+}

@@ -1,0 +1,74 @@
+//! The moments up to which all commits have taken effect. [`crate::cache::freshness::horizon`] explains them.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_origin::Feed;
+use forebay_store::UnixMillis;
+use parking_lot::Mutex;
+
+/// The feeds that send marks.
+pub const MARKED: [Feed; 2] = [Feed::Wal, Feed::Notify];
+
+/// A horizon can be this old although the feed keeps up, because marks come once a second.
+const RESOLUTION: Duration = Duration::from_secs(3);
+
+pub struct Horizons {
+    /// For each feed that a group uses.
+    pub(crate) feeds: Mutex<[Option<Horizon>; 3]>,
+    /// Held while feeds are declared lapsed.
+    pub(crate) enforcing: Mutex<()>,
+    /// The time of day at which the next feed lapses, unless its horizon advances.
+    pub(crate) due: AtomicI64,
+    pub(crate) lapsed: [AtomicBool; 3],
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Horizon {
+    pub(super) watched_since: Instant,
+    /// The latest mark that has taken effect.
+    pub(crate) mark: Option<Instant>,
+    /// The last time at which the primary did not answer.
+    pub(super) outage: Option<Instant>,
+}
+
+impl Horizons {
+    /// Notes that the commits before `mark` have taken effect.
+    pub(crate) fn advance(&self, feed: Feed, mark: Instant) {
+        if let Some(horizon) = &mut self.feeds.lock()[feed as usize] {
+            horizon.mark = horizon.mark.max(Some(mark));
+        }
+    }
+
+    /// True if the feed is so far behind that this node does not rely on it.
+    pub fn has_lapsed(&self, feed: Feed) -> bool {
+        self.lapsed[feed as usize].load(Relaxed)
+    }
+
+    /// The age of the horizon, or zero if the feed keeps up. `None` if the feed has no horizon.
+    pub fn lag(&self, feed: Feed) -> Option<Duration> {
+        let age = self.feeds.lock()[feed as usize]?.age();
+        Some(if age > RESOLUTION { age } else { Duration::ZERO })
+    }
+}
+
+impl Horizon {
+    fn age(&self) -> Duration {
+        self.mark.unwrap_or(self.watched_since).elapsed()
+    }
+
+    /// The part of its age in which rows can have changed.
+    pub(crate) fn exposure(&self) -> Duration {
+        self.outage.map_or(Duration::MAX, |outage| outage.elapsed()).min(self.age())
+    }
+}
+
+impl Default for Horizons {
+    fn default() -> Horizons {
+        let (feeds, enforcing, lapsed) = Default::default();
+        Horizons { feeds, enforcing, due: UnixMillis::MAX.into(), lapsed }
+    }
+}

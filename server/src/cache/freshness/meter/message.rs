@@ -1,0 +1,197 @@
+//! The feed leader, which receives the database's changes, asks the other nodes which entries they
+//! would serve for a sample of the changed keys. The questions and the replies use the same
+//! connections as forwarded requests.
+
+use std::time::Duration;
+
+use bytes::Buf;
+use bytes::BufMut;
+use bytes::Bytes;
+use bytes::BytesMut;
+use forebay_origin::Xid;
+
+use super::report::AppliedChange;
+use super::report::EntryReport;
+use super::report::KeyReport;
+use super::report::KeyRole;
+use crate::base::peer_topic::PeerTopic;
+use crate::cache::Cache;
+use crate::cache::freshness::meter::samples::AGES;
+use crate::cache::freshness::meter::samples::MeterTotals;
+use crate::cache::freshness::meter::samples::Place;
+use crate::cache::freshness::meter::samples::Verdict;
+use crate::cache::freshness::meter::samples::sampler::SampledChange;
+use crate::replication::hot::CopiesAge;
+
+const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();
+
+/// The bytes before each key: the transaction, and the key's length.
+const KEY_HEADER: usize = size_of::<u64>() + size_of::<u32>();
+
+/// The size of the reply for one key: the node's role, flags for the fields that are known, and the
+/// fields.
+const REPORT_BYTES: usize = 2 + 7 * size_of::<u64>();
+
+const HAS_ENTRY: u8 = 1;
+const KNOWS_SEES: u8 = 1 << 1;
+const SEES: u8 = 1 << 2;
+const HAS_IDENTITY: u8 = 1 << 3;
+const WAS_FILLED: u8 = 1 << 4;
+const KNOWS_LOAD: u8 = 1 << 5;
+const KNOWS_CHANGE: u8 = 1 << 6;
+const HAS_COPIES: u8 = 1 << 7;
+
+pub(super) fn question<'d>(totals: &MeterTotals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
+    let mut message = BytesMut::with_capacity(1 + TOTALS_BYTES + 64);
+    message.put_u8(PeerTopic::Meter as u8);
+    totals.numbers().for_each(|number| message.put_u64_le(number));
+    for SampledChange { key, xid, .. } in changes {
+        message.reserve(KEY_HEADER + key.len());
+        message.put_u64_le(xid.0);
+        // The length fits, because longer keys are not sampled.
+        message.put_u32_le(key.len() as u32);
+        message.put_slice(key);
+    }
+    message.freeze()
+}
+
+/// The reply of this node about each key of the question. Empty if the question does not have the
+/// format of this release.
+pub fn answer(cache: &Cache, mut question: Bytes) -> Vec<u8> {
+    question.advance(1);
+    let Some((totals, keys)) = read(question) else { return Vec::new() };
+    cache.freshness.meter.store_totals(totals);
+    let mut answer = Vec::with_capacity(keys.len() * REPORT_BYTES);
+    for (xid, key) in keys {
+        put(&mut answer, &KeyReport::of(cache, &key, xid));
+    }
+    answer
+}
+
+fn read(mut question: Bytes) -> Option<(MeterTotals, Vec<(Xid, Bytes)>)> {
+    if question.len() < TOTALS_BYTES {
+        return None;
+    }
+    let (mut totals, mut keys) = (MeterTotals::default(), Vec::new());
+    totals.numbers_mut().for_each(|number| *number = question.get_u64_le());
+    while question.len() >= KEY_HEADER {
+        let (xid, length) = (Xid(question.get_u64_le()), question.get_u32_le() as usize);
+        if length > question.len() {
+            return None;
+        }
+        keys.push((xid, question.split_to(length)));
+    }
+    question.is_empty().then_some((totals, keys))
+}
+
+fn put(answer: &mut Vec<u8>, report: &KeyReport) {
+    let KeyReport { role, entry, changed, copies } = report;
+    let flag = |is: bool, flag: u8| if is { flag } else { 0 };
+    let held = entry.unwrap_or_default();
+    let flags = flag(entry.is_some(), HAS_ENTRY)
+        | flag(held.sees.is_some(), KNOWS_SEES)
+        | flag(held.sees == Some(true), SEES)
+        | flag(held.identity.is_some(), HAS_IDENTITY)
+        | flag(held.filled_at.is_some(), WAS_FILLED)
+        | flag(held.loaded_ago.is_some(), KNOWS_LOAD)
+        | flag(changed.is_some(), KNOWS_CHANGE)
+        | flag(copies.is_some(), HAS_COPIES);
+    answer.put_u8(*role as u8);
+    answer.put_u8(flags);
+    answer.put_u64_le(held.identity.unwrap_or_default());
+    answer.put_i64_le(held.filled_at.unwrap_or_default());
+    answer.put_u64_le(micros(held.loaded_ago.unwrap_or_default()));
+    let (changed, copies) = (changed.unwrap_or_default(), copies.unwrap_or_default());
+    answer.put_u64_le(micros(changed.ago));
+    answer.put_i64_le(changed.at);
+    answer.put_u64_le(micros(copies.asked));
+    answer.put_u64_le(micros(copies.came));
+}
+
+/// Parses a reply about this many keys. `None` if it does not have the format of this release.
+pub(super) fn reports(mut answer: Bytes, keys: usize) -> Option<Vec<KeyReport>> {
+    (answer.len() == keys * REPORT_BYTES).then(|| (0..keys).map(|_| take(&mut answer)).collect())
+}
+
+fn take(answer: &mut Bytes) -> KeyReport {
+    let role = match answer.get_u8() {
+        1 => KeyRole::Owner,
+        2 => KeyRole::Replica,
+        _ => KeyRole::Neither,
+    };
+    let flags = answer.get_u8();
+    let has = |flag: u8| flags & flag != 0;
+    let (identity, filled_at) = (answer.get_u64_le(), answer.get_i64_le());
+    let loaded_ago = Duration::from_micros(answer.get_u64_le());
+    let applied = AppliedChange { ago: Duration::from_micros(answer.get_u64_le()), at: answer.get_i64_le() };
+    let [asked, came] = [answer.get_u64_le(), answer.get_u64_le()].map(Duration::from_micros);
+    let held = EntryReport {
+        sees: has(KNOWS_SEES).then(|| has(SEES)),
+        identity: has(HAS_IDENTITY).then_some(identity),
+        filled_at: has(WAS_FILLED).then_some(filled_at),
+        loaded_ago: has(KNOWS_LOAD).then_some(loaded_ago),
+    };
+    KeyReport {
+        role,
+        entry: has(HAS_ENTRY).then_some(held),
+        changed: has(KNOWS_CHANGE).then_some(applied),
+        copies: has(HAS_COPIES).then_some(CopiesAge { asked, came }),
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    prop_compose! {
+        fn any_report()(
+            role in prop::sample::select(vec![KeyRole::Neither, KeyRole::Owner, KeyRole::Replica]),
+            entry in prop::option::of(any::<(Option<bool>, Option<u64>, Option<i64>, Option<u32>)>()),
+            changed in prop::option::of(any::<(u32, i64)>()),
+            copies in prop::option::of(any::<(u32, u32)>()),
+        ) -> KeyReport {
+            let micros = |micros: u32| Duration::from_micros(micros.into());
+            KeyReport {
+                role,
+                entry: entry.map(|(sees, identity, filled_at, loaded)| {
+                    EntryReport { sees, identity, filled_at, loaded_ago: loaded.map(micros) }
+                }),
+                changed: changed.map(|(ago, at)| AppliedChange { ago: micros(ago), at }),
+                copies: copies.map(|(asked, came)| CopiesAge { asked: micros(asked), came: micros(came) }),
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn reports_survive_encoding(reports in prop::collection::vec(any_report(), 0..5)) {
+            let mut answer = Vec::new();
+            reports.iter().for_each(|report| put(&mut answer, report));
+            prop_assert_eq!(super::reports(answer.clone().into(), reports.len()), Some(reports.clone()));
+            prop_assert_eq!(super::reports(answer.into(), reports.len() + 1), None);
+        }
+
+        #[test]
+        fn questions_survive_encoding(keys in prop::collection::vec((any::<u64>(), "[a-z]{0,9}"), 0..5), cut in 1usize..300) {
+            let mut totals = MeterTotals::default();
+            totals.numbers_mut().zip(1..).for_each(|(number, value)| *number = value);
+            let known = Instant::now();
+            let sampled: Vec<SampledChange> =
+                keys.into_iter().map(|(xid, key)| SampledChange { key: key.into(), xid: Xid(xid), known }).collect();
+            let asked = question(&totals, sampled.iter());
+            let expected = sampled.iter().map(|sampled| (sampled.xid, sampled.key.clone())).collect();
+            prop_assert_eq!(read(asked.slice(1..)), Some((totals, expected)));
+            // A truncated question is invalid, or asks about fewer keys.
+            let fewer = read(asked.slice(1..asked.len().saturating_sub(cut).max(1)));
+            prop_assert!(fewer.is_none_or(|(_, keys)| keys.len() < sampled.len()));
+        }
+    }
+}

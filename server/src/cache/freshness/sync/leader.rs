@@ -1,0 +1,148 @@
+//! The feed leader's part of a wait for commits.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+
+use forebay_origin::BarrierError;
+use forebay_origin::Feed;
+use forebay_origin::WriteStrategy;
+use futures_util::future::join;
+
+use super::RETRY_PAUSE;
+use super::SYNC_SINCE;
+use super::Scope;
+use super::SyncError;
+use crate::cache::Cache;
+use crate::core::member::level::SETS;
+use crate::core::member::level::require_release;
+
+/// Waits for the barriers of the feeds. The caller sets a time limit.
+///
+/// # Errors
+/// [`SyncError::NoLeader`] if this node is not the feed leader. Errors that follow from the groups
+/// come first, so that any member can report them.
+pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), SyncError> {
+    await_agreed_groups(cache).await?;
+    let groups = cache.origin.as_ref().ok_or(SyncError::NoFeed)?.groups();
+    let user_of = |feed| groups.user_of(feed).filter(|_| scope == Scope::AllFeeds || scope == Scope::Only(feed));
+    if let Some(group) = user_of(Feed::Kafka) {
+        return Err(SyncError::Kafka { group: group.name.clone() });
+    }
+    if user_of(Feed::Wal).or(user_of(Feed::Notify)).is_none() {
+        return Err(SyncError::NoFeed);
+    }
+    let barrier = async |feed| match (user_of(feed), scope) {
+        (None, _) => Ok(()),
+        (Some(_), Scope::AllFeeds) => await_or_suspend(cache, feed).await,
+        (Some(_), Scope::Only(_)) => await_barriers(cache, feed).await,
+    };
+    match join(barrier(Feed::Wal), barrier(Feed::Notify)).await {
+        // This error says that the commits have taken effect in all other groups.
+        (Err(SyncError::Unfollowed { .. }), Err(error)) if !matches!(error, SyncError::Unfollowed { .. }) => {
+            return Err(error);
+        }
+        (of_log, of_triggers) => of_log.and(of_triggers)?,
+    }
+    let unfollowed =
+        groups.iter().filter(|group| scope == Scope::AllFeeds && group.is_of_table && group.change_feed().is_none());
+    let groups: Vec<String> = unfollowed.map(|group| group.name.clone()).collect();
+    let reason = "the role may use neither the write-ahead log nor triggers there; `forebay check` says why, and a `-` in \
+                  --tables leaves a table out";
+    if groups.is_empty() { Ok(()) } else { Err(SyncError::Unfollowed { groups, reason: reason.to_owned() }) }
+}
+
+/// Other nodes may already load the keys of a new group. So its feed must know it, too.
+async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
+    let Some(member) = cache.core.member() else { return Ok(()) };
+    let state = member.membership.state().borrow().clone();
+    if state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE) {
+        return Err(SyncError::OlderRelease);
+    }
+    let mut epochs = cache.core.changes.subscribe();
+    epochs.wait_for(|epoch| *epoch >= state.epoch()).await.map(drop).map_err(|_| SyncError::NoLeader)
+}
+
+/// As [`await_barriers`], but has broken groups suspended instead of failing for them.
+async fn await_or_suspend(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+    loop {
+        let before = suspended(cache);
+        let outcome = await_barriers(cache, feed).await;
+        let groups: BTreeSet<String> = match (&outcome, &cache.origin) {
+            (Err(SyncError::Unfollowed { groups, .. }), _) => groups.iter().cloned().collect(),
+            // A feed stops if it can follow none of its groups.
+            (Err(SyncError::FeedDown { .. }), Some(origin)) => {
+                origin.groups().iter().filter(|it| it.change_feed() == Some(feed)).map(|it| it.name.clone()).collect()
+            }
+            _ => return outcome,
+        };
+        if groups.is_empty() {
+            return outcome;
+        }
+        if groups.is_subset(&before) && groups.is_subset(&suspended(cache)) {
+            return Ok(());
+        }
+        if !groups.is_subset(&suspendable(cache, feed)) {
+            return outcome;
+        }
+        while !groups.is_subset(&suspended(cache)) && groups.is_subset(&suspendable(cache, feed)) {
+            cache.groups.suspensions.lock().wanted.extend(groups.iter().cloned());
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn suspended(cache: &Cache) -> BTreeSet<String> {
+    let mut agreed = cache.groups.suspensions.lock().agreed.clone();
+    // The set may be that of this node's former time as the feed leader.
+    let groups = cache.origin.as_ref().filter(|_| !agreed.is_empty()).map(|origin| origin.groups());
+    agreed.retain(|name| groups.iter().flat_map(|it| it.rules()).any(|it| it.is_suspended && it.group.name == *name));
+    agreed
+}
+
+/// The groups that a feed excludes for errors of their own. A group with `write` is not among them,
+/// because it must keep written values. Neither is a group of `--tables`, which the node
+/// replaces or removes within seconds of a migration.
+pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
+    let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
+    if cache.core.member().is_some_and(|it| require_release(&it.membership.state().borrow(), SETS, "").is_err()) {
+        return BTreeSet::new();
+    }
+    let groups = origin.groups();
+    let may_suspend =
+        |name: &String| groups.iter().any(|it| it.name == *name && it.write == WriteStrategy::None && !it.is_of_table);
+    view.status().broken.into_iter().filter(may_suspend).collect()
+}
+
+/// A commit after the barrier can hide keys from a reverse query before it, by changing a link. The
+/// next barrier covers that commit. Its own reverse query has fewer joins, so the repetitions end.
+async fn await_barriers(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+    let (counts, mut repetitions) = (&cache.freshness.counts, 0);
+    loop {
+        let before = counts.lookups.load(Relaxed);
+        let outcome = await_barrier(cache, feed).await;
+        let is_passed = matches!(outcome, Ok(()) | Err(SyncError::Unfollowed { .. }));
+        if !is_passed || counts.lookups.load(Relaxed) == before || repetitions >= counts.most_joins.load(Relaxed) {
+            return outcome;
+        }
+        repetitions += 1;
+    }
+}
+
+async fn await_barrier(cache: &Cache, feed: Feed) -> Result<(), SyncError> {
+    let view = loop {
+        match cache.freshness.view_of(feed) {
+            Some(view) => break view,
+            None if leads(cache) => tokio::time::sleep(RETRY_PAUSE).await,
+            None => return Err(SyncError::NoLeader),
+        }
+    };
+    view.barrier().await.map_err(|error| match error {
+        BarrierError::Excluded { groups, reason } => SyncError::Unfollowed { groups, reason },
+        BarrierError::Down(reason) if leads(cache) => SyncError::FeedDown { feed: feed.as_str().to_owned(), reason },
+        BarrierError::Down(_) | BarrierError::Closed => SyncError::NoLeader,
+    })
+}
+
+fn leads(cache: &Cache) -> bool {
+    cache.core.member().is_none_or(|member| member.membership.leads().is_some())
+}

@@ -1,0 +1,232 @@
+//! The groups of one node. A group says which keys are loaded from the database, and by which
+//! query. This module takes over the groups that the cluster has agreed on, and drops the entries
+//! that former groups have loaded.
+//!
+//! Until its cluster has agreed on groups, a node uses those of the members' [newest file]. From
+//! then on it uses the agreed ones, also after a restart. The groups of `--tables` come after
+//! either ([`tables`]). A node that cannot use the agreed groups logs their faults and keeps its
+//! former groups. [`follow`] applies the groups of a cluster state before the slots of that state.
+//! So when a node gets a slot, it already uses the groups of the same state, unless it cannot use
+//! them.
+//!
+//! **Invariant.** *Once a node uses new groups, it answers no request from an entry that was loaded
+//! by a former definition of its group (key, query, shape).*
+//!
+//! 1. Every loaded entry carries the fingerprint of its definition.
+//! 2. When the groups change, the node marks every slot for revalidation, under the lock of the
+//!    slot's shard. Then it replaces all groups at once, and marks the slots again, which restarts
+//!    the search of step 4. No mark is removed in between.
+//! 3. Before a request uses a marked slot, the slot's owner drops the entries of the request's keys
+//!    that carry another fingerprint than the present one ([`look_through_keys`]). A replica that
+//!    has such an entry forwards the request to the owner ([`may_be_former`]).
+//! 4. Meanwhile the first worker searches the whole slot ([`sweep`]). It removes the mark when no
+//!    entry of a former definition is left.
+//! 5. From the replacement on, the result of a load by a former definition is not stored
+//!    (`engine/flight.rs`).
+//! 6. A slot that comes from another node is marked too, because that node may have had other
+//!    groups.
+//!
+//! Nearly all requests use slots without a mark, so this costs them nothing.
+//!
+//! For a *hot* key, which other nodes read often, this node grants them leases: for up to 400 ms,
+//! they may answer reads of the key from a cached reply ([`crate::replication::hot`]). When a slot is marked,
+//! this node revokes the leases of the slot's keys. It does not wait for the answers, so another
+//! node may still send the old reply until its lease ends. But this node's own replies for the key
+//! wait until the leases have ended. So no client gets the old value after another client has seen
+//! the new one.
+//!
+//! A value that a client has written is not dropped when its group gets another definition. A
+//! loaded entry keeps its ttl when the group's ttl changes. A group can also be invalidated because
+//! its rows have changed ([`crate::cache::freshness`]). Then the values that clients had written
+//! for its keys are dropped as well ([`invalidated`]), except writes that the database does not
+//! have yet. When the database reports a change of a single key, a value that a client has written
+//! for it is dropped, too.
+//!
+//! [newest file]: crate::cache::groups::file
+//! [`look_through_keys`]: crate::cache::freshness::sweep::look_through_keys
+//! [`may_be_former`]: crate::cache::freshness::sweep::may_be_former
+//! [`sweep`]: crate::cache::freshness::sweep
+//! [`invalidated`]: crate::cache::groups::invalidated
+
+mod apply;
+pub(super) mod derived;
+mod file;
+mod follow;
+pub mod foreign;
+pub mod held;
+pub mod history;
+mod invalidated;
+pub mod key_types;
+mod level;
+mod service;
+pub mod sets;
+pub mod tables;
+pub mod unfollowed;
+pub mod warm;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use arc_swap::ArcSwap;
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::Groups;
+use forebay_origin::KeyKind;
+use forebay_origin::Origin;
+use forebay_origin::Rules;
+use forebay_origin::TableSelection;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::sync::watch;
+
+use invalidated::InvalidatedGroups;
+
+pub use apply::differences;
+pub use follow::Follower;
+pub use follow::invalidate_alone;
+pub use service::GroupsService;
+
+/// The agreed groups at one node.
+#[derive(Default)]
+pub struct Agreement {
+    agreed: ArcSwap<AgreedGroups>,
+    /// Notified when slots were marked for revalidation.
+    pub(super) has_marks: Notify,
+    pub(super) dropped: AtomicU64,
+    /// The generation of each group ([`invalidated`]), on a node without a cluster.
+    generations: Mutex<HashMap<String, u16>>,
+    pub(super) invalidated: InvalidatedGroups,
+    /// The groups are replaced under this lock.
+    sources: tokio::sync::Mutex<Sources>,
+    /// The value of `--tables`. The tables are listed under this lock.
+    tables: Option<tokio::sync::Mutex<TableSelection>>,
+    /// The groups of tables that the feed leader has announced ([`crate::cache::groups::tables`]).
+    announced: watch::Sender<String>,
+    /// The lines that the log has about the tables.
+    reported: Mutex<Vec<String>>,
+    pub(crate) file: file::OwnFile,
+    pub(crate) foreign: foreign::ForeignKeys,
+    /// The groups that are unfollowed because the feed leader lacks them.
+    pub(crate) lacked_by_leader: Mutex<BTreeSet<String>>,
+    pub(super) suspensions: Mutex<unfollowed::Suspensions>,
+    /// The groups whose keys were kept at an invalidation, because their types were unknown.
+    spared: Mutex<BTreeSet<String>>,
+    /// Notified when the groups have changed, or one was spared.
+    needs_key_types: Notify,
+    /// The tables' groups that are not used ([`crate::cache::groups::held`]), each with a key that it
+    /// would delete.
+    pub(crate) held: Mutex<BTreeMap<String, String>>,
+    /// The same for groups that a snapshot has keys of, until they are held back.
+    pub(crate) contested: Mutex<BTreeMap<String, String>>,
+}
+
+/// The groups that a node uses, by their sources.
+#[derive(Clone, Default)]
+pub(crate) struct Sources {
+    /// The groups of the configuration, or the agreed ones.
+    pub(super) own: Vec<GroupConfig>,
+    /// The version of the agreed groups, or 0.
+    pub(crate) version: u64,
+    pub(crate) tables: Vec<GroupConfig>,
+    /// True while a member of an earlier release may be the feed leader. It would not follow some
+    /// tables, and none beside agreed groups.
+    has_older_members: bool,
+    /// As [`Agreement::held`], also for tables that do not exist now.
+    pub(crate) held: BTreeMap<String, String>,
+}
+
+impl Sources {
+    pub(crate) fn groups(&self) -> Vec<GroupConfig> {
+        let is_replaced =
+            |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
+        let is_unfollowed =
+            |table: &GroupConfig| self.has_older_members && (self.version > 0 || table.is_unknown_to_0_4);
+        let tables = self
+            .tables
+            .iter()
+            .filter(|table| !is_replaced(table) && !is_unfollowed(table) && !self.held.contains_key(&table.name));
+        self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
+    }
+}
+
+/// The latest groups that this node has received from the cluster. If it cannot use them, it keeps
+/// its former groups.
+#[derive(Clone, Default)]
+pub struct AgreedGroups {
+    /// The version of these groups; 0 if the cluster has agreed on none.
+    pub version: u64,
+    /// The reasons why this node cannot use these groups, or why their loads will fail.
+    pub faults: Vec<Fault>,
+}
+
+impl Agreement {
+    /// `groups` are those of the node's start, and `reported` are the lines about its tables.
+    pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
+        let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
+        let file = file::OwnFile::of(own.clone());
+        let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
+        Agreement { sources, file, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
+    }
+
+    pub fn agreed(&self) -> Arc<AgreedGroups> {
+        self.agreed.load_full()
+    }
+
+    /// The number of entries that were dropped because their group was changed or invalidated.
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed)
+    }
+
+    /// The rules of the key's group, if a client's value of the key may be dropped in favour of a
+    /// row. If that is unknown, the group is invalidated again when it is known.
+    pub(crate) fn rules_of_row<'g>(&self, groups: &'g Groups, key: &[u8]) -> Option<&'g Rules> {
+        let (rules, kind) = groups.classify(key)?;
+        if kind == KeyKind::Unknown && self.spared.lock().insert(rules.group.name.clone()) {
+            self.needs_key_types.notify_one();
+        }
+        (kind == KeyKind::Row).then_some(rules)
+    }
+
+    /// Begins a new generation of each of these groups.
+    pub(crate) fn next_generations(&self, groups: &BTreeSet<String>) -> HashMap<String, u16> {
+        let mut generations = self.generations.lock();
+        for group in groups {
+            let generation = generations.entry(group.clone()).or_default();
+            *generation = generation.wrapping_add(1);
+        }
+        generations.clone()
+    }
+
+    pub(crate) fn publish(&self, agreed: AgreedGroups) {
+        self.agreed.store(Arc::new(agreed));
+    }
+}
+
+impl AgreedGroups {
+    /// The fault of a group, if it has one.
+    pub fn fault_of(&self, group: &str) -> Option<String> {
+        let place = format!("group \"{group}\".");
+        self.faults.iter().find(|fault| fault.place.starts_with(&place)).map(one_line)
+    }
+}
+
+/// A fault in one line, for logs, INFO and `forebay groups list`.
+pub fn one_line(fault: &Fault) -> String {
+    fault.to_string().replace(['\r', '\n'], " ")
+}
+
+/// The most bytes of the agreed groups as text. The text is limited, because it is in the Raft log
+/// and in every cluster state.
+pub const MAX_TEXT: usize = 1 << 20;
+
+/// The known problems of a group's query and rules.
+pub fn warnings(origin: &Origin, rules: &Rules) -> Vec<String> {
+    let remarks = rules.derived.iter().flat_map(|derived| derived.remarks.iter().cloned());
+    remarks
+        .chain(origin.warnings(&rules.group).iter().map(|fault| format!("{}; {}", fault.problem, fault.hint)))
+        .collect()
+}

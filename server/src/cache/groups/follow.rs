@@ -1,0 +1,232 @@
+//! Takes over the groups that the cluster has agreed on.
+
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use forebay_cluster::NodeNumber;
+use forebay_cluster::state::ClusterState;
+use forebay_cluster::state::GroupsText;
+use forebay_origin::Fault;
+use forebay_origin::Feed;
+use forebay_origin::GroupConfig;
+use forebay_origin::Origin;
+use forebay_origin::parse_groups;
+use tokio::task::JoinSet;
+use tracing::error;
+use tracing::info;
+use tracing::warn;
+
+use super::derived;
+use super::differences;
+use super::held;
+use super::tables;
+use crate::cache::Cache;
+use crate::cache::freshness::sweep::revalidate_all;
+use crate::cache::freshness::sync::SYNC_SINCE;
+use crate::cache::groups::AgreedGroups;
+use crate::cache::groups::Sources;
+use crate::cache::groups::file;
+use crate::cache::groups::one_line;
+use crate::cache::groups::unfollowed;
+use crate::core::member::level::HORIZONS;
+use crate::core::member::settings::GROUPS;
+
+/// Faults of the agreed groups have this text in place of a file name.
+pub(super) const AGREED: &str = "agreed groups";
+
+/// Takes over the groups of each new cluster state.
+pub struct Follower {
+    cache: Arc<Cache>,
+    taken: u64,
+    /// The hash of the groups file that was taken last.
+    file: String,
+    /// For each feed, the text of the derived rules that the node uses.
+    derived: [String; 3],
+    /// The task in which the databases check the groups that were taken over last.
+    check: JoinSet<()>,
+}
+
+impl Follower {
+    pub fn new(cache: Arc<Cache>) -> Follower {
+        Follower {
+            file: cache.groups.file.hash.clone(),
+            cache,
+            taken: 0,
+            derived: Default::default(),
+            check: JoinSet::new(),
+        }
+    }
+
+    /// Uses the groups of a state, if they are new. Groups that cannot be used are logged, and
+    /// change nothing.
+    pub async fn take(&mut self, state: &ClusterState) {
+        self.invalidate_changed(state).await;
+        self.follow_tables(state).await;
+        let Some(agreed) = state.groups().filter(|agreed| agreed.version != self.taken) else { return };
+        self.taken = agreed.version;
+        // Ends the check of the former groups.
+        self.check = JoinSet::new();
+        let faults = match self.use_groups(agreed).await {
+            Ok(()) => Vec::new(),
+            Err(faults) => {
+                let used = self.cache.origin.as_ref().map_or(0, |origin| origin.groups().version());
+                for fault in &faults {
+                    error!(version = agreed.version, used, "the agreed groups cannot be used: {}", one_line(fault));
+                }
+                faults
+            }
+        };
+        self.cache.groups.publish(AgreedGroups { version: agreed.version, faults });
+    }
+
+    /// Uses the shared groups file, once the cluster knows this node's own.
+    pub async fn take_file(&mut self, state: &ClusterState, here: NodeNumber) {
+        let (cache, own) = (&self.cache, &self.cache.groups.file);
+        let (Some(origin), Some((hash, text))) = (&cache.origin, file::shared(state)) else { return };
+        if hash == self.file || state.groups().is_some() || state.setting(here, GROUPS) != Some(&own.hash) {
+            return;
+        }
+        hash.clone_into(&mut self.file);
+        let taking = async {
+            let groups = if hash == own.hash { own.groups.clone() } else { parse_groups(text, "shared groups file")? };
+            let mut sources = cache.groups.sources.lock().await;
+            let changed = Sources { own: groups, ..sources.clone() };
+            replace(cache, origin, &changed).await.map(|()| *sources = changed)
+        };
+        let faults = taking.await.err().unwrap_or_default();
+        match faults.first() {
+            Some(fault) => error!("the groups file of another node cannot be used here: {}", one_line(fault)),
+            None => info!(file = hash, "this node now uses the groups file that has changed last in the cluster"),
+        }
+        cache.groups.publish(AgreedGroups { version: 0, faults });
+    }
+
+    /// Invalidates the groups whose generation ([`crate::cache::groups::invalidated`]) has changed.
+    async fn invalidate_changed(&mut self, state: &ClusterState) {
+        let Some(origin) = &self.cache.origin else { return };
+        origin.set_older_cluster(state.formed_by().is_none());
+        origin.set_upgraded(state.level() >= HORIZONS);
+        // These come first, so that each entry of a new generation is stored by the new rules.
+        let mut unfollowed = unfollowed::agreed(state);
+        unfollowed.groups.extend(self.cache.groups.lacked_by_leader.lock().iter().cloned());
+        origin.set_unfollowed(unfollowed).await;
+        for feed in [Feed::Wal, Feed::Notify, Feed::Kafka] {
+            let (used, agreed) = (&mut self.derived[feed as usize], derived::agreed(state, feed));
+            if used != agreed {
+                agreed.clone_into(used);
+                origin.set_derived(feed, derived::read(agreed)).await;
+            }
+        }
+        let generations = state.facts().generations().map(|(group, times)| (group.to_owned(), times as u16));
+        let generations: HashMap<String, u16> = generations.collect();
+        let newly_invalidated = self.cache.groups.invalidated.newly_invalidated(&generations);
+        invalidate(&self.cache, origin, generations, newly_invalidated).await;
+    }
+
+    async fn follow_tables(&mut self, state: &ClusterState) {
+        let Some(origin) = self.cache.origin.as_ref().filter(|_| self.cache.groups.tables.is_some()) else { return };
+        if *self.cache.groups.announced.borrow() != tables::agreed(state) {
+            self.cache.groups.announced.send_replace(tables::agreed(state).to_owned());
+        }
+        let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
+        let mut sources = self.cache.groups.sources.lock().await;
+        let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
+        let held = held::agreed(state);
+        let is_changed = is_changed || held != sources.held;
+        sources.held = held;
+        if is_changed && let Err(faults) = replace(&self.cache, origin, &sources).await {
+            error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));
+        }
+    }
+
+    /// Waits until the databases have checked the groups that were taken over last. Waits for ever
+    /// if no check is under way.
+    pub async fn checked(&mut self) {
+        match self.check.join_next().await {
+            Some(_) => {}
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn use_groups(&mut self, agreed: &GroupsText) -> Result<(), Vec<Fault>> {
+        let groups = parse_groups(&agreed.text, AGREED)?;
+        let Some(origin) = &self.cache.origin else {
+            let hint = "start it with the --origin that the other nodes have";
+            return Err(vec![Fault::unplaced("groups", "this node has no origin to load their keys from", hint)]);
+        };
+        let mut sources = self.cache.groups.sources.lock().await;
+        let changed = Sources { own: groups.clone(), version: agreed.version, ..sources.clone() };
+        replace(&self.cache, origin, &changed).await?;
+        let differing = differences(&groups, &self.cache.groups.file.groups);
+        let differing = [differing.added, differing.changed].concat();
+        if !differing.is_empty() {
+            warn!(
+                groups = ?differing,
+                "the groups of this node's configuration are not used any more, and these differ from the applied ones: \
+                 run `forebay groups apply` with the file, or remove it from the configuration"
+            );
+        }
+        *sources = changed;
+        info!(version = agreed.version, groups = groups.len(), "the agreed groups are used");
+        self.check.spawn(check(Arc::clone(&self.cache), Arc::clone(origin), agreed.version, groups));
+        Ok(())
+    }
+}
+
+/// Replaces all groups. The caller holds the lock of the sources.
+///
+/// All slots are marked before the new groups are visible, so that a client that has seen their
+/// version gets no value of a former definition. The slots are marked again afterwards, because a
+/// search that has begun under the former groups has kept their entries.
+pub(super) async fn replace(cache: &Cache, origin: &Origin, sources: &Sources) -> Result<(), Vec<Fault>> {
+    let _change = cache.groups.invalidated.keep_marks();
+    revalidate_all(cache);
+    origin.replace(sources.groups(), sources.version).await?;
+    revalidate_all(cache);
+    held::report(cache, sources);
+    cache.groups.needs_key_types.notify_one();
+    Ok(())
+}
+
+/// Invalidates groups on a node without a cluster. In a cluster, [`Follower`] does this when the
+/// members have agreed on it.
+pub async fn invalidate_alone(cache: &Cache, groups: &BTreeSet<String>) {
+    let Some(origin) = &cache.origin else { return };
+    invalidate(cache, origin, cache.groups.next_generations(groups), groups.iter().cloned().collect()).await;
+}
+
+/// Sets the generation of every group ([`crate::cache::groups::invalidated`]). `newly_invalidated`
+/// are the groups whose generation has changed.
+///
+/// All slots are marked for revalidation before the first load of a new generation. In a marked
+/// slot, a client's write is noted as new, so the revalidation keeps it. So if a client has read a
+/// new value and then writes, its write stays. The slots are marked again when the new generations
+/// are in use, because until then, a load of a former generation may have stored its value.
+async fn invalidate(cache: &Cache, origin: &Origin, generations: HashMap<String, u16>, newly_invalidated: Vec<String>) {
+    let mut change = None;
+    let first = || {
+        change = Some(cache.groups.invalidated.keep_marks());
+        // A read replica may still lack the change that invalidated the group, and the keys of that
+        // change are not known.
+        cache.freshness.memory.begin_anew(Instant::now());
+        cache.groups.invalidated.begin(newly_invalidated);
+        revalidate_all(cache);
+    };
+    if origin.invalidate_groups(generations, first).await {
+        revalidate_all(cache);
+    }
+    drop(change);
+}
+
+/// Logs the faults that this node's databases find in the groups. Loads of such groups will fail.
+async fn check(cache: Arc<Cache>, origin: Arc<Origin>, version: u64, groups: Vec<GroupConfig>) {
+    let faults = origin.check(groups).await.faults;
+    for fault in &faults {
+        warn!(version, "a group cannot be loaded here: {}", one_line(fault));
+    }
+    if !faults.is_empty() {
+        cache.groups.publish(AgreedGroups { version, faults });
+    }
+}

@@ -1,0 +1,111 @@
+//! Named sets of groups, so that each service replaces only its own.
+//!
+//! Several sets can have the same group, as two versions of a service do. It stays until the last
+//! of them drops it. The first line of the agreed text is a comment with the sets, so they change
+//! with the groups.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use forebay_origin::Fault;
+use forebay_origin::GroupConfig;
+use forebay_origin::parse_groups;
+use forebay_origin::to_toml;
+
+use super::follow::AGREED;
+
+const HEAD: &str = "# sets: ";
+
+/// The names of each set's groups.
+pub type Sets = BTreeMap<String, BTreeSet<String>>;
+
+/// One version of a cluster's groups, without those of `--tables`.
+#[derive(Clone, Default)]
+pub struct GroupSets {
+    pub groups: Vec<GroupConfig>,
+    pub sets: Sets,
+}
+
+impl GroupSets {
+    /// Reads a result of [`Self::to_text`].
+    pub(super) fn parse(text: &str) -> Result<GroupSets, Vec<Fault>> {
+        Ok(GroupSets { groups: parse_groups(text, AGREED)?, sets: sets_in(text) })
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let sets = serde_json::to_string(&self.sets).ok().filter(|_| !self.sets.is_empty());
+        sets.map(|json| format!("{HEAD}{json}\n")).unwrap_or_default() + &to_toml(&self.groups)
+    }
+
+    /// The groups of a set, or all groups.
+    pub fn of(&self, set: Option<&str>) -> Vec<GroupConfig> {
+        let is_member =
+            |group: &&GroupConfig| set.is_none_or(|set| owners(&self.sets, &group.name).any(|it| it == set));
+        self.groups.iter().filter(is_member).cloned().collect()
+    }
+
+    /// The set's groups in this former version, and those without a set that it has taken over
+    /// since.
+    pub(super) fn to_restore(&self, set: &str, present: &Sets) -> Vec<GroupConfig> {
+        let is_wanted = |group: &&GroupConfig| {
+            let sets = if owners(&self.sets, &group.name).next().is_some() { &self.sets } else { present };
+            owners(sets, &group.name).any(|it| it == set)
+        };
+        self.groups.iter().filter(is_wanted).cloned().collect()
+    }
+
+    /// The same groups, with `new` in the place of the set's. The set takes over equal groups
+    /// without a set.
+    ///
+    /// # Errors
+    /// A problem and a hint, when one of `new` would change a group that is not the set's alone.
+    pub(super) fn with(&self, set: &str, mut new: Vec<GroupConfig>) -> Result<GroupSets, (String, &'static str)> {
+        let (mut sets, names) = (self.sets.clone(), BTreeSet::from_iter(new.iter().map(|group| group.name.clone())));
+        let former = sets.remove(set).unwrap_or_default();
+        let (mut groups, mut place) = (Vec::new(), None);
+        for old in &self.groups {
+            let (name, other) = (&old.name, owners(&sets, &old.name).next());
+            let differs = new.iter().any(|group| group.name == *name && group.to_toml() != old.to_toml());
+            if differs && let Some(other) = other {
+                let hint = "give the group another name and key, or remove it from that set first";
+                return Err((format!("the set {other:?} has another definition of the group {name:?}"), hint));
+            }
+            if differs && !former.contains(name) {
+                let hint =
+                    "give the group another name and key; or apply it unchanged first, which moves it into the set";
+                return Err((format!("the cluster has another definition of the group {name:?}, in no set"), hint));
+            }
+            let stays = other.is_some() || !former.contains(name) && !names.contains(name);
+            let is_taker = |group: &&GroupConfig| {
+                old.key.may_overlap(&group.key) && !self.groups.iter().any(|it| it.key == group.key)
+            };
+            if let Some(taker) = new.iter().find(is_taker).filter(|_| stays && !names.contains(name)) {
+                let problem = format!(
+                    "keys of `{}` can belong to the group {name:?} with `{}`, which is not in this set",
+                    taker.key, old.key
+                );
+                return Err((problem, "give the keys of each set a prefix of their own"));
+            }
+            new.retain(|group| !stays || group.name != *name);
+            // A specific pattern must precede a general one of the same file.
+            if !stays || names.contains(name) && new.iter().any(|group| old.key.covers(&group.key)) {
+                place.get_or_insert(groups.len());
+            }
+            groups.extend(stays.then(|| old.clone()));
+        }
+        let place = place.unwrap_or(groups.len());
+        groups.splice(place..place, new);
+        sets.extend((!names.is_empty()).then(|| (set.to_owned(), names)));
+        Ok(GroupSets { groups, sets })
+    }
+}
+
+/// The sets in a result of [`GroupSets::to_text`].
+pub(super) fn sets_in(text: &str) -> Sets {
+    text.lines().next().and_then(|line| serde_json::from_str(line.strip_prefix(HEAD)?).ok()).unwrap_or_default()
+}
+
+/// The sets that have a group.
+pub(crate) fn owners<'s>(sets: &'s Sets, group: &'s str) -> impl Iterator<Item = &'s String> {
+    sets.iter().filter(move |(_, names)| names.contains(group)).map(|(set, _)| set)
+}

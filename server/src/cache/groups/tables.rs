@@ -1,0 +1,245 @@
+//! Keeps the groups of `--tables` up to date.
+//!
+//! Only the feed leader watches the catalog. When it has changed, the feed leader lists the tables
+//! again, and uses their groups. Then it announces a hash of each group, and the other nodes list the
+//! tables, too, by their own `--tables`.
+//!
+//! **Invariant.** *A running node begins to use a table's group only after the feed leader does.* So
+//! the feed's next barrier covers the group.
+
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::time::Duration;
+use std::time::Instant;
+
+use crc::CRC_64_XZ;
+use crc::Crc;
+use forebay_cluster::state::ClusterState;
+use forebay_cluster::state::StateChange;
+use forebay_cluster::state::Subject;
+use forebay_origin::Fault;
+use forebay_origin::Feed;
+use forebay_origin::FeedPosition;
+use forebay_origin::FeedState;
+use forebay_origin::Following;
+use forebay_origin::GroupConfig;
+use forebay_origin::Origin;
+use forebay_origin::Reads;
+use forebay_origin::ServedTables;
+use tracing::info;
+use tracing::warn;
+
+use super::follow::replace;
+use crate::cache::Cache;
+use crate::cache::CacheDriver;
+use crate::cache::groups::Sources;
+
+const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
+
+/// The interval of the feed leader's checks, and of further attempts to list the tables.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a check is at least this many times as long as the check. It reads the whole
+/// catalog, which takes a while with thousands of tables.
+const PAUSE_PER_CHECK: u32 = 20;
+
+/// The announcement in a state of the cluster.
+pub(super) fn agreed(state: &ClusterState) -> &str {
+    state.facts().get(Subject::Tables).unwrap_or_default()
+}
+
+/// Announces each change of the tables, as long as this node is the feed leader.
+pub async fn watch(driver: &CacheDriver) -> Infallible {
+    let cache = &driver.cache;
+    let Some(origin) = cache.origin.as_ref().filter(|_| cache.groups.tables.is_some()) else {
+        return std::future::pending().await;
+    };
+    let (mut watch, mut listed, mut last_fault) = (origin.watch_tables(), None, None);
+    let (mut pause, mut checked_at, mut held) = (INTERVAL, [None; 2], BTreeMap::new());
+    loop {
+        tokio::time::sleep(pause).await;
+        super::held::log(cache, &mut held);
+        // A group of the cluster may have replaced that of a table.
+        let (groups, began) = (origin.groups().version(), Instant::now());
+        let position = end_of_log(cache).map(|position| (position, groups));
+        // Each migration adds to the log. So an idle database gets no query, and can go to sleep. A
+        // commit can be in the log before it is visible, so each position is checked twice.
+        if position.is_some() && checked_at == [position; 2] {
+            continue;
+        }
+        let Some(version) = watch.version().await else { continue };
+        pause = (began.elapsed() * PAUSE_PER_CHECK).clamp(INTERVAL, 10 * INTERVAL);
+        if listed.as_ref() != Some(&(version.clone(), groups)) {
+            listed = None;
+            let Some(served) = list_or_warn(driver, origin, None, &mut last_fault).await else { continue };
+            if !announce(cache).await {
+                continue;
+            }
+            listed = Some((served.version.unwrap_or(version), groups));
+        }
+        checked_at = [checked_at[1], position];
+    }
+}
+
+/// The position of the feed `wal`, while it works.
+fn end_of_log(cache: &Cache) -> Option<FeedPosition> {
+    let feeds = cache.freshness.feeds().into_iter();
+    feeds
+        .filter(|(feed, status)| *feed == Feed::Wal && status.state == FeedState::Following)
+        .map(|(_, it)| it.read)
+        .next()
+}
+
+async fn announce(cache: &Cache) -> bool {
+    let (Some(member), text) = (cache.core.member(), announcement(cache).await) else { return true };
+    let is_known = text == agreed(&member.membership.state().borrow());
+    is_known || member.membership.propose(StateChange::record([Subject::Tables.fact(text)])).await.is_ok()
+}
+
+/// The hashes of this node's groups of tables. The text is never empty, which stands for no
+/// announcement.
+async fn announcement(cache: &Cache) -> String {
+    cache.groups.sources.lock().await.tables.iter().fold("groups".to_owned(), |text, group| text + " " + &hash(group))
+}
+
+fn hash(group: &GroupConfig) -> String {
+    // Nodes differ in `--tables-read-only` and `--tables-reads` while a rolling restart changes them.
+    let mut group = group.clone();
+    (group.is_read_only, group.reads) = (false, Reads::Cached);
+    format!("{:x}", HASH.checksum(group.to_toml().as_bytes()))
+}
+
+/// Lists the tables whenever the feed leader has announced other groups. Never returns.
+pub async fn follow(driver: &CacheDriver) -> Infallible {
+    let cache = &driver.cache;
+    let (mut announced, mut last_fault) = (cache.groups.announced.subscribe(), None);
+    loop {
+        let text = announced.borrow_and_update().clone();
+        let is_done = match &cache.origin {
+            Some(origin) if !text.is_empty() && text != announcement(cache).await => {
+                list_or_warn(driver, origin, Some(&text), &mut last_fault).await.is_some()
+            }
+            _ => true,
+        };
+        if !is_done || announced.changed().await.is_err() {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Returns `None` after a fault, which is logged unless it is `last_fault`.
+async fn list_or_warn(
+    driver: &CacheDriver,
+    origin: &Origin,
+    announced: Option<&str>,
+    last_fault: &mut Option<Fault>,
+) -> Option<ServedTables> {
+    let listed = list(driver, origin, announced).await;
+    let fault = listed.as_ref().err().and_then(|faults| faults.first().cloned());
+    if let Some(fault) = fault.as_ref().filter(|_| fault != *last_fault) {
+        warn!("the groups of --tables stay as they are for now: {}", fault.as_log_line());
+    }
+    *last_fault = fault;
+    listed.ok()
+}
+
+async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) -> Result<ServedTables, Vec<Fault>> {
+    let cache = &driver.cache;
+    let Some(selection) = &cache.groups.tables else { return Ok(ServedTables::default()) };
+    let mut selection = selection.lock().await;
+    let own = cache.groups.sources.lock().await.own.clone();
+    let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
+    *selection = selection.after(&served);
+    if announced.is_none() && cache.core.may_hold_tables() {
+        let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());
+        let known: HashMap<_, _> =
+            cache.groups.sources.lock().await.tables.iter().map(|it| (it.name.clone(), keys(it))).collect();
+        let new = served.groups.iter().filter(|group| known.get(&group.name) != Some(&keys(group))).collect();
+        let unchecked =
+            |why| vec![Fault::unplaced("tables", format!("the existing keys cannot be checked: {why}"), "")];
+        Box::pin(super::held::check(driver, new)).await.map_err(unchecked)?;
+    }
+    let mut sources = cache.groups.sources.lock().await;
+    let tables = usable(&served.groups, &sources.tables, announced);
+    if log_differences(&sources, &tables) {
+        let changed = Sources { tables, ..sources.clone() };
+        replace(cache, origin, &changed).await?;
+        *sources = changed;
+    }
+    report(&served, &mut cache.groups.reported.lock());
+    Ok(served)
+}
+
+/// The `listed` groups. One that was not announced yet keeps its `former` definition, if it has one.
+fn usable(listed: &[GroupConfig], former: &[GroupConfig], announced: Option<&str>) -> Vec<GroupConfig> {
+    let announced: Option<HashSet<&str>> = announced.map(|text| text.split(' ').collect());
+    let usable = listed.iter().filter_map(|group| match &announced {
+        Some(hashes) if !hashes.contains(&*hash(group)) => former.iter().find(|former| former.name == group.name),
+        _ => Some(group),
+    });
+    usable.cloned().collect()
+}
+
+/// Returns true if there are any.
+fn log_differences(Sources { tables: before, held, .. }: &Sources, after: &[GroupConfig]) -> bool {
+    let mut before: HashMap<&str, String> = before.iter().map(|group| (&*group.name, group.to_toml())).collect();
+    let mut differs = false;
+    for group in after {
+        let former = before.remove(&*group.name);
+        if former != Some(group.to_toml()) {
+            let what = if former.is_some() { "an altered table" } else { "a new table" };
+            if !held.contains_key(&group.name) {
+                info!(group = group.name, key = group.key.to_string(), "--tables serves {what}");
+            }
+            differs = true;
+        }
+    }
+    for group in before.keys() {
+        info!(group, "--tables no longer serves a table");
+    }
+    differs || !before.is_empty()
+}
+
+/// Logs the served tables, each with the feed that reports its changes, and the tables that are not
+/// served. `reported` has the lines of the last call, which are not repeated.
+pub fn report(served: &ServedTables, reported: &mut Vec<String>) {
+    let before = std::mem::take(reported);
+    for (is_warning, line) in report_lines(served) {
+        match (before.contains(&line), is_warning) {
+            (true, _) => {}
+            (false, true) => warn!("{line}"),
+            (false, false) => info!("{line}"),
+        }
+        reported.push(line);
+    }
+}
+
+/// The lines of [`report`], each with true if it is a warning.
+pub fn report_lines(served: &ServedTables) -> Vec<(bool, String)> {
+    let passed_over = served.passed_over.iter().map(|Fault { problem, hint, .. }| {
+        (false, format!("not served by --tables: {problem}{}{hint}", if hint.is_empty() { "" } else { "; " }))
+    });
+    let following = served.following.iter().flat_map(lines_of);
+    let warnings = served.warnings.iter().map(Fault::as_log_line);
+    let warnings = warnings.chain(served.groups.is_empty().then(|| "--tables serves no table".to_owned()));
+    let lines = passed_over.chain(following).chain(warnings.map(|line| (true, line)));
+    // Names in the database can contain line ends.
+    lines.map(|(is_warning, line)| (is_warning, line.replace(['\r', '\n'], " "))).collect()
+}
+
+/// The log lines of a feed, each with true for a warning. Triggers work well, so the reasons against
+/// the write-ahead log are left to `forebay check`.
+fn lines_of(following: &Following) -> Vec<(bool, String)> {
+    if following.feed.is_some() {
+        let more = if following.obstacles.is_empty() { "" } else { "; `forebay check` shows how to do without them" };
+        return vec![(false, format!("{following}{more}"))];
+    }
+    // The SQL of triggers has many lines.
+    let brief = |reason: String| match reason.split_once('\n') {
+        Some((first, _)) => format!("{first} the SQL that `forebay check` prints"),
+        None => reason,
+    };
+    std::iter::once((true, following.to_string())).chain(following.reasons().map(|it| (false, brief(it)))).collect()
+}

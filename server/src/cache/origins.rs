@@ -1,0 +1,110 @@
+//! Reports members that reach different databases. A new node with another database does not join,
+//! but a member keeps its slots, because the cluster cannot tell which database is the right one.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::Standing;
+use forebay_cluster::membership::OriginCheck;
+use forebay_cluster::membership::OriginComparison;
+use forebay_cluster::state::SETTINGS_SINCE;
+use forebay_cluster::state::StateChange;
+use futures_util::future::BoxFuture;
+use tracing::error;
+use tracing::info;
+
+use crate::cache::Cache;
+use crate::core::member::LocalMember;
+use crate::core::member::settings::ORIGIN;
+use crate::core::member::settings::UNSET;
+
+/// The pause after a difference, or after a comparison without a result. The latter doubles.
+const PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3600);
+
+struct OwnOrigin {
+    url: String,
+    may_differ: bool,
+}
+
+pub fn check(url: &str, may_differ: bool) -> Arc<dyn OriginCheck> {
+    Arc::new(OwnOrigin { url: url.to_owned(), may_differ })
+}
+
+impl OriginCheck for OwnOrigin {
+    fn identity(&self) -> BoxFuture<'_, Option<String>> {
+        forebay_origin::identify(&self.url)
+    }
+
+    fn may_differ(&self) -> bool {
+        self.may_differ
+    }
+}
+
+/// Leaves out the URL, which can contain a password.
+impl fmt::Debug for OwnOrigin {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("OwnOrigin").finish_non_exhaustive()
+    }
+}
+
+/// Compares this node's database with that of the next member, until they are the same. The members
+/// form a ring, so some node sees any difference. Never returns.
+pub async fn compare(cache: Arc<Cache>) -> Infallible {
+    let Some(here) = cache.core.member().filter(|_| cache.origin.is_some()) else {
+        return std::future::pending().await;
+    };
+    let (mut changes, mut same_as, mut pause) = (cache.core.changes.subscribe(), None, PAUSE);
+    loop {
+        let next = next_member(here);
+        let Some((address, _)) = next.as_ref().filter(|_| next != same_as) else {
+            if here.health.other_origin.lock().take().is_some() {
+                remove_wrong_rows(&cache, here).await;
+            }
+            let _never_closed = changes.changed().await;
+            continue;
+        };
+        match here.membership.compare_origin(address).await {
+            Some(OriginComparison::Same) => (same_as, pause) = (next, PAUSE),
+            Some(OriginComparison::Different(difference)) => {
+                note(here, &difference);
+                tokio::time::sleep(PAUSE).await;
+            }
+            None => {
+                let _either =
+                    tokio::time::timeout(pause, changes.wait_for(|_| next_member(here) != next)).await.is_ok();
+                pause = LONGEST_PAUSE.min(2 * pause);
+            }
+        }
+    }
+}
+
+/// The address of the next running member with an origin, and the epoch at which it has joined.
+fn next_member(here: &LocalMember) -> Option<(String, u64)> {
+    let own = (*here.membership.number().borrow())?;
+    let state = Arc::clone(&here.membership.state().borrow());
+    // A member with another database loads rows until it has left.
+    let differs = here.health.other_origin.lock().is_some();
+    let others = state
+        .members()
+        .filter(|it| it.number != own && (it.standing == Standing::Up || differs && it.may_store_slots()));
+    let able = others.filter(|it| it.release() >= SETTINGS_SINCE && state.setting(it.number, ORIGIN) != Some(UNSET));
+    let next = able.min_by_key(|member| (member.number < own, member.number))?;
+    Some((next.description.peer_address(), next.since_epoch))
+}
+
+fn note(here: &LocalMember, difference: &str) {
+    if here.health.other_origin.lock().replace(difference.to_owned()).as_deref() != Some(difference) {
+        error!("members use different databases: {difference}. Give all nodes the same --origin");
+    }
+}
+
+/// Invalidates all groups, because replicas keep the rows of the other database.
+async fn remove_wrong_rows(cache: &Cache, here: &LocalMember) {
+    let Some(origin) = &cache.origin else { return };
+    let groups = origin.groups().iter().map(|group| group.name.clone()).collect();
+    here.membership.see_through(StateChange::invalidate(groups)).await;
+    info!("this node no longer finds a member with another database, so all rows are loaded again");
+}

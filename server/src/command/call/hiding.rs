@@ -1,0 +1,137 @@
+//! Counts or refuses the writes that hide a row.
+//!
+//! If a group has no write strategy, a client's write of one of its keys changes only the cache.
+//! Reads then get the client's value instead of the row. The usual cause is cache-aside code that
+//! was left in an application. Removals and deadlines hide nothing: the next load gets the row.
+
+use forebay_origin::CacheOnlyGroup;
+use forebay_origin::shown_key;
+use forebay_resp::Reply;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use tracing::warn;
+
+use super::Call;
+use super::KeyedRequest;
+use super::command::Command;
+use super::spec::Categories;
+use super::spec::Flags;
+use super::spec::KeyUse;
+use super::spec::Spec;
+use crate::base::error::CommandError;
+use crate::command::session::Session;
+use crate::node::Node;
+
+impl KeyedRequest<'_> {
+    /// As [`Self::run_with_events`], and counts the rows that the command hides.
+    ///
+    /// # Errors
+    /// When the command fails, or would write a key of a read-only group.
+    #[inline]
+    pub fn run_guarded(
+        self,
+        node: &Node,
+        session: &mut Session,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply,
+    ) -> Result<(), CommandError> {
+        if self.command.may_hide_rows && node.cache.origin.as_ref().is_some_and(|origin| origin.has_read_only()) {
+            self.for_each_row(node, session, |_, _| {})?;
+        }
+        let before = keyspace.first_changes();
+        self.run_with_events(node, session, keyspace, reply)?;
+        // A further write of a client's value hides nothing new, and so needs no search for its group.
+        if self.command.may_hide_rows && keyspace.first_changes() != before && node.cache.reads_through() {
+            // If a group has just become read-only, this write has come first.
+            let _too_late = self.for_each_row(node, session, |key, group| {
+                if keyspace.peek(key).is_some_and(|entry| entry.fill().is_none()) {
+                    count(group, self.command, key);
+                }
+            });
+        }
+        Ok(())
+    }
+
+    /// Visits the keys whose rows the command may hide. Fails at a key of a read-only group.
+    #[inline(never)]
+    fn for_each_row(
+        self,
+        node: &Node,
+        session: &Session,
+        mut visit: impl FnMut(&Key<'_>, &CacheOnlyGroup),
+    ) -> Result<(), CommandError> {
+        if !self.keys.iter().any(|key| node.cache.is_in_group(key.bytes())) {
+            return Ok(());
+        }
+        let spec = self.command.spec;
+        for (key, (_, uses)) in self.keys.iter().zip(spec.key_uses(self.args).unwrap_or_default()) {
+            if spec.may_leave_value(uses)
+                && let Some(group) = admit(node, session, key)?
+            {
+                visit(key, &group);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Call<'_> {
+    /// A command with [`Flags::OTHER_DATABASE`] must call this before it writes its target, because
+    /// only its handler knows the target's database.
+    ///
+    /// # Errors
+    /// When the key belongs to a read-only group.
+    pub fn guard_target(&self, key: &Key<'_>) -> Result<(), CommandError> {
+        if let Some(group) = admit(self.node, self.session, key)? {
+            count(&group, self.command, key);
+        }
+        Ok(())
+    }
+}
+
+impl Spec {
+    /// True if [`KeyedRequest::run_guarded`] must look at the command's keys.
+    pub fn may_hide_rows(&self) -> bool {
+        self.flags.contains(Flags::WRITE)
+            && !self.flags.intersects(Flags::CACHE_ONLY | Flags::REMOVES_ROW | Flags::OTHER_DATABASE)
+            && !self.is_wrapper()
+    }
+
+    /// False if the command only reads the key, or removes it as a whole, as GETDEL and RENAME do.
+    fn may_leave_value(&self, uses: KeyUse) -> bool {
+        let is_of_whole_values = self.categories.intersects(Categories::KEYSPACE | Categories::STRING);
+        let removes = is_of_whole_values && uses.contains(KeyUse::DELETE);
+        !removes && !uses.contains(KeyUse::RO)
+    }
+}
+
+/// The group whose row a write of `key` would hide, or an error if that group is read-only.
+fn admit(node: &Node, session: &Session, key: &Key<'_>) -> Result<Option<CacheOnlyGroup>, CommandError> {
+    // A replica must repeat each write that the owner has accepted, whatever its own groups say.
+    let origin = node.cache.origin.as_ref().filter(|_| key.db() == 0 && !session.caller.is_replaying);
+    match origin.and_then(|origin| origin.cache_only_group(key.bytes())) {
+        Some(group) if group.is_read_only() => {
+            group.count_refusal();
+            Err(CommandError::from(format!(
+                "ERR the key {} belongs to the read-only group {:?}, which loads it from the database: remove this \
+                 write and change the row there, or use DEL to have it loaded again",
+                shown_key(key.bytes()),
+                group.name()
+            )))
+        }
+        group => Ok(group.filter(|_| node.cache.may_be_row(key.bytes()))),
+    }
+}
+
+fn count(group: &CacheOnlyGroup, command: &Command, key: &Key<'_>) {
+    if group.count_write() == 1 {
+        warn!(
+            command = command.full_name,
+            "a write of {} hides its row in group {:?}: remove leftover cache-aside code, or refuse such writes with \
+             {}. Further ones are only counted",
+            shown_key(key.bytes()),
+            group.name(),
+            if group.is_of_table() { "--tables-read-only" } else { "read_only = true" }
+        );
+    }
+}

@@ -1,0 +1,60 @@
+//! The effects of `--preset` that no other setting has.
+
+use forebay_cluster::ClusterState;
+use forebay_cluster::Standing;
+use forebay_cluster::state::Member;
+use forebay_store::EvictionPolicy;
+
+use super::identity::OnUnsure;
+use super::identity::Preset;
+use crate::core::Core;
+use crate::core::member::Cluster;
+use crate::core::member::settings::ON_UNSURE;
+use crate::core::member::settings::PRESET;
+
+impl Core {
+    /// A frontend without its own choice follows the nodes that have the preset.
+    pub fn on_unsure(&self) -> OnUnsure {
+        let of_nodes = || {
+            let states = self.cluster.as_ref().filter(|_| self.is_frontend())?.state();
+            let state = states.borrow();
+            let wanted = [(PRESET, Preset::SingleServer.name()), (ON_UNSURE, OnUnsure::Disconnect.name())];
+            let disconnects = |number| wanted.iter().all(|(name, value)| state.setting(number, name) == Some(value));
+            state.members().any(|member| disconnects(member.number)).then_some(OnUnsure::Disconnect)
+        };
+        self.identity.on_unsure.or_else(of_nodes).unwrap_or(OnUnsure::Error)
+    }
+
+    /// True if the open port answers as a server without cluster mode.
+    pub fn is_single_server(&self) -> bool {
+        self.topology.load().is_together() || self.cluster.is_none() && self.identity.preset == Preset::SingleServer
+    }
+
+    /// True if CLIENT LIST and similar commands at the open port concern the whole cluster.
+    pub fn shares_clients(&self) -> bool {
+        let has_preset = |cluster: &Cluster| match cluster.member() {
+            Some(_) => self.identity.preset == Preset::SingleServer,
+            None => members_with_preset(&cluster.state().borrow()).next().is_some(),
+        };
+        self.cluster.as_ref().is_some_and(has_preset)
+    }
+
+    /// The end of the error `OOM`. The user of the preset has not chosen its policy by name.
+    pub fn memory_hint(&self) -> Option<&'static str> {
+        let is_of_preset =
+            self.identity.preset == Preset::SingleServer && self.reported_policy() == EvictionPolicy::NoEviction;
+        is_of_preset.then_some(
+            " --preset single-server evicts only loaded rows. Raise --maxmemory, or for a cache with TTLs, \
+             add --maxmemory-policy volatile-lrfu",
+        )
+    }
+}
+
+/// The running members that have announced the preset. A drained one may have exited.
+pub fn members_with_preset(state: &ClusterState) -> impl Iterator<Item = &Member> {
+    let runs = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost | Standing::Drained);
+    state
+        .members()
+        .filter(runs)
+        .filter(|member| state.setting(member.number, PRESET) == Some(Preset::SingleServer.name()))
+}

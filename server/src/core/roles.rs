@@ -1,0 +1,183 @@
+//! This node's role in each slot, and the slots whose entries need revalidation, because the groups
+//! ([`crate::cache::groups`]) have changed.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use forebay_cluster::SLOT_COUNT;
+use forebay_store::Keyspace;
+
+/// A node's role in a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Role {
+    /// The owner, on a node without a cluster or in a cluster of one node.
+    Owned = 0,
+    /// The owner while its lease lasts. It sends every change to the replicas.
+    Shared = 1,
+    /// The owner, while the slot is being handed over. No request may use the slot.
+    Frozen = 2,
+    /// The node has a replica, or is receiving one.
+    Replica = 3,
+    /// The node neither owns the slot nor has a replica of it.
+    Away = 4,
+}
+
+/// The node's role in each slot.
+///
+/// **Invariant.** *A role changes only while the slot's shard is locked.* So a role that is read
+/// under the lock stays valid until the lock is released, and nothing is written to a slot after it
+/// was handed over. A role that is read without the lock only hints at where to send a request.
+///
+/// A slot may also *need revalidation*: it may have entries that were loaded by groups which have
+/// been replaced since ([`crate::cache::groups`]). The invariant holds for this flag, too. The
+/// flag is in the same byte as the role, so an ordinary slot costs requests nothing more.
+pub struct Roles {
+    by_slot: Box<[AtomicU8]>,
+    /// For each slot, see [`Self::was_searched`].
+    searched: Box<[AtomicBool]>,
+    /// The number of slots that this node does not serve.
+    unserved: AtomicUsize,
+    /// How often slots have been marked for revalidation.
+    revalidations: AtomicU64,
+}
+
+/// The flag of a slot that needs revalidation.
+const NEEDS_REVALIDATION: u8 = 0x80;
+
+impl Roles {
+    /// The same role in every slot.
+    pub fn all(role: Role) -> Roles {
+        Roles {
+            by_slot: (0..SLOT_COUNT).map(|_| AtomicU8::new(role as u8)).collect(),
+            searched: (0..SLOT_COUNT).map(|_| AtomicBool::new(role.serves())).collect(),
+            unserved: AtomicUsize::new(if role.serves() { 0 } else { SLOT_COUNT.into() }),
+            revalidations: AtomicU64::new(0),
+        }
+    }
+
+    /// # Panics
+    /// When there is no such slot.
+    #[inline]
+    pub fn get(&self, slot: u16) -> Role {
+        match self.by_slot[usize::from(slot)].load(Relaxed) & !NEEDS_REVALIDATION {
+            0 => Role::Owned,
+            1 => Role::Shared,
+            2 => Role::Frozen,
+            3 => Role::Replica,
+            _ => Role::Away,
+        }
+    }
+
+    /// True if the role is [`Role::Owned`], and the slot needs no revalidation. Then a request
+    /// needs no other check.
+    #[inline]
+    pub fn is_owned_alone(&self, slot: u16) -> bool {
+        self.by_slot[usize::from(slot)].load(Relaxed) == Role::Owned as u8
+    }
+
+    /// As [`Self::is_owned_alone`], for [`Role::Shared`].
+    #[inline]
+    pub fn is_shared(&self, slot: u16) -> bool {
+        self.by_slot[usize::from(slot)].load(Relaxed) == Role::Shared as u8
+    }
+
+    /// True if this node serves every slot. That stays valid while all shards are locked.
+    pub fn serves_all(&self) -> bool {
+        self.unserved.load(Relaxed) == 0
+    }
+
+    pub fn serves_none(&self) -> bool {
+        self.unserved.load(Relaxed) == usize::from(SLOT_COUNT)
+    }
+
+    /// Sets the role. `_locked` holds the lock of the slot's shard.
+    ///
+    /// # Panics
+    /// When there is no such slot.
+    pub fn set(&self, _locked: &mut Keyspace<'_>, slot: u16, role: Role) {
+        match (self.get(slot).serves(), role.serves()) {
+            (true, false) => drop(self.unserved.fetch_add(1, Relaxed)),
+            (false, true) => drop(self.unserved.fetch_sub(1, Relaxed)),
+            _ => {}
+        }
+        self.searched[usize::from(slot)].fetch_and(role.serves(), Relaxed);
+        let byte = &self.by_slot[usize::from(slot)];
+        byte.store(role as u8 | byte.load(Relaxed) & NEEDS_REVALIDATION, Relaxed);
+    }
+
+    /// True if the slot may have entries that were loaded by groups which have been replaced since.
+    #[inline]
+    pub fn needs_revalidation(&self, slot: u16) -> bool {
+        self.by_slot[usize::from(slot)].load(Relaxed) & NEEDS_REVALIDATION != 0
+    }
+
+    /// Marks the slot as needing revalidation. `_locked` as with [`Self::set`].
+    pub fn mark_for_revalidation(&self, _locked: &mut Keyspace<'_>, slot: u16) {
+        self.revalidations.fetch_add(1, Relaxed);
+        self.by_slot[usize::from(slot)].fetch_or(NEEDS_REVALIDATION, Relaxed);
+    }
+
+    /// Notes that the slot was revalidated. `_locked` as with [`Self::set`].
+    pub fn clear(&self, _locked: &mut Keyspace<'_>, slot: u16) {
+        self.by_slot[usize::from(slot)].fetch_and(!NEEDS_REVALIDATION, Relaxed);
+        self.searched[usize::from(slot)].store(self.get(slot).serves(), Relaxed);
+    }
+
+    /// True if the slot was revalidated since this node began to serve it, or was empty then.
+    pub fn was_searched(&self, slot: u16) -> bool {
+        self.searched[usize::from(slot)].load(Relaxed)
+    }
+
+    /// How often slots have been marked. If the number is the same under two successive locks of a
+    /// slot, the slot was not marked in between.
+    pub fn revalidations(&self) -> u64 {
+        self.revalidations.load(Relaxed)
+    }
+}
+
+impl Role {
+    /// True if the slot belongs to this node, even while it is being handed over.
+    pub fn owns(self) -> bool {
+        self.serves() || self == Role::Frozen
+    }
+
+    /// True if this node answers requests for the slot's keys as the slot's owner.
+    pub fn serves(self) -> bool {
+        matches!(self, Role::Owned | Role::Shared)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use forebay_store::Store;
+    use forebay_store::StoreConfig;
+
+    #[test]
+    fn a_role_stays_as_it_was_set() {
+        let (store, roles) = (Store::new(StoreConfig::default()), Roles::all(Role::Owned));
+        for role in [Role::Away, Role::Replica, Role::Frozen, Role::Shared, Role::Owned] {
+            roles.set(&mut store.lock(7, 0), 7, role);
+            assert_eq!(roles.get(7), role);
+            assert_eq!(roles.is_owned_alone(7), role == Role::Owned);
+            assert!(roles.is_owned_alone(8));
+        }
+    }
+
+    #[test]
+    fn a_slot_needs_revalidation_in_every_role_until_the_flag_is_cleared() {
+        let (store, roles) = (Store::new(StoreConfig::default()), Roles::all(Role::Owned));
+        roles.mark_for_revalidation(&mut store.lock(7, 0), 7);
+        assert!(roles.needs_revalidation(7) && !roles.needs_revalidation(8) && !roles.is_owned_alone(7));
+        for role in [Role::Shared, Role::Frozen, Role::Away, Role::Owned] {
+            roles.set(&mut store.lock(7, 0), 7, role);
+            assert_eq!((roles.get(7), roles.needs_revalidation(7)), (role, true));
+        }
+        roles.clear(&mut store.lock(7, 0), 7);
+        assert!(roles.is_owned_alone(7) && roles.revalidations() == 1);
+    }
+}

@@ -1,0 +1,96 @@
+//! Forebay's AUX fields at the start of a snapshot. Redis and Valkey ignore them.
+//!
+//! | Field | Value |
+//! |---|---|
+//! | `forebay-format` | the release that is needed to read the file |
+//! | `forebay-cluster` | the cluster's id, if a member has written the file |
+//! | `forebay-positions` | for each of the 16,384 slots, epoch and sequence as varints |
+//! | `forebay-libraries` | the functions as the cluster stores them. They also follow in Redis' form |
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use forebay_cluster::Release;
+use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::state::ClusterId;
+use forebay_cluster::state::Position;
+use forebay_rdb::RdbError;
+use forebay_rdb::RdbItem;
+use forebay_rdb::RdbReader;
+use forebay_rdb::write;
+use prost::encoding::decode_varint;
+use prost::encoding::encode_varint;
+
+use crate::core::member::level::MOVING_IN;
+use crate::keyspace::snapshot::FileHead;
+
+const FORMAT: &[u8] = b"forebay-format";
+const CLUSTER: &[u8] = b"forebay-cluster";
+const POSITIONS: &[u8] = b"forebay-positions";
+const LIBRARIES: &[u8] = b"forebay-libraries";
+
+/// The position of data that no owner of this cluster has written. Every owner's is higher.
+pub const FOREIGN: Position = Position { epoch: 0, sequence: 1 };
+
+/// The reason why a snapshot cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Unreadable {
+    #[error(transparent)]
+    Rdb(#[from] RdbError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it is too new: it needs version {0} or later")]
+    Newer(Release),
+    #[error("it is damaged: its field {0} is not valid")]
+    Field(String),
+    #[error("it has keys in database {db}, but --databases is {databases}")]
+    Database { db: u16, databases: u16 },
+    #[error("it has a value of the module type {0}, and Forebay has no modules")]
+    Module(String),
+}
+
+/// Reads the head of a file. `None` if there is no file. A file of Redis has all slots.
+///
+/// # Errors
+/// When the file cannot be read, or is of a later release.
+pub(super) fn read(path: &Path) -> Result<Option<FileHead>, Unreadable> {
+    let mut reader = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => RdbReader::new(file?)?,
+    };
+    let mut head = FileHead { cluster: None, positions: vec![FOREIGN; SLOT_COUNT.into()], libraries: String::new() };
+    while let Some(RdbItem::Aux { name, value }) = reader.next_item()? {
+        let invalid = || Unreadable::Field(name.escape_ascii().to_string());
+        let text = || str::from_utf8(value).map_err(|_| invalid());
+        match name {
+            FORMAT if Release::of(text()?) > Release::current() => {
+                return Err(Unreadable::Newer(Release::of(text()?)));
+            }
+            CLUSTER => head.cluster = Some(ClusterId::parse(text()?).map_err(|_| invalid())?),
+            POSITIONS => head.positions = read_positions(value).ok_or_else(invalid)?,
+            LIBRARIES => head.libraries = text()?.to_owned(),
+            _ => {}
+        }
+    }
+    Ok(Some(head))
+}
+
+pub(super) fn write(head: &FileHead, out: &mut Vec<u8>) {
+    write::aux(out, FORMAT, MOVING_IN.to_string().as_bytes());
+    if let Some(cluster) = head.cluster {
+        write::aux(out, CLUSTER, cluster.to_string().as_bytes());
+    }
+    let mut positions = Vec::new();
+    for number in head.positions.iter().flat_map(|position| [position.epoch, position.sequence]) {
+        encode_varint(number, &mut positions);
+    }
+    write::aux(out, POSITIONS, &positions);
+    write::aux(out, LIBRARIES, head.libraries.as_bytes());
+}
+
+fn read_positions(mut bytes: &[u8]) -> Option<Vec<Position>> {
+    let mut number = || decode_varint(&mut bytes).ok();
+    let positions = (0..SLOT_COUNT).map(|_| Some(Position { epoch: number()?, sequence: number()? }));
+    positions.collect::<Option<_>>().filter(|_| bytes.is_empty())
+}

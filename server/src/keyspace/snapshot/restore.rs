@@ -1,0 +1,127 @@
+//! A member's work for lost slots: it offers its memory or its snapshot, and ends the wait for the
+//! snapshots of members that stay away. [`crate::keyspace::snapshot`] has the invariants.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_cluster::NodeNumber;
+use forebay_cluster::membership::Membership;
+use forebay_cluster::state::ClusterState;
+use forebay_cluster::state::Member;
+use forebay_cluster::state::SnapshotMark;
+use forebay_cluster::state::StateChange;
+use tracing::debug;
+use tracing::warn;
+
+use crate::cache::groups::held;
+use crate::core::member::level::MOVING_IN;
+use crate::core::member::replication::report_positions;
+use crate::keyspace::snapshot::Snapshots;
+use crate::keyspace::snapshot::load;
+use crate::keyspace::snapshot::schedule;
+
+/// The pause after a failed proposal, and between two looks at members that are away.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The interval of the warning that slots wait for members.
+const WARNING_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Reports the positions of this node's data of the slots that wait for it, and keeps its snapshot's
+/// mark right. Never returns.
+pub async fn offer(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> Infallible {
+    let (mut changes, numbers) = (snapshots.core.changes.subscribe(), membership.number());
+    loop {
+        // This epoch has been applied, so the node's roles are those of the state.
+        let epoch = *changes.borrow_and_update();
+        let (state, number) = (Arc::clone(&membership.state().borrow()), *numbers.borrow());
+        let is_done = match number.filter(|_| state.epoch() == epoch && snapshots.core.topology.load().here().is_some())
+        {
+            Some(number) => {
+                report(&snapshots, &membership, &state, number).await && mark(&snapshots, &membership, &state).await
+            }
+            None => true,
+        };
+        if is_done {
+            let _never_closed = changes.changed().await;
+        } else {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// True if nothing is left to report.
+async fn report(snapshots: &Arc<Snapshots>, membership: &Membership, state: &ClusterState, number: NodeNumber) -> bool {
+    let lost: Vec<u16> =
+        state.slots_waiting_for(number).iter().filter(|slot| !state.has_reported(*slot, number)).collect();
+    if !lost.is_empty() && state.awaits(number) {
+        load::load_lost(snapshots, &lost).await;
+    }
+    held::hold_contested(&snapshots.cache).await
+        && report_positions(&snapshots.core, membership, state, number, lost).await
+}
+
+/// Marks the snapshot as awaited if the node saves, and removes the mark if it has no file. True if
+/// nothing is left to do in this state.
+async fn mark(snapshots: &Snapshots, membership: &Membership, state: &ClusterState) -> bool {
+    let (snapshots, id) = (&snapshots, &snapshots.core.identity.node_id);
+    let mark = state.snapshot_mark(id);
+    if mark == SnapshotMark::GivenUp || snapshots.interval.is_some() {
+        // During an upgrade, the saves report why they fail.
+        let is_upgrading = state.level() < MOVING_IN && state.members().nth(1).is_some();
+        return is_upgrading || schedule::mark_as_awaited(snapshots).await.is_ok();
+    }
+    let is_idle = *snapshots.requests.borrow() == 0 && !snapshots.core.gates.is_draining();
+    let is_needless = mark == SnapshotMark::Awaited && is_idle && snapshots.file.lock().is_none();
+    !is_needless || membership.propose(StateChange::mark_snapshot(id, SnapshotMark::None)).await.is_ok()
+}
+
+/// Gives up the snapshot of each member that is away for `--restore-wait`. Never returns.
+pub async fn give_up(snapshots: Arc<Snapshots>, membership: Arc<Membership>) -> Infallible {
+    let (mut states, mut warned_at) = (membership.state(), None::<Instant>);
+    let mut away_since = HashMap::new();
+    loop {
+        let state = Arc::clone(&states.borrow_and_update());
+        let away: Vec<&Member> = state.awaited_members().filter(|member| !member.may_store_slots()).collect();
+        // Without a lease, the state may be outdated, and the members could not have joined.
+        let away = if snapshots.core.is_taking_part() { away } else { Vec::new() };
+        away_since.retain(|known, _| away.iter().any(|member| (member.number, member.incarnation) == *known));
+        for member in &away {
+            let since = *away_since.entry((member.number, member.incarnation)).or_insert_with(Instant::now);
+            if since.elapsed() >= snapshots.restore_wait {
+                propose_giving_up(&membership, &state, member).await;
+            }
+        }
+        let lost = if away.is_empty() { 0 } else { state.lost_slots().count() };
+        if lost > 0 && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            warned_at = Some(Instant::now());
+            warn_of_wait(&snapshots, lost, &away);
+        }
+        if state.awaited_members().all(Member::may_store_slots) {
+            let _never_closed = states.changed().await;
+        } else {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn propose_giving_up(membership: &Membership, state: &ClusterState, member: &Member) {
+    let (number, slots) = (member.number, state.lost_slots().count());
+    match membership.propose(StateChange::mark_snapshot(&member.description.id, SnapshotMark::GivenUp)).await {
+        Ok(_) if slots > 0 => warn!(slots, "node {number} has not returned, so slots go on without its snapshot"),
+        Ok(_) => {}
+        Err(error) => debug!(%error, "the snapshot of node {number} is still awaited"),
+    }
+}
+
+fn warn_of_wait(snapshots: &Snapshots, lost: usize, away: &[&Member]) {
+    let name = |member: &&Member| format!("node {} ({})", member.number, member.description.peer_address());
+    warn!(
+        "{lost} slots are not served, because the newest snapshot may be at {}. Start the missing nodes. The wait \
+         ends after {:?} (--restore-wait), or with `forebay cluster drain NODE`",
+        away.iter().map(name).collect::<Vec<_>>().join(", "),
+        snapshots.restore_wait
+    );
+}

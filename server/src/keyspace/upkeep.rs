@@ -1,0 +1,46 @@
+//! Background work that keeps memory small: expiry, eviction, compaction and freeing.
+
+pub mod compaction;
+pub mod eviction;
+pub mod expiry;
+pub mod flush;
+mod history;
+pub mod housekeeping;
+mod resident;
+pub mod room;
+mod starvation;
+
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use crate::cache::Cache;
+use crate::core::Core;
+use crate::redis::clients::Clients;
+use crate::redis::pubsub::PubSub;
+use crate::redis::tracking::Tracking;
+
+pub struct Upkeep {
+    core: Arc<Core>,
+    clients: Arc<Clients>,
+    pubsub: Arc<PubSub>,
+    tracking: Arc<Tracking>,
+    cache: Arc<Cache>,
+    pub compactions: compaction::Compactions,
+    evictions: eviction::Evictions,
+    /// Notified when an entry will expire soon.
+    expiry_due: Notify,
+}
+
+impl Upkeep {
+    pub fn new(
+        core: Arc<Core>,
+        clients: Arc<Clients>,
+        pubsub: Arc<PubSub>,
+        tracking: Arc<Tracking>,
+        cache: Arc<Cache>,
+    ) -> Upkeep {
+        let (compactions, evictions, expiry_due) = Default::default();
+        Upkeep { core, clients, pubsub, tracking, cache, compactions, evictions, expiry_due }
+    }
+}

@@ -1,0 +1,144 @@
+//! Background work of a node. A thread keeps memory below its limit, wakes the workers for expiry,
+//! and closes idle or stalled connections. A task subscribes to changes of keys that this node's
+//! clients track (CLIENT TRACKING) and other nodes own. Another one fetches messages for
+//! subscribers.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::TryRecvError;
+use std::time::Duration;
+use std::time::Instant;
+
+use forebay_tasks::Tasks;
+use tracing::warn;
+
+use crate::base::budget;
+use crate::base::memory;
+use crate::base::stall;
+use crate::keyspace::upkeep::Upkeep;
+use crate::keyspace::upkeep::eviction;
+use crate::keyspace::upkeep::expiry;
+use crate::keyspace::upkeep::history;
+use crate::keyspace::upkeep::resident;
+use crate::redis::clients::Order;
+use crate::redis::pubsub;
+use crate::redis::tracking;
+use crate::redis::tracking::listen;
+
+/// Time between two checks of memory and connections.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The fences' memory is tidied after this many checks, and after each change of `maxmemory`.
+const CHECKS_PER_TIDYING: u32 = 50;
+
+/// Starts the thread and the tasks. They end with `tasks`.
+///
+/// # Errors
+/// If the system cannot create a thread.
+pub fn start(upkeep: &Arc<Upkeep>, tasks: &mut Tasks) -> io::Result<()> {
+    if forebay_platform::is_simulated() {
+        tasks.keep("housekeeping", upkeep, check_simulated);
+    } else {
+        let (running, stopped) = mpsc::channel();
+        let checked = Arc::clone(upkeep);
+        // A sleep on a runtime takes three wake-ups: two of its timer wheel, and one of another
+        // thread.
+        forebay_tasks::thread("housekeeping", move || check_periodically(&checked, &stopped))?;
+        tasks.hold(running);
+    }
+    tasks.keep_with("tracking", &upkeep.tracking, listen::listen, |tracking| listen::forget_owners(tracking));
+    tasks.keep_with("pubsub", &upkeep.pubsub, pubsub::listen, |pubsub| pubsub.channels.forget_sources());
+    Ok(())
+}
+
+/// The checks that depend on neither the process's memory nor its CPU time.
+async fn check_simulated(upkeep: Arc<Upkeep>) {
+    for check in (0..CHECKS_PER_TIDYING).cycle() {
+        if check == 0 {
+            upkeep.cache.freshness.memory.tidy(0, Instant::now());
+        }
+        expiry::notify_if_due(&upkeep, INTERVAL);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Runs until the sender of `stopped` is dropped.
+fn check_periodically(upkeep: &Upkeep, stopped: &Receiver<Infallible>) {
+    let mut resident = resident::Check::default();
+    let mut starvation = super::starvation::Check::default();
+    let mut reading = history::Reading::of(upkeep);
+    let (mut checks, mut known_limit) = ((0..CHECKS_PER_TIDYING).cycle(), 0);
+    memory::keep_empty_pages();
+    while stopped.try_recv() != Err(TryRecvError::Disconnected) {
+        forebay_tasks::fail_point("housekeeping");
+        let limit = upkeep.core.settings.maxmemory.load(Relaxed);
+        if std::mem::replace(&mut known_limit, limit) != limit || checks.next() == Some(0) {
+            upkeep.cache.freshness.memory.tidy(limit, Instant::now());
+        }
+        if !upkeep.core.is_upkeep_paused(upkeep.core.clock.unix_millis()) {
+            resident.run(upkeep);
+            expiry::notify_if_due(upkeep, INTERVAL);
+            eviction::notify_if_short(upkeep);
+            tracking::shrink_table(&upkeep.tracking);
+            close_idle(upkeep);
+            close_stalled(upkeep);
+        }
+        if !upkeep.core.store.has_lent() {
+            budget::end_round();
+        }
+        tracking::clear_up(&upkeep.tracking);
+        pubsub::clear_up(&upkeep.pubsub);
+        upkeep.core.telemetry.sample_rates(upkeep.core.clock.unix_millis());
+        if !stall::is_on() {
+            reading.advance(upkeep);
+        }
+        let due = Instant::now() + INTERVAL;
+        let _timeout_or_end = stopped.recv_timeout(INTERVAL);
+        starvation.run(upkeep, due.elapsed());
+    }
+}
+
+/// Closes clients that have been idle for longer than the setting `timeout`. As in Redis, clients
+/// that have subscribed to a channel or wait for a reply are not idle.
+fn close_idle(upkeep: &Upkeep) {
+    let timeout = upkeep.core.settings.timeout.load(Relaxed) as i64 * 1000;
+    if timeout == 0 {
+        return;
+    }
+    let now = upkeep.core.clock.unix_millis();
+    for client in upkeep.clients.all() {
+        // The flag is read before the time, because a client that stops waiting sets the time
+        // before it clears the flag.
+        let is_silent = !client.is_waiting.load(Acquire) && now - client.last_active_at.load(Relaxed) > timeout;
+        if is_silent && !client.is_subscribed() && !client.is_monitor.load(Relaxed) {
+            client.order(Order::Kill);
+        }
+    }
+}
+
+/// Closes connections whose clients have left too many bytes of replies unread for too long. Also
+/// closes connections that are stuck: the client reads no replies, and the node has no memory for
+/// the client's next requests.
+fn close_stalled(upkeep: &Upkeep) {
+    let now = upkeep.core.clock.unix_millis();
+    let limits = &upkeep.core.settings.output_limits;
+    if limits.all()[0][1] == 0 && upkeep.clients.read_ahead.load(Relaxed) == 0 {
+        return;
+    }
+    for client in upkeep.clients.all() {
+        let reason = if limits.are_exceeded_too_long(&client.unsent, now) && !client.is_subscribed() {
+            "more replies are unread than the soft limit of client-output-buffer-limit allows"
+        } else if client.unsent.is_blocked_too_long(now) {
+            "the client reads no replies, and there is no memory for its next requests"
+        } else {
+            continue;
+        };
+        warn!(id = client.id, address = %client.peer, unread = client.unsent.bytes(), "a connection is closed: {reason}");
+        client.order(Order::Kill);
+    }
+}

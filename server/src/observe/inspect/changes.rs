@@ -1,0 +1,68 @@
+//! The view with the feeds and the latest commits.
+
+use std::cmp::Reverse;
+
+use forebay_cluster::NodeNumber;
+use serde::Deserialize;
+use serde::Serialize;
+
+use super::Answers;
+use super::Question;
+use super::SilentMember;
+use super::ask_all;
+use crate::base::telemetry::commits::AppliedCommit;
+use crate::base::telemetry::commits::KEPT_COMMITS;
+use crate::node::Node;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangesView {
+    feeds: Vec<FeedRow>,
+    /// The newest first.
+    commits: Vec<AppliedCommit>,
+    #[serde(skip_deserializing)]
+    silent: Vec<SilentMember>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FeedRow {
+    node: Option<NodeNumber>,
+    name: String,
+    state: String,
+    transactions: u64,
+    lag_ms: u64,
+}
+
+impl ChangesView {
+    /// Asks all members, because former feed leaders have the earlier commits.
+    pub async fn gather(node: &Node) -> ChangesView {
+        let Answers::<ChangesView> { given, silent } = ask_all(node, Question::Changes).await;
+        let mut view = ChangesView { silent, ..ChangesView::default() };
+        for (_, own) in given {
+            view.feeds.extend(own.feeds);
+            view.commits.extend(own.commits);
+        }
+        view.commits.sort_by_key(|commit| Reverse(commit.at_ms));
+        view.commits.truncate(KEPT_COMMITS);
+        view
+    }
+
+    /// Removes the keys, and the reasons for gaps, which may quote keys.
+    pub fn hide_keys(&mut self) {
+        for commit in &mut self.commits {
+            commit.keys.clear();
+            commit.gap = commit.gap.take().map(|_| super::HIDDEN.to_owned());
+        }
+    }
+
+    pub(super) fn here(node: &Node) -> ChangesView {
+        let feeds = node.cache.freshness.feeds().into_iter().map(|(feed, status)| FeedRow {
+            node: node.topology.load().number_here(),
+            name: feed.as_str().to_owned(),
+            state: status.state.as_str().to_owned(),
+            transactions: status.counts.transactions,
+            lag_ms: status.unconfirmed_for.as_millis() as u64,
+        });
+        ChangesView { feeds: feeds.collect(), commits: node.telemetry.commits.newest(), silent: Vec::new() }
+    }
+}

@@ -1,0 +1,69 @@
+//! The findings about groups that cost the database more than necessary.
+
+use std::collections::BTreeSet;
+
+use forebay_origin::Fault;
+use forebay_origin::Origin;
+use forebay_origin::Rules;
+use forebay_origin::script_of;
+
+use super::CHECK;
+use super::Findings;
+use super::Level;
+use crate::node::Node;
+
+/// A group with fewer recent invalidations, or with fewer reads meanwhile, costs little.
+const LEAST_COMMITS: u64 = 20;
+const LEAST_READS: u64 = 100;
+
+impl Findings {
+    /// Adds one finding for all faults that SQL solves.
+    pub(super) fn script(&mut self, faults: &[&Fault]) {
+        let Some(first) = faults.first() else { return };
+        let groups = faults.iter().map(|fault| &fault.place).collect::<BTreeSet<_>>().len();
+        let subject = if groups == 1 { "A group costs".to_owned() } else { format!("{groups} groups cost") };
+        let advice = format!(
+            "Let the owner of the tables run this script. `forebay check` explains it; for example, {}",
+            first.problem
+        );
+        self.add(Level::Warning, &format!("{subject} the database more than necessary"), &advice);
+        if let Some(finding) = self.0.last_mut() {
+            finding.script = script_of(faults.iter().copied());
+        }
+    }
+
+    /// Reports the groups that commits empty so often that most of their reads miss.
+    pub(super) fn emptied_groups(&mut self, node: &Node, origin: &Origin, faults: &[&Fault]) {
+        let groups = origin.groups();
+        for ([name, table], emptied) in node.cache.freshness.emptied.all() {
+            let Some((_, before)) = emptied.recent().filter(|(commits, _)| *commits >= LEAST_COMMITS) else { continue };
+            let Some((rules, usage)) = groups.rules().find(|it| *it.group.name == *name).zip(groups.usage_of(&name))
+            else {
+                continue;
+            };
+            let now = usage.read();
+            let (reads, misses) = (now.reads.saturating_sub(before.reads), now.misses.saturating_sub(before.misses));
+            // A feed leader without slots sees no misses.
+            if (reads >= LEAST_READS && 2 * misses > reads) || node.roles.serves_none() {
+                let problem = format!("Changes of `{table}` keep invalidating every key of the group `{name}`");
+                self.add(Level::Warning, &problem, &remedy(rules, &table, faults));
+            }
+        }
+    }
+}
+
+fn remedy(rules: &Rules, table: &str, faults: &[&Fault]) -> String {
+    // The feeds name a table without quotes, and a list may omit its schema.
+    let names_table = |text: &str| text.contains(table.split_once('.').map_or(table, |(_, name)| name));
+    if let Some(fault) = faults.iter().find(|fault| rules.group.has_fault(fault) && names_table(&fault.problem)) {
+        return format!("{}; {}", fault.problem, fault.hint);
+    }
+    match rules
+        .sentences()
+        .iter()
+        .find(|rule| rule.split_once("removes every key").is_some_and(|(of, _)| names_table(of)))
+    {
+        Some(rule) => format!("{rule}. Select its rows by a capture, or replace `invalidated_by` by a `ttl`"),
+        None => format!("Look for TRUNCATE, large transactions, and failed reverse queries in the log. {CHECK}"),
+    }
+}

@@ -1,0 +1,34 @@
+//! Findings about lost data, and about members that do not work well together.
+
+use super::Findings;
+use super::Level;
+use super::RECENT;
+use crate::node::Node;
+
+impl Findings {
+    pub(super) fn membership(&mut self, node: &Node) {
+        let Some(member) = node.member() else { return };
+        if let slots @ 1.. = member.health.lost_slots() {
+            let problem = format!("{slots} slots have lost their last up-to-date copy within the last hour");
+            self.add(
+                Level::Error,
+                &problem,
+                "Rows are loaded again. Restore other keys from a backup, and consider `--save`",
+            );
+        }
+        if member.health.other_origin.lock().is_some() {
+            self.add(
+                Level::Error,
+                "Members use different databases",
+                "Give all nodes the same `--origin`. The log names both",
+            );
+        }
+        if let Some((peer, _)) = member.replication.clocks.furthest_ahead() {
+            self.add(Level::Warning, &format!("The clock of node {peer} is ahead"), "Synchronize the clocks (NTP)");
+        }
+        if member.health.starved_at.lock().is_some_and(|at| at.elapsed() < RECENT) {
+            let problem = "A node has lost its lease because its process was paused or throttled";
+            self.add(Level::Warning, problem, "Give it more CPU, or raise `--node-timeout` on all nodes");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! What clients have in Redis besides keys: connections, users, waiting requests, pub/sub, tracking
+//! and scripts.
+
+pub mod clients;
+mod mailbox;
+pub mod pubsub;
+mod pull_queue;
+pub mod scripts;
+pub mod tracking;
+pub mod users;
+pub(crate) mod waiting;

@@ -1,0 +1,259 @@
+//! The state of write-behind. [`crate::writes::behind`] explains it.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use forebay_cluster::state::ClusterState;
+use forebay_journal::Journal;
+use forebay_journal::Live;
+use forebay_journal::cutoffs::Cutoffs;
+use forebay_journal::dead_letters;
+use forebay_journal::record::KeyRecord;
+use forebay_journal::record::Version;
+use forebay_journal::sources::Sources;
+use forebay_store::KEPT;
+use forebay_store::Key;
+use forebay_store::Keyspace;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::schedule::Schedule;
+use crate::base::log_limit::LogLimit;
+
+/// Limits on the warnings of write-behind, in lines a minute.
+#[derive(Default)]
+pub(crate) struct Logs {
+    pub(super) retries: LogLimit<20>,
+    pub(crate) dead_letters: LogLimit<20>,
+    pub(super) more_dead_letters: LogLimit<1>,
+}
+
+/// The slots that this node has taken over, and has not claimed yet.
+#[derive(Default)]
+pub(crate) struct Unclaimed(pub(crate) HashMap<u16, Takeover>);
+
+#[derive(Default)]
+pub(crate) struct Takeover {
+    /// The epoch at which this node took the slot over.
+    pub(crate) since: u64,
+    /// The epoch at which the former owner had taken the slot over. `None` if this node lacks some
+    /// of the former owner's data.
+    pub(super) former: Option<u64>,
+    /// The slot's pending records are in this node's journal.
+    pub(super) is_in_journal: bool,
+    /// A record was taken from a journal, or has got fields from one.
+    pub(super) has_offers: bool,
+    /// This node no longer waits for the reports of other members.
+    pub(super) may_flush: bool,
+    /// For each pending key that has got an offer or a write.
+    pub(crate) sources: HashMap<Bytes, Sources>,
+}
+
+impl Unclaimed {
+    pub(crate) fn may_flush(&self, slot: u16) -> bool {
+        self.0.get(&slot).is_none_or(|takeover| takeover.may_flush)
+    }
+
+    pub(crate) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
+        self.0.insert(slot, Takeover { since, former, ..Takeover::default() });
+    }
+
+    /// The sources of a key whose present record is `known`. `None` once its slot is claimed.
+    pub(crate) fn sources(&mut self, key: &Key<'_>, known: Option<&KeyRecord>) -> Option<&mut Sources> {
+        let sources = self.0.get_mut(&key.slot())?.sources.entry(Bytes::copy_from_slice(key.bytes()));
+        Some(sources.or_insert_with(|| Sources::of(known)))
+    }
+}
+
+impl Behind {
+    /// Takes the cutoffs from a new state of the cluster. Call it when the node uses the state's
+    /// groups.
+    pub fn follow(&self, state: &ClusterState) {
+        self.cutoffs.store(Arc::new(Cutoffs::of(state)));
+        // [`claim`] may have seen this state before its groups were in use, and found nothing to do.
+        let version = state.groups().map_or(0, |groups| groups.version);
+        if self.groups_version.swap(version, Relaxed) != version {
+            self.claim_again.notify_one();
+        }
+    }
+
+    pub(crate) fn has_journal(&self) -> bool {
+        self.journal.lock().is_some()
+    }
+}
+
+/// Keys that may be pending at one owner.
+pub const MAX_KEYS: usize = 1_000_000;
+
+/// The state of this node's write-behind.
+pub struct Behind {
+    pub(crate) directory: Option<PathBuf>,
+    pub(super) journal: Mutex<Option<Arc<Journal>>>,
+    /// Records that the journal had at the start, and that the database may not have yet.
+    pub(super) left_over: Mutex<LeftOver>,
+    pub(super) schedule: Mutex<Schedule>,
+    pub(super) due: Notify,
+    /// False until the first record, so that reads need not look for one.
+    pub(super) is_used: AtomicBool,
+    /// Decides which records of journals are obsolete.
+    pub(super) cutoffs: ArcSwap<Cutoffs>,
+    pub(super) unclaimed: Mutex<Unclaimed>,
+    /// Notified when this node has taken over slots, or uses other groups.
+    pub(super) claim_again: Notify,
+    /// The version of the agreed groups that this node has taken last.
+    groups_version: AtomicU64,
+    /// True once the journal's records have versions of this node's cluster.
+    pub(super) is_adopted: AtomicBool,
+    pub(super) logs: Logs,
+    pub counts: BehindCounts,
+}
+
+/// Counters of write-behind since the start.
+#[derive(Debug, Default)]
+pub struct BehindCounts {
+    /// Writes that were acknowledged.
+    pub accepted: AtomicU64,
+    /// Writes that were refused, because too much was pending, the journal could not be written, or
+    /// the key's slot had moved to another node.
+    pub refused: AtomicU64,
+    /// Records that were written to the database.
+    pub flushed: AtomicU64,
+    /// Attempts that failed and were repeated.
+    pub retried: AtomicU64,
+    pub dead_letters: AtomicU64,
+}
+
+/// Why a node with a journal cannot start.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{path}: {source}\n  hint: nothing was changed. The file may have acknowledged writes that the database lacks, so do \
+     not remove it. Let this user read and write it, or copy the data directory to a disk that works"
+)]
+pub struct JournalError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+impl Behind {
+    /// Reads the journal in this directory, if there is one. Without a directory, write-behind is
+    /// not possible.
+    ///
+    /// # Errors
+    /// When the journal cannot be read, or opened for writing.
+    pub fn open(directory: Option<&Path>, max_bytes: u64) -> Result<Behind, JournalError> {
+        let mut behind = Behind {
+            directory: directory.map(Path::to_owned),
+            journal: Mutex::default(),
+            left_over: Mutex::default(),
+            schedule: Mutex::new(Schedule::new(max_bytes)),
+            due: Notify::new(),
+            is_used: AtomicBool::new(false),
+            cutoffs: ArcSwap::default(),
+            unclaimed: Mutex::default(),
+            claim_again: Notify::new(),
+            groups_version: AtomicU64::new(0),
+            is_adopted: AtomicBool::new(false),
+            logs: Logs::default(),
+            counts: BehindCounts::default(),
+        };
+        let Some(directory) = directory else { return Ok(behind) };
+        dead_letters::check(directory);
+        if Journal::is_in(directory) {
+            let opened = Journal::open(directory);
+            let (journal, live) =
+                opened.map_err(|source| JournalError { path: directory.join(forebay_journal::FILE), source })?;
+            behind.journal = Mutex::new(Some(Arc::new(journal)));
+            behind.left_over = Mutex::new(LeftOver::of(live));
+        }
+        Ok(behind)
+    }
+
+    /// The journal. The first write creates it.
+    pub(crate) fn journal(&self) -> io::Result<Arc<Journal>> {
+        let mut journal = self.journal.lock();
+        if let Some(journal) = &*journal {
+            return Ok(Arc::clone(journal));
+        }
+        let Some(directory) = &self.directory else {
+            return Err(io::Error::other("writes cannot be saved without --data-dir"));
+        };
+        Ok(Arc::clone(journal.insert(Arc::new(Journal::create(directory)?))))
+    }
+
+    /// True if the start has found damage in the journal.
+    pub fn was_damaged(&self) -> bool {
+        self.journal.lock().as_ref().is_some_and(|journal| journal.was_damaged)
+    }
+
+    /// Closes the journal after everything is written to it.
+    pub fn close(&self) {
+        let journal = self.journal.lock().clone();
+        if let Some(journal) = journal {
+            journal.close();
+        }
+    }
+
+    /// The number of pending keys, their bytes, and the time that the oldest has waited.
+    pub fn pending(&self) -> (usize, u64, Duration) {
+        let schedule = self.schedule.lock();
+        (schedule.len(), schedule.bytes(), schedule.oldest())
+    }
+
+    /// True if the key has a pending record. Called with its shard locked.
+    pub fn is_pending(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool {
+        matches!(self.record(keyspace, key), Some(KeyRecord::Pending { .. }))
+    }
+
+    pub(crate) fn record(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<KeyRecord> {
+        // Groups apply to Redis database 0 only.
+        if key.db() != 0 || !self.is_used.load(Relaxed) {
+            return None;
+        }
+        record(keyspace, key)
+    }
+}
+
+/// The record of the key.
+pub(crate) fn record(keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> Option<KeyRecord> {
+    let entry = keyspace.peek(&key.in_database(KEPT))?;
+    let forebay_store::ValueRef::String(text) = entry.value() else { return None };
+    KeyRecord::decode(Bytes::from(text.to_vec()))
+}
+
+/// The records that the journal had at the start, by slot.
+#[derive(Default)]
+pub(crate) struct LeftOver(HashMap<u16, Live>);
+
+impl LeftOver {
+    pub(crate) fn of(live: Live) -> LeftOver {
+        let mut by_slot = HashMap::<u16, Live>::new();
+        for (key, record) in live {
+            by_slot.entry(forebay_cluster::slot_of(&key)).or_default().insert(key, record);
+        }
+        LeftOver(by_slot)
+    }
+
+    pub(crate) fn take_slot(&mut self, slot: u16) -> Live {
+        self.0.remove(&slot).unwrap_or_default()
+    }
+
+    pub(crate) fn all(&self) -> Vec<(Bytes, Version, Bytes)> {
+        let all = self.0.values().flatten();
+        all.map(|(key, (version, record))| (key.clone(), *version, record.clone())).collect()
+    }
+
+    pub(crate) fn done(&mut self, key: &Bytes) {
+        if let Some(live) = self.0.get_mut(&forebay_cluster::slot_of(key)) {
+            live.remove(key);
+        }
+    }
+}
