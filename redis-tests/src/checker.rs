@@ -11,23 +11,39 @@
 //! - [`committers`] read their own commits;
 //! - [`faults`] and [`node_faults`] inject faults; [`guard`] switches off protections against
 //!   stale values, and then the checker must find such values;
-//! - [`transactions`] and [`registers`] check transactions and plain keys instead,
-//!   in a cluster without a database;
 //! - [`ages`] checks how long a replaced value is served while the database is busy;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
+//!
+//! The other checkers need no database:
+//!
+//! - [`registers`] write unique values and keep a [`history`]. [`consistency`] checks it for
+//!   [`linearizability`] and [`durability`], and waits for [`equal_replicas`];
+//! - [`transactions`] keep a history that [`transaction_order`] checks;
+//! - [`register_check`] and [`transaction_check`] run these clients under random faults;
+//! - [`counters`] increment keys while nodes die; [`waiting_clients`] block on common keys.
 
 pub mod ages;
 pub mod cache_aside;
 pub mod committers;
+pub mod consistency;
+pub mod counters;
+pub mod durability;
+pub mod equal_replicas;
 pub mod faults;
 pub mod guard;
+pub mod history;
+pub mod linearizability;
 pub mod node_faults;
 pub mod psql;
 pub mod readers;
+pub mod register_check;
 pub mod registers;
 pub mod replica;
+pub mod transaction_check;
+pub mod transaction_order;
 pub mod transactions;
 pub mod truth;
+pub mod waiting_clients;
 pub mod writers;
 
 use std::net::SocketAddr;

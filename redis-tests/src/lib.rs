@@ -3,7 +3,7 @@
 //! Servers and clients:
 //!
 //! - [`server`] starts and stops Forebay and redis-server; [`process`] is the process of a server;
-//! - [`cluster`] starts nodes as processes, injects faults, and checks what clients saw;
+//! - [`cluster`] starts nodes as processes, and injects faults;
 //! - [`database`] is a private Postgres that counts the statements of Forebay;
 //! - [`products`] is a table and a group that many tests share; [`films`] has joins;
 //! - [`kafka`] runs Kafka brokers; [`small_disk`] is a file system that a test can fill up;
@@ -23,7 +23,7 @@
 //! - [`cases`] reads the files under `cases/`, and [`conformance`] runs them;
 //! - [`expectation`] compares a reply with the expected reply of a case file;
 //! - [`differential`] sends random commands to two servers and compares the replies;
-//! - [`checker`] looks for stale values while faults are injected;
+//! - [`checker`] looks for stale values, lost writes and wrong histories under faults;
 //! - [`panics`] injects panics, and looks for others in the output of each node;
 //! - [`sizes`] reads the size of the cluster tests from the environment;
 //! - [`stop_on_drop`] stops client threads when their test ends.

@@ -11,9 +11,9 @@ mod write_behind;
 
 use std::cell::{Cell, RefCell};
 
-use forebay::base::guards::Guard;
-use forebay_redis_tests::cluster::history::History;
-use forebay_redis_tests::cluster::transaction_order::Transaction;
+use forebay::guards::Guard;
+use forebay_redis_tests::checker::history::History;
+use forebay_redis_tests::checker::transaction_order::Transaction;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 

@@ -1,129 +1,246 @@
-//! The check of transactions: clients run them in a cluster while nodes die and links are cut. The
-//! history of each fault must be strictly serializable
-//! ([`transaction_order`]).
+//! Clients that run transactions on all keys of a set, and record a history for
+//! [`transaction_order`](super::transaction_order).
 
-use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::faults::Fault;
-use super::guard::Mutation;
-use super::node_faults::NodeFaults;
-use crate::cluster::network::NetworkKind;
-use crate::cluster::node::TIMEOUT;
-use crate::cluster::nodes::{Cluster, ClusterOptions};
-use crate::cluster::transaction_order::{self, Outcome};
-use crate::cluster::transactions::{TransactionClients, TransactionOptions};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
-const CLIENTS: u32 = 12;
+use super::history;
+use super::registers::await_more;
+use super::transaction_order::{Outcome, Transaction};
+use crate::cluster::failover_client::FailoverClient;
+use crate::connection::{Connection, ReplyError};
+use crate::reply::Reply;
 
-/// Sets of keys, and keys in each set. With few sets, transactions of several clients meet.
-const SETS: u32 = 4;
-const KEYS: u32 = 4;
+/// The digits of a number at the beginning of each value. The rest is padding.
+const DIGITS: usize = 20;
 
-/// Transactions that must be committed before and after each fault.
-const ENOUGH: u64 = 200;
+/// The pause between two transactions of a client.
+const REST: Duration = Duration::from_millis(1);
 
-/// Options of a check.
+/// Options of the clients.
 #[derive(Clone, Debug)]
-pub struct TransactionCheck {
-    pub seed: u64,
-    /// How long faults are injected. Each fault is injected at least once. The check ends earlier
-    /// if it finds a violation.
-    pub duration: Duration,
-    /// True if one node owns all slots, and the keys of a transaction have different slots.
-    pub is_together: bool,
-    /// The largest value in bytes. The changes of a transaction with large values take longer to
-    /// send, so more often a node dies after it has sent a part of them.
+pub struct TransactionOptions {
+    /// The prefix of the keys. At the start of a history, no key with this prefix may exist.
+    pub prefix: String,
+    pub sets: u32,
+    /// The number of keys in each set.
+    pub keys: u32,
+    /// True if the keys of a set share a slot.
+    pub has_hash_tag: bool,
+    /// The largest value in bytes.
     pub largest: usize,
-    /// The faults, which are injected in turn.
-    pub faults: Vec<Fault>,
     /// True if some clients also read from replicas.
     pub reads_replicas: bool,
-    /// A protection to switch off.
-    pub mutation: Option<Mutation>,
+    /// How long a client waits for a reply before it gives up and connects to another node.
+    pub timeout: Duration,
+    pub seed: u64,
 }
 
-/// The result of a check.
-#[derive(Debug, Default)]
-pub struct TransactionReport {
-    pub committed: usize,
-    pub refused: usize,
-    pub unknown: usize,
-    pub injected_faults: usize,
-    pub violation: Option<String>,
-    pub took: Duration,
+/// Running clients.
+pub struct TransactionClients {
+    shared: Arc<Shared>,
+    clients: Vec<JoinHandle<Vec<Transaction>>>,
 }
 
-/// Runs a check.
+#[derive(Default)]
+struct Shared {
+    should_stop: AtomicBool,
+    committed: AtomicU64,
+}
+
+impl TransactionClients {
+    /// Starts clients that know `nodes`.
+    pub fn start(count: u32, nodes: &[SocketAddr], options: &TransactionOptions) -> Self {
+        let (shared, began) = (Arc::<Shared>::default(), Instant::now());
+        let start = |number: u32| {
+            let mut client = Client {
+                number,
+                connection: FailoverClient::new(nodes.to_vec(), number as usize, options.timeout),
+                random: StdRng::seed_from_u64(options.seed ^ (u64::from(number) << 32)),
+                options: options.clone(),
+                writes: 0,
+            };
+            let shared = Arc::clone(&shared);
+            thread::spawn(move || {
+                let mut history = Vec::new();
+                while !shared.should_stop.load(Relaxed) {
+                    if let Some(transaction) = client.run(began) {
+                        let is_committed = matches!(transaction.outcome, Outcome::Committed(_));
+                        shared.committed.fetch_add(u64::from(is_committed), Relaxed);
+                        history.push(transaction);
+                    }
+                    thread::sleep(REST);
+                }
+                history
+            })
+        };
+        let clients = (0..count).map(start).collect();
+        Self { shared, clients }
+    }
+
+    /// Waits until `more` further transactions have been committed.
+    ///
+    /// # Panics
+    /// When fewer are committed within `limit`.
+    pub fn await_commits(&self, more: u64, limit: Duration) {
+        await_more(&self.shared.committed, more, limit);
+    }
+
+    /// Stops the clients and returns their history.
+    pub fn end(self) -> Vec<Transaction> {
+        self.shared.should_stop.store(true, Relaxed);
+        self.clients.into_iter().flat_map(|client| client.join().expect("a client does not panic")).collect()
+    }
+}
+
+/// The kinds of transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// Reads and writes between MULTI and EXEC.
+    Multi,
+    /// Watches the keys, reads them, and then writes between MULTI and EXEC.
+    Watch,
+    /// Only reads between MULTI and EXEC.
+    Read,
+    /// Reads all keys by one command from a replica.
+    ReadReplica,
+}
+
+struct Client {
+    number: u32,
+    connection: FailoverClient,
+    random: StdRng,
+    options: TransactionOptions,
+    writes: u64,
+}
+
+impl Client {
+    /// Runs a transaction. `None` if it was not sent.
+    fn run(&mut self, start: Instant) -> Option<Transaction> {
+        let set = self.random.random_range(0..self.options.sets);
+        let keys: Vec<String> = (0..self.options.keys).map(|key| self.options.name(set, key)).collect();
+        let kind = match self.random.random_range(0..10) {
+            0..4 => Kind::Multi,
+            4..7 => Kind::Watch,
+            7 if self.options.reads_replicas => Kind::ReadReplica,
+            _ => Kind::Read,
+        };
+        let written = matches!(kind, Kind::Multi | Kind::Watch).then(|| self.next_number());
+        let writes = written.map_or_else(Vec::new, |number| self.writes_of(number, &keys));
+        let began = start.elapsed();
+        let result = self.connection.with_connection(|connection| match kind {
+            Kind::Multi | Kind::Read => run_multi(connection, &keys, writes),
+            Kind::Watch => run_watch(connection, &keys, writes),
+            Kind::ReadReplica => read_replica(connection, &keys),
+        })?;
+        let outcome = result.unwrap_or_else(|error| Outcome::Unknown(error.to_string()));
+        let (client, may_be_old, ended) = (self.number, kind == Kind::ReadReplica, start.elapsed());
+        Some(Transaction { client, set, written, may_be_old, outcome, began, ended })
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.writes += 1;
+        (u64::from(self.number + 1) << 32) | self.writes
+    }
+
+    /// The commands that write a number to all keys. Some replace the whole values. Others change
+    /// only the digits of the number, and then replicas of a large value get the command instead of
+    /// the value.
+    fn writes_of(&mut self, number: u64, keys: &[String]) -> Vec<Vec<String>> {
+        let digits = format!("{number:0DIGITS$}");
+        let padding = ".".repeat(self.random.random_range(0..=self.options.largest));
+        let is_whole = self.random.random_bool(0.5);
+        let command = |key: &String| match is_whole {
+            true => request(&["SET", key, &format!("{digits}{padding}")]),
+            false => request(&["SETRANGE", key, "0", &digits]),
+        };
+        keys.iter().map(command).collect()
+    }
+}
+
+impl TransactionOptions {
+    /// The name of a key.
+    pub fn name(&self, set: u32, key: u32) -> String {
+        let Self { prefix, .. } = self;
+        if self.has_hash_tag { format!("{{{prefix}:{set}}}:{key}") } else { format!("{prefix}:{set}:{key}") }
+    }
+}
+
+fn request(args: &[&str]) -> Vec<String> {
+    args.iter().map(|arg| (*arg).to_owned()).collect()
+}
+
+/// The commands that read the numbers of the keys.
+fn reads(keys: &[String]) -> impl Iterator<Item = Vec<String>> {
+    keys.iter().map(|key| request(&["GETRANGE", key, "0", &(DIGITS - 1).to_string()]))
+}
+
+/// Reads all keys and runs the writes in one transaction.
+fn run_multi(connection: &mut Connection, keys: &[String], writes: Vec<Vec<String>>) -> Result<Outcome, ReplyError> {
+    Ok(match exec(connection, reads(keys).chain(writes))? {
+        Ok(replies) => Outcome::Committed(replies[..keys.len()].iter().map(number).collect()),
+        Err(outcome) => outcome,
+    })
+}
+
+/// Watches and reads all keys, and runs the writes in a transaction.
+fn run_watch(connection: &mut Connection, keys: &[String], writes: Vec<Vec<String>>) -> Result<Outcome, ReplyError> {
+    let watch = std::iter::once("WATCH".to_owned()).chain(keys.iter().cloned()).collect();
+    let replies = connection.pipeline(&std::iter::once(watch).chain(reads(keys)).collect::<Vec<_>>())?;
+    if let Some(error) = replies.iter().find(|reply| reply.is_error("")) {
+        connection.pipeline(&[request(&["UNWATCH"])])?;
+        return Ok(Outcome::Refused(error.words()));
+    }
+    let seen = replies[1..].iter().map(number).collect();
+    Ok(match exec(connection, writes)? {
+        Ok(_) => Outcome::Committed(seen),
+        Err(outcome) => outcome,
+    })
+}
+
+/// Runs the commands between MULTI and EXEC. Returns their replies, or the outcome if there are
+/// none.
+fn exec(
+    connection: &mut Connection,
+    commands: impl IntoIterator<Item = Vec<String>>,
+) -> Result<Result<Vec<Reply>, Outcome>, ReplyError> {
+    let (multi, exec) = (request(&["MULTI"]), request(&["EXEC"]));
+    let requests: Vec<_> = std::iter::once(multi).chain(commands).chain([exec]).collect();
+    Ok(match connection.pipeline(&requests)?.pop() {
+        Some(Reply::Array(replies)) => Ok(replies),
+        Some(Reply::Error(words)) => Err(of_error(&String::from_utf8_lossy(&words))),
+        _ => Err(Outcome::Refused("a watched key has changed".to_owned())),
+    })
+}
+
+fn read_replica(connection: &mut Connection, keys: &[String]) -> Result<Outcome, ReplyError> {
+    let read = std::iter::once("MGET".to_owned()).chain(keys.iter().cloned()).collect();
+    let replies = connection.pipeline(&[request(&["READONLY"]), read, request(&["READWRITE"])])?;
+    Ok(match &replies[1] {
+        Reply::Array(values) => Outcome::Committed(values.iter().map(number).collect()),
+        reply => of_error(&reply.words()),
+    })
+}
+
+fn of_error(words: &str) -> Outcome {
+    match history::Outcome::of_error(words) {
+        history::Outcome::Refused(words) => Outcome::Refused(words),
+        _ => Outcome::Unknown(words.to_owned()),
+    }
+}
+
+/// The number at the beginning of a value; `None` for a missing key.
 ///
 /// # Panics
-/// When the cluster does not recover from a fault.
-pub fn check(check: &TransactionCheck) -> TransactionReport {
-    let mut cluster = Cluster::start(options(check));
-    let mut faults = NodeFaults::new(&mut cluster, check.mutation, check.seed);
-    faults.settle();
-    let (mut report, began) = (TransactionReport::default(), Instant::now());
-    while report.violation.is_none()
-        && (began.elapsed() < check.duration || report.injected_faults < check.faults.len())
-    {
-        let fault = check.faults[report.injected_faults % check.faults.len()];
-        println!("{:6.1?} {fault:?}", began.elapsed());
-        round(check, fault, &mut faults, &mut report);
-    }
-    report.took = began.elapsed();
-    report
-}
-
-fn options(check: &TransactionCheck) -> ClusterOptions {
-    let placement = if check.is_together { "together" } else { "spread" };
-    let mut options = ClusterOptions::with(&format!("--min-acks 2 --placement {placement}"));
-    match check.faults.contains(&Fault::Partition) {
-        true => options.network = NetworkKind::Namespaces,
-        false => options.has_link_proxies = true,
-    }
-    options
-}
-
-/// Runs transactions on new keys during one fault, and checks their history.
-fn round(check: &TransactionCheck, fault: Fault, faults: &mut NodeFaults<'_>, report: &mut TransactionReport) {
-    let options = TransactionOptions {
-        prefix: format!("round{}", report.injected_faults),
-        sets: SETS,
-        keys: KEYS,
-        has_hash_tag: !check.is_together,
-        largest: check.largest,
-        reads_replicas: check.reads_replicas,
-        timeout: TIMEOUT,
-        seed: check.seed.wrapping_add(report.injected_faults as u64),
-    };
-    let clients = TransactionClients::start(CLIENTS, &faults.cluster.addresses(), &options);
-    clients.await_commits(ENOUGH, TIMEOUT);
-    let owner = faults.cluster.owner_of(&options.name(0, 0));
-    faults.victims = owner..owner + 1;
-    faults.inject(fault);
-    clients.await_commits(ENOUGH, TIMEOUT);
-    let history = clients.end();
-    // Keys of earlier rounds would only take memory.
-    faults.cluster.nodes[0].connect().command("FLUSHALL");
-    report.injected_faults += 1;
-    report.violation = transaction_order::violations(&history).first().map(ToString::to_string);
-    for transaction in &history {
-        *match transaction.outcome {
-            Outcome::Committed(_) => &mut report.committed,
-            Outcome::Refused(_) => &mut report.refused,
-            Outcome::Unknown(_) => &mut report.unknown,
-        } += 1;
-    }
-}
-
-impl fmt::Display for TransactionReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { committed, refused, unknown, injected_faults, violation, took } = self;
-        write!(
-            f,
-            "{committed} transactions committed, {refused} refused, {unknown} of unknown outcome, {injected_faults} \
-             faults injected in {took:.0?}: {}",
-            violation.as_deref().unwrap_or("strictly serializable")
-        )
-    }
+/// When there is other text.
+fn number(value: &Reply) -> Option<u64> {
+    let text = value.text().filter(|text| !text.is_empty())?;
+    let digits = text.get(..DIGITS).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+    Some(digits.unwrap_or_else(|| panic!("this is no number: {value}")))
 }

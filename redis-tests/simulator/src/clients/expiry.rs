@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::history::Outcome;
+use forebay_redis_tests::checker::history::Outcome;
 use tokio::time::sleep;
 
 use super::Clients;

@@ -6,8 +6,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use forebay::base::guards::Guard;
-use forebay_redis_tests::cluster::history::Outcome;
+use forebay::guards::Guard;
+use forebay_redis_tests::checker::history::Outcome;
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::reply::Reply;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

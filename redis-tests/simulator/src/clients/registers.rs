@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::history::{Call, Event, Outcome};
-use forebay_redis_tests::cluster::linearizability;
+use forebay_redis_tests::checker::history::{Call, Event, Outcome};
+use forebay_redis_tests::checker::linearizability;
 use tokio::time::sleep;
 
 use super::Clients;

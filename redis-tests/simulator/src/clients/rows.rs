@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::history::Outcome;
+use forebay_redis_tests::checker::history::Outcome;
 use forebay_redis_tests::reply::Reply;
 
 use super::Clients;

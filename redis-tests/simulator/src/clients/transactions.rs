@@ -1,8 +1,8 @@
 //! Transactions on two keys. They must be strictly serializable within an era, and atomic as long as
 //! no slot is lost.
 
-use forebay_redis_tests::cluster::history;
-use forebay_redis_tests::cluster::transaction_order::{self, Outcome, Transaction};
+use forebay_redis_tests::checker::history;
+use forebay_redis_tests::checker::transaction_order::{self, Outcome, Transaction};
 use forebay_redis_tests::reply::Reply;
 
 use super::Clients;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use forebay_redis_tests::cluster::durability;
-use forebay_redis_tests::cluster::history::{Call, Event};
+use forebay_redis_tests::checker::durability;
+use forebay_redis_tests::checker::history::{Call, Event};
 use forebay_redis_tests::reply::Reply;
 use tokio::time::sleep;
 

@@ -6,13 +6,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
-use forebay_redis_tests::cluster::counters::{Counter, Counters};
+use forebay_redis_tests::checker::consistency::{assert_consistent, options};
+use forebay_redis_tests::checker::counters::{Counter, Counters};
+use forebay_redis_tests::checker::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
-use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;

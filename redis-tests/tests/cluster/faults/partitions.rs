@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
-use forebay_redis_tests::cluster::history::{Call, Event, History, Outcome};
+use forebay_redis_tests::checker::consistency::{assert_consistent, options};
+use forebay_redis_tests::checker::history::{Call, Event, History, Outcome};
+use forebay_redis_tests::checker::registers::Registers;
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::network::NetworkKind;
 use forebay_redis_tests::cluster::node::{TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::cluster::registers::Registers;
 use forebay_redis_tests::sizes;
 
 /// The number of clients whose reads and writes are recorded ([`Registers`]).

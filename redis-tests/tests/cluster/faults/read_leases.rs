@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::checker::faults::Fault;
-use forebay_redis_tests::checker::registers::{self, RegisterCheck};
+use forebay_redis_tests::checker::register_check::{self, RegisterCheck};
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
@@ -70,7 +70,7 @@ fn each_guard_of_read_leases_prevents_a_wrong_read() {
 fn reads_at_all_nodes_are_linearizable_under_faults() {
     let faults = vec![Fault::Kill, Fault::Pause, Fault::Partition, Fault::Restart, Fault::JoinOrLeave, Fault::Cut];
     let check = RegisterCheck { seed: sizes::seed(), duration: sizes::check_time(8), faults };
-    let report = registers::check(&check);
+    let report = register_check::check(&check);
     println!("{report}");
     assert_eq!(report.violation, None, "seed {}", check.seed);
     assert!(report.replica_reads > 100, "replicas have answered too few reads for a check");

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::consistency::options;
-use forebay_redis_tests::cluster::durability;
-use forebay_redis_tests::cluster::history::History;
-use forebay_redis_tests::cluster::linearizability;
+use forebay_redis_tests::checker::consistency::options;
+use forebay_redis_tests::checker::durability;
+use forebay_redis_tests::checker::history::History;
+use forebay_redis_tests::checker::linearizability;
+use forebay_redis_tests::checker::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;

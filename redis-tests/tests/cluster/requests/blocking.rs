@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use forebay_redis_tests::checker::faults::Fault;
 use forebay_redis_tests::checker::node_faults::NodeFaults;
+use forebay_redis_tests::checker::waiting_clients::{Producers, WaitingClients};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::cluster::waiting_clients::{Producers, WaitingClients};
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;

@@ -4,11 +4,11 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::cluster::consistency::{assert_consistent, options};
+use forebay_redis_tests::checker::consistency::{assert_consistent, options};
+use forebay_redis_tests::checker::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
-use forebay_redis_tests::cluster::registers::{RegisterOptions, Registers};
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;

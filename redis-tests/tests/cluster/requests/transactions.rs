@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::checker::faults::Fault;
 use forebay_redis_tests::checker::guard::{Mutation, TRANSACTION_MUTATIONS};
-use forebay_redis_tests::checker::transactions::{self, TransactionCheck};
+use forebay_redis_tests::checker::transaction_check::{self, TransactionCheck};
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
@@ -133,7 +133,7 @@ fn transactions_have_an_order_when_a_node_is_cut_off() {
 }
 
 fn assert_order(check: &TransactionCheck) {
-    let report = transactions::check(check);
+    let report = transaction_check::check(check);
     println!("{report}");
     assert!(report.violation.is_none(), "seed {}", check.seed);
 }
@@ -172,7 +172,7 @@ fn assert_finds_violation(mutation: Mutation, is_together: bool) {
         mutation: Some(mutation),
         ..default_check(mutation.faults)
     };
-    let report = transactions::check(&check);
+    let report = transaction_check::check(&check);
     println!("without the guard {:?}: {report}", mutation.guard);
     assert!(report.violation.is_some(), "the check found no violation without the guard {:?}", mutation.guard);
 }

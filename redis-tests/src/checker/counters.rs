@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ord
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use super::failover_client::{CallResult, FailoverClient};
 use super::history::Outcome;
-use super::node::NodeProcess;
+use crate::cluster::failover_client::{CallResult, FailoverClient};
+use crate::cluster::node::NodeProcess;
 use crate::process::eventually;
 use crate::reply::Reply;
 

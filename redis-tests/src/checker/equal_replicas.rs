@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::node::NodeProcess;
-use super::nodes::Cluster;
-use super::view::View;
+use crate::cluster::node::NodeProcess;
+use crate::cluster::nodes::Cluster;
+use crate::cluster::view::View;
 use crate::connection::Connection;
 use crate::process::eventually;
 use crate::reply::Reply;

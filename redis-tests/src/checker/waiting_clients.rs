@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::failover_client::{CallResult, FailoverClient};
 use super::history::Outcome;
+use crate::cluster::failover_client::{CallResult, FailoverClient};
 use crate::connection::Connection;
 use crate::herd::raise_descriptor_limit;
 use crate::process::eventually;

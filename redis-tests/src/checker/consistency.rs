@@ -3,9 +3,9 @@
 use super::durability;
 use super::history::History;
 use super::linearizability;
-use super::node::TIMEOUT;
-use super::nodes::Cluster;
 use super::registers::{RegisterOptions, Registers};
+use crate::cluster::node::TIMEOUT;
+use crate::cluster::nodes::Cluster;
 use crate::sizes;
 
 /// Options for [`Registers`] whose keys begin with `prefix`.
