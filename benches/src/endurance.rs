@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use forebay_redis_tests::connection::encode;
-use forebay_redis_tests::probe::{Latencies, Probe, ProbeRequests};
+use forebay_redis_tests::load::probe::{Latencies, Probe, ProbeRequests};
 
 use crate::contender::{Contender, Kind};
 use crate::failure::Failure;

@@ -9,7 +9,6 @@
 //! - [`balancer`] is a load balancer for clients that know one address;
 //! - [`failover_client`] is a client that connects to another node when it loses its node;
 //! - [`redirected_client`] is a client of the cluster port;
-//! - [`load`] is many clients of the open port, with statistics for each second;
 //! - [`view`] reads the state of the cluster from its nodes;
 //! - [`origin`] is a Postgres behind the cluster, and measures the hit ratio.
 
@@ -19,7 +18,6 @@ pub mod dns;
 pub mod failover_client;
 pub mod haproxy;
 pub mod link_proxy;
-pub mod load;
 pub mod network;
 pub mod node;
 pub mod nodes;

@@ -10,10 +10,8 @@
 //! - [`disk_node`] is a node on files that a test damages; [`faulty_disk`] fails or delays writes;
 //! - [`memory_cap`] makes the system kill a process that takes too much memory;
 //! - [`connection`] sends bytes and reads exactly one reply; [`http`] sends HTTP requests;
-//! - [`herd`] is thousands of connections that send a request at the same moment;
+//! - [`load`] generates load, and records the result and the latency of each request;
 //! - [`near_cache`] is a client with a local cache that CLIENT TRACKING invalidates;
-//! - [`probe`] is a client that measures the latency of each reply;
-//! - [`traffic`] is clients that send requests during a fault;
 //! - [`programs`] runs client libraries and tools of other projects.
 //!
 //! Comparisons and checks:
@@ -45,13 +43,12 @@ pub mod expectation;
 pub mod faulty_disk;
 pub mod films;
 pub mod generated;
-pub mod herd;
 pub mod http;
 pub mod kafka;
+pub mod load;
 pub mod memory_cap;
 pub mod near_cache;
 pub mod panics;
-pub mod probe;
 pub mod process;
 pub mod products;
 pub mod programs;
@@ -62,4 +59,3 @@ pub mod small_disk;
 pub mod stop_on_drop;
 mod subscriber;
 pub mod text;
-pub mod traffic;

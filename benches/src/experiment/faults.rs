@@ -5,11 +5,11 @@ mod minority;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use forebay_redis_tests::cluster::load::{self, Load, LoadOptions};
 use forebay_redis_tests::cluster::network::NetworkKind;
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
+use forebay_redis_tests::load::{self, Load, LoadOptions};
 
 use super::plot::Plot;
 use super::report::Limit::AtMost;

@@ -5,11 +5,11 @@ mod cost;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use forebay_redis_tests::cluster::load::{Load, LoadOptions};
 use forebay_redis_tests::cluster::node::NodeProcess;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::reply::Reply;
 
 use super::plot::Plot;

@@ -2,7 +2,6 @@
 //! redis-server with cache-aside code in the clients.
 
 mod application;
-mod client;
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::herd::raise_descriptor_limit;
+use forebay_redis_tests::load::herd::{AsyncConnection, raise_descriptor_limit};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, RedisServer};
 use tokio::runtime::Runtime;
@@ -24,7 +23,6 @@ use crate::failure::Failure;
 use crate::option_values::within;
 use crate::progress::Progress;
 use application::Application;
-use client::Client;
 
 /// Takes 100 ms, without using a processor.
 const QUERY: &str = "SELECT 'report ' || $1::text || coalesce(pg_sleep(0.1)::text, '')";
@@ -145,7 +143,7 @@ fn measure(
 struct Clients<'r> {
     runtime: &'r Runtime,
     application: Application,
-    connections: Vec<Client>,
+    connections: Vec<AsyncConnection>,
 }
 
 impl<'r> Clients<'r> {
@@ -155,7 +153,7 @@ impl<'r> Clients<'r> {
         application: Application,
         count: usize,
     ) -> Result<Self, Failure> {
-        let connections = (0..count).map(|_| runtime.block_on(Client::connect(cache))).collect::<Result<_, _>>();
+        let connections = (0..count).map(|_| runtime.block_on(AsyncConnection::open(cache))).collect::<Result<_, _>>();
         Ok(Clients { runtime, application, connections: connections.map_err(Failure::Client)? })
     }
 
@@ -173,7 +171,7 @@ impl<'r> Clients<'r> {
                 }
             });
         }
-        let done: Result<(Vec<Client>, Vec<Duration>), _> =
+        let done: Result<(Vec<AsyncConnection>, Vec<Duration>), _> =
             self.runtime.block_on(reads.join_all()).into_iter().collect();
         let (clients, latencies) = done.map_err(Failure::Client)?;
         self.connections.extend(clients);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_redis_tests::probe::{Probe, ProbeRequests};
+use forebay_redis_tests::load::probe::{Probe, ProbeRequests};
 
 use crate::contender::{Contender, Kind};
 use crate::failure::Failure;

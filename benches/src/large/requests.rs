@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::probe::{Probe, ProbeRequests};
+use forebay_redis_tests::load::probe::{Probe, ProbeRequests};
 use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
 
 use super::client::Client;

@@ -3,14 +3,13 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
 
 use super::history::Outcome;
 use crate::cluster::failover_client::{CallResult, FailoverClient};
 use crate::cluster::node::NodeProcess;
-use crate::process::eventually;
+use crate::load::generator::{Generator, await_more};
 use crate::reply::Reply;
 
 /// The pause between two increments of a client.
@@ -19,12 +18,11 @@ const REST: Duration = Duration::from_millis(2);
 /// Running clients, each with its own counter.
 pub struct Counters {
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<Counter>>,
+    clients: Generator<Counter>,
 }
 
 #[derive(Default)]
 struct Shared {
-    should_stop: AtomicBool,
     acknowledged: AtomicU64,
     /// Rises by one before each kill, and by one after it. So it is odd while a node dies.
     kills: AtomicU32,
@@ -44,14 +42,12 @@ pub struct Counter {
 impl Counters {
     /// Starts the clients.
     pub fn start(clients: usize, nodes: &[SocketAddr], timeout: Duration) -> Self {
-        let shared = Arc::<Shared>::default();
-        let run = |number: usize| {
-            let (shared, client) = (Arc::clone(&shared), FailoverClient::new(nodes.to_vec(), number, timeout));
-            let counter = Counter { name: format!("count:{number}"), ..Counter::default() };
-            thread::spawn(move || count(client, counter, &shared))
-        };
-        let clients = (0..clients).map(run).collect();
-        Self { shared, clients }
+        let mut all = Self { shared: Arc::default(), clients: Generator::default() };
+        for number in 0..clients {
+            let client = FailoverClient::new(nodes.to_vec(), number, timeout);
+            all.clients.add(REST, increment(client, name(number), Arc::clone(&all.shared)));
+        }
+        all
     }
 
     /// Waits for `more` further acknowledged increments.
@@ -59,9 +55,7 @@ impl Counters {
     /// # Panics
     /// When they do not arrive within `limit`.
     pub fn await_increments(&self, more: u64, limit: Duration) {
-        let enough = self.shared.acknowledged.load(Relaxed) + more;
-        let has_enough = eventually(limit, || self.shared.acknowledged.load(Relaxed) >= enough);
-        assert!(has_enough, "fewer than {more} increments within {limit:?}");
+        await_more(&self.shared.acknowledged, more, limit);
     }
 
     /// Kills a node. From then on, its clients may lose their connections.
@@ -73,8 +67,7 @@ impl Counters {
 
     /// Stops the clients.
     pub fn end(self) -> Vec<Counter> {
-        self.shared.should_stop.store(true, Relaxed);
-        self.clients.into_iter().map(|client| client.join().expect("a client does not panic")).collect()
+        self.clients.end().into_iter().zip(0..).map(|(counts, at)| Counter { name: name(at), ..counts }).collect()
     }
 }
 
@@ -91,13 +84,17 @@ impl fmt::Display for Counter {
     }
 }
 
-fn count(mut client: FailoverClient, mut counter: Counter, shared: &Shared) -> Counter {
+fn name(number: usize) -> String {
+    format!("count:{number}")
+}
+
+fn increment(mut client: FailoverClient, name: String, shared: Arc<Shared>) -> impl FnMut(&mut Counter) {
     // The number of kills when the client's connection last worked. While the client rests, its node
     // may die, and the next request is then lost.
     let mut worked_at = None;
-    while !shared.should_stop.load(Relaxed) {
+    move |counter| {
         let kills = shared.kills.load(SeqCst);
-        let result = client.call(&["INCR", &counter.name]);
+        let result = client.call(&["INCR", &name]);
         let had_worked_at = worked_at.take().unwrap_or(kills);
         if matches!(result, CallResult::Reply(_)) {
             worked_at = Some(kills);
@@ -111,7 +108,7 @@ fn count(mut client: FailoverClient, mut counter: Counter, shared: &Shared) -> C
                 let outcome = Outcome::of_error(&String::from_utf8_lossy(&words));
                 counter.unsure += u64::from(matches!(outcome, Outcome::Unknown(_)));
             }
-            CallResult::Reply(other) => panic!("INCR {}: {other}", counter.name),
+            CallResult::Reply(other) => panic!("INCR {name}: {other}"),
             CallResult::Lost(words) => {
                 counter.unsure += 1;
                 if had_worked_at.is_multiple_of(2) && shared.kills.load(SeqCst) == had_worked_at {
@@ -120,7 +117,5 @@ fn count(mut client: FailoverClient, mut counter: Counter, shared: &Shared) -> C
             }
             CallResult::NotSent(_) => {}
         }
-        thread::sleep(REST);
     }
-    counter
 }

@@ -3,8 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -12,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::history::{Call, Event, History, Outcome};
 use crate::cluster::failover_client::{CallResult, FailoverClient};
-use crate::process::eventually;
+use crate::load::generator::{Generator, await_more};
 use crate::reply::Reply;
 
 /// Options of the clients.
@@ -35,12 +34,11 @@ pub struct Registers {
     options: RegisterOptions,
     began: Instant,
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<Vec<Event>>>,
+    clients: Generator<Vec<Event>>,
 }
 
 #[derive(Default)]
 struct Shared {
-    should_stop: AtomicBool,
     answered: AtomicU64,
     acknowledged: AtomicU64,
 }
@@ -55,7 +53,7 @@ impl Default for RegisterOptions {
 impl Registers {
     /// Starts a history without clients.
     pub fn new(options: RegisterOptions) -> Self {
-        Self { options, began: Instant::now(), shared: Arc::default(), clients: Vec::new() }
+        Self { options, began: Instant::now(), shared: Arc::default(), clients: Generator::default() }
     }
 
     /// Adds clients that know `nodes`. The first client begins with the first node, the second with
@@ -63,7 +61,7 @@ impl Registers {
     pub fn add(&mut self, count: usize, nodes: &[SocketAddr]) {
         for at in 0..count {
             let number = u32::try_from(self.clients.len()).expect("fewer clients than that");
-            let client = Client {
+            let mut client = Client {
                 number,
                 connection: FailoverClient::new(nodes.to_vec(), at, self.options.timeout),
                 random: StdRng::seed_from_u64(self.options.seed ^ (u64::from(number) << 32)),
@@ -71,9 +69,8 @@ impl Registers {
                 began: self.began,
                 shared: Arc::clone(&self.shared),
                 writes: 0,
-                events: Vec::new(),
             };
-            self.clients.push(thread::spawn(move || client.run()));
+            self.clients.add(self.options.rest, move |events| events.extend(client.call()));
         }
     }
 
@@ -109,12 +106,8 @@ impl Registers {
     /// # Panics
     /// When a key cannot be read within `limit`.
     pub fn end(self, node: SocketAddr, limit: Duration) -> (History, Vec<(u32, Option<u64>)>) {
-        self.shared.should_stop.store(true, Ordering::Relaxed);
         let reader = u32::try_from(self.clients.len()).expect("fewer clients than that");
-        let mut events = Vec::new();
-        for client in self.clients {
-            events.extend(client.join().expect("a client does not panic"));
-        }
+        let mut events = Vec::from_iter(self.clients.end().into_iter().flatten());
         let mut connection = FailoverClient::new(vec![node], 0, self.options.timeout);
         let mut finally = Vec::new();
         for key in 0..self.options.keys {
@@ -142,16 +135,6 @@ impl RegisterOptions {
     }
 }
 
-/// Waits until a counter has risen by `more`.
-///
-/// # Panics
-/// When it has not within `limit`.
-pub(super) fn await_more(counter: &AtomicU64, more: u64, limit: Duration) {
-    let enough = counter.load(Ordering::Relaxed) + more;
-    let is_enough = || counter.load(Ordering::Relaxed) >= enough;
-    assert!(eventually(limit, is_enough), "fewer than {more} calls succeeded within {limit:?}");
-}
-
 struct Client {
     number: u32,
     connection: FailoverClient,
@@ -160,19 +143,11 @@ struct Client {
     began: Instant,
     shared: Arc<Shared>,
     writes: u64,
-    events: Vec<Event>,
 }
 
 impl Client {
-    fn run(mut self) -> Vec<Event> {
-        while !self.shared.should_stop.load(Ordering::Relaxed) {
-            self.call();
-            thread::sleep(self.options.rest);
-        }
-        self.events
-    }
-
-    fn call(&mut self) {
+    /// Reads or writes a key. `None` if the call was not sent.
+    fn call(&mut self) -> Option<Event> {
         let key = self.random.random_range(0..self.options.keys);
         let name = self.options.name(key);
         let call = if self.random.random_bool(self.options.writes) { self.next_write() } else { Call::Read };
@@ -183,10 +158,9 @@ impl Client {
         let began = self.began.elapsed();
         let answer = self.connection.call(&args);
         let ended = self.began.elapsed();
-        if let Some(outcome) = outcome(call, answer) {
-            self.count(&outcome);
-            self.events.push(Event { client: self.number, key, call, outcome, began, ended });
-        }
+        let outcome = outcome(call, answer)?;
+        self.count(&outcome);
+        Some(Event { client: self.number, key, call, outcome, began, ended })
     }
 
     fn next_write(&mut self) -> Call {

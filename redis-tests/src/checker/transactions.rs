@@ -3,18 +3,17 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::history;
-use super::registers::await_more;
 use super::transaction_order::{Outcome, Transaction};
 use crate::cluster::failover_client::FailoverClient;
 use crate::connection::{Connection, ReplyError};
+use crate::load::generator::{Generator, await_more};
 use crate::reply::Reply;
 
 /// The digits of a number at the beginning of each value. The rest is padding.
@@ -44,21 +43,15 @@ pub struct TransactionOptions {
 
 /// Running clients.
 pub struct TransactionClients {
-    shared: Arc<Shared>,
-    clients: Vec<JoinHandle<Vec<Transaction>>>,
-}
-
-#[derive(Default)]
-struct Shared {
-    should_stop: AtomicBool,
-    committed: AtomicU64,
+    committed: Arc<AtomicU64>,
+    clients: Generator<Vec<Transaction>>,
 }
 
 impl TransactionClients {
     /// Starts clients that know `nodes`.
     pub fn start(count: u32, nodes: &[SocketAddr], options: &TransactionOptions) -> Self {
-        let (shared, began) = (Arc::<Shared>::default(), Instant::now());
-        let start = |number: u32| {
+        let (mut all, began) = (Self { committed: Arc::default(), clients: Generator::default() }, Instant::now());
+        for number in 0..count {
             let mut client = Client {
                 number,
                 connection: FailoverClient::new(nodes.to_vec(), number as usize, options.timeout),
@@ -66,22 +59,16 @@ impl TransactionClients {
                 options: options.clone(),
                 writes: 0,
             };
-            let shared = Arc::clone(&shared);
-            thread::spawn(move || {
-                let mut history = Vec::new();
-                while !shared.should_stop.load(Relaxed) {
-                    if let Some(transaction) = client.run(began) {
-                        let is_committed = matches!(transaction.outcome, Outcome::Committed(_));
-                        shared.committed.fetch_add(u64::from(is_committed), Relaxed);
-                        history.push(transaction);
-                    }
-                    thread::sleep(REST);
+            let committed = Arc::clone(&all.committed);
+            all.clients.add(REST, move |history| {
+                if let Some(transaction) = client.run(began) {
+                    let is_committed = matches!(transaction.outcome, Outcome::Committed(_));
+                    committed.fetch_add(u64::from(is_committed), Relaxed);
+                    history.push(transaction);
                 }
-                history
-            })
-        };
-        let clients = (0..count).map(start).collect();
-        Self { shared, clients }
+            });
+        }
+        all
     }
 
     /// Waits until `more` further transactions have been committed.
@@ -89,13 +76,12 @@ impl TransactionClients {
     /// # Panics
     /// When fewer are committed within `limit`.
     pub fn await_commits(&self, more: u64, limit: Duration) {
-        await_more(&self.shared.committed, more, limit);
+        await_more(&self.committed, more, limit);
     }
 
     /// Stops the clients and returns their history.
     pub fn end(self) -> Vec<Transaction> {
-        self.shared.should_stop.store(true, Relaxed);
-        self.clients.into_iter().flat_map(|client| client.join().expect("a client does not panic")).collect()
+        self.clients.end().into_iter().flatten().collect()
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -17,7 +17,8 @@ use rand::{RngExt, SeedableRng};
 use super::history::Outcome;
 use crate::cluster::failover_client::{CallResult, FailoverClient};
 use crate::connection::Connection;
-use crate::herd::raise_descriptor_limit;
+use crate::load::generator::Generator;
+use crate::load::herd::raise_descriptor_limit;
 use crate::process::eventually;
 use crate::reply::Reply;
 
@@ -69,11 +70,10 @@ const COMMANDS: [Command; 5] = [Command::Blpop, Command::Brpop, Command::Blmove,
 /// Running clients.
 pub struct WaitingClients {
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<()>>,
+    clients: Generator<()>,
 }
 
 struct Shared {
-    should_stop: AtomicBool,
     /// How often each element was taken, and when it was taken first.
     taken: Mutex<HashMap<u64, (u32, Instant)>>,
     /// The number of replies with elements that each client has got.
@@ -92,14 +92,14 @@ impl WaitingClients {
     pub fn start(count: u64, nodes: &[SocketAddr], seed: u64) -> Self {
         raise_descriptor_limit();
         let shared = Arc::new(Shared {
-            should_stop: AtomicBool::new(false),
             taken: Mutex::default(),
             served: (0..count).map(|_| AtomicU64::new(0)).collect(),
             unsure: Mutex::default(),
         });
-        let start = |number: u64| {
+        let mut clients = Generator::default();
+        for number in 0..count {
             let is_hurried = number < HURRIED;
-            let client = Client {
+            let mut client = Client {
                 number,
                 group: if is_hurried { GROUPS - 1 } else { number / COMMANDS.len() as u64 % (GROUPS - 1) },
                 command: COMMANDS[number as usize % COMMANDS.len()],
@@ -108,9 +108,8 @@ impl WaitingClients {
                 random: StdRng::seed_from_u64(seed ^ (number << 32)),
                 shared: Arc::clone(&shared),
             };
-            thread::spawn(move || client.run())
-        };
-        let clients = (0..count).map(start).collect();
+            clients.add(Duration::ZERO, move |()| client.take());
+        }
         Self { shared, clients }
     }
 
@@ -170,8 +169,7 @@ impl WaitingClients {
     /// # Panics
     /// When a client has got a wrong reply.
     pub fn end(self) {
-        self.shared.should_stop.store(true, Relaxed);
-        self.clients.into_iter().for_each(|client| client.join().expect("a client does not panic"));
+        self.clients.end();
     }
 }
 
@@ -194,25 +192,16 @@ struct Client {
 }
 
 impl Client {
-    fn run(mut self) {
-        while !self.shared.should_stop.load(Relaxed) {
-            let request = self.request();
-            let result = self.connection.call(&request);
-            let elements = match result {
-                CallResult::Reply(Reply::Error(words)) => {
-                    self.note_error(&String::from_utf8_lossy(&words));
-                    continue;
-                }
-                CallResult::Reply(reply) => self.command.elements(&reply),
-                CallResult::Lost(words) => {
-                    self.note_unsure(&words);
-                    continue;
-                }
-                CallResult::NotSent(_) => continue,
-            };
-            if !elements.is_empty() {
-                self.note(&elements);
-            }
+    fn take(&mut self) {
+        let request = self.request();
+        let elements = match self.connection.call(&request) {
+            CallResult::Reply(Reply::Error(words)) => return self.note_error(&String::from_utf8_lossy(&words)),
+            CallResult::Reply(reply) => self.command.elements(&reply),
+            CallResult::Lost(words) => return self.note_unsure(&words),
+            CallResult::NotSent(_) => return,
+        };
+        if !elements.is_empty() {
+            self.note(&elements);
         }
     }
 
@@ -293,36 +282,30 @@ fn key(group: u64, name: &str) -> String {
 }
 
 /// Running producers.
-pub struct Producers {
-    should_stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<Pushed>>,
-}
+pub struct Producers(Generator<Pushed>);
 
 impl Producers {
     /// Starts producers that know `nodes`. No element is pushed twice if each call has another
     /// `round`.
     pub fn start(count: u64, nodes: &[SocketAddr], round: u64, seed: u64) -> Self {
-        let should_stop = Arc::new(AtomicBool::new(false));
-        let start = |number: u64| {
+        let mut producers = Generator::default();
+        for number in 0..count {
             let first = (round * count + number) << 32;
-            let (random, should_stop) = (StdRng::seed_from_u64(seed ^ first), Arc::clone(&should_stop));
             let client = FailoverClient::new(nodes.to_vec(), number as usize, TIMEOUT);
-            thread::spawn(move || produce(client, random, first, &should_stop))
-        };
-        Self { threads: (0..count).map(start).collect(), should_stop }
+            producers.add(Duration::ZERO, produce(client, StdRng::seed_from_u64(seed ^ first), first));
+        }
+        Self(producers)
     }
 
     /// Stops the producers and returns the elements whose push was acknowledged.
     pub fn end(self) -> Pushed {
-        self.should_stop.store(true, Relaxed);
-        self.threads.into_iter().flat_map(|thread| thread.join().expect("a producer does not panic")).collect()
+        self.0.end().into_iter().flatten().collect()
     }
 }
 
 /// Pushes numbers from `next` on to random keys.
-fn produce(mut client: FailoverClient, mut random: StdRng, mut next: u64, should_stop: &AtomicBool) -> Pushed {
-    let mut pushed = Pushed::new();
-    while !should_stop.load(Relaxed) {
+fn produce(mut client: FailoverClient, mut random: StdRng, mut next: u64) -> impl FnMut(&mut Pushed) {
+    move |pushed| {
         let name = KEYS[random.random_range(0..KEYS.len())];
         let key = key(random.random_range(0..GROUPS), name);
         let elements: Vec<u64> = (next..).take(random.random_range(1..=AT_ONCE)).collect();
@@ -338,5 +321,4 @@ fn produce(mut client: FailoverClient, mut random: StdRng, mut next: u64, should
         }
         thread::sleep(Duration::from_micros(random.random_range(0..REST_MICROS)));
     }
-    pushed
 }

@@ -4,9 +4,9 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use super::load::{Load, LoadOptions};
 use crate::connection::Connection;
 use crate::database::Database;
+use crate::load::{Load, LoadOptions};
 
 /// Keys in one MGET when the cache is warmed.
 const WARMED_AT_ONCE: u32 = 100;

@@ -7,7 +7,7 @@ use std::env;
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::connection::{Connection, encode};
-use forebay_redis_tests::probe::{Latencies, Probe, ProbeRequests};
+use forebay_redis_tests::load::probe::{Latencies, Probe, ProbeRequests};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 

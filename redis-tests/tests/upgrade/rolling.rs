@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use forebay_redis_tests::cluster::load::{Load, LoadOptions};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase, Table};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::films::group;
+use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{forebay_binary, old_forebay_binary};

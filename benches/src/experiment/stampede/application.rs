@@ -4,11 +4,11 @@
 use std::io;
 use std::time::Duration;
 
+use forebay_redis_tests::load::herd::AsyncConnection;
 use forebay_redis_tests::reply::Reply;
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
-use super::client::Client;
 use super::{QUERY, TIMEOUT};
 
 /// The application's connections to the database. Postgres accepts 100 by default.
@@ -36,7 +36,7 @@ pub(super) fn pool(url: &str) -> PgPool {
 
 impl Application {
     /// The value of the key with this number.
-    pub(super) async fn read(&self, cache: &mut Client, id: usize) -> io::Result<Reply> {
+    pub(super) async fn read(&self, cache: &mut AsyncConnection, id: usize) -> io::Result<Reply> {
         let (key, lock) = (format!("report:{id}"), format!("lock:{id}"));
         loop {
             let cached = cache.call(&["GET", &key]).await?;
@@ -58,7 +58,7 @@ impl Application {
     }
 }
 
-async fn load(pool: &PgPool, cache: &mut Client, key: &str, id: usize) -> io::Result<Reply> {
+async fn load(pool: &PgPool, cache: &mut AsyncConnection, key: &str, id: usize) -> io::Result<Reply> {
     let value: String =
         sqlx::query_scalar(QUERY).bind(id.to_string()).fetch_one(pool).await.map_err(io::Error::other)?;
     cache.call(&["SET", key, &value]).await?;

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::thread;
 
 use forebay_redis_tests::cluster::balancer::Balancer;
-use forebay_redis_tests::cluster::load::{Load, LoadOptions};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::programs::{StopFile, run_script};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;

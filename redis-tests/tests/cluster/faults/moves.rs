@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use forebay_redis_tests::checker::linearizability;
 use forebay_redis_tests::checker::registers::{RegisterOptions, Registers};
-use forebay_redis_tests::cluster::load::{Load, LoadOptions, Report};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, Interval, OriginDatabase, Table};
 use forebay_redis_tests::cluster::redirected_client::RedirectedClient;
 use forebay_redis_tests::cluster::view::View;
+use forebay_redis_tests::load::{Load, LoadOptions, Report};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;

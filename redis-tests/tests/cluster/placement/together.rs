@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 use std::thread;
 
-use forebay_redis_tests::cluster::load::{Load, LoadOptions};
 use forebay_redis_tests::cluster::node::{PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
+use forebay_redis_tests::load::{Load, LoadOptions};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 

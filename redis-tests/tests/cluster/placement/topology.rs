@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use forebay_redis_tests::cluster::load::{LoadOptions, value_of};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::cluster::view::View;
 use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::load::{LoadOptions, value_of};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};

@@ -7,13 +7,13 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use forebay_redis_tests::cluster::load::{LoadOptions, value_of};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::cluster::view::SLOTS;
 use forebay_redis_tests::connection::{Connection, encode};
-use forebay_redis_tests::herd::Herd;
+use forebay_redis_tests::load::herd::Herd;
+use forebay_redis_tests::load::{LoadOptions, value_of};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::programs::{output, run_script};
 use forebay_redis_tests::reply::Reply;

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use forebay_redis_tests::cluster::certificates::Authority;
-use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::cluster::network::socket;
 use forebay_redis_tests::cluster::node::{NodeProcess, PORTS, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::cluster::origin::{GROUPS, OriginDatabase};
 use forebay_redis_tests::connection::Connection;
-use forebay_redis_tests::herd::Herd;
 use forebay_redis_tests::http;
+use forebay_redis_tests::load::herd::Herd;
+use forebay_redis_tests::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::programs::run_script;
 use forebay_redis_tests::reply::Reply;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
-use forebay_redis_tests::probe::{Probe, ProbeRequests};
+use forebay_redis_tests::load::probe::{Probe, ProbeRequests};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 use forebay_redis_tests::stop_on_drop::StopOnDrop;

@@ -1,9 +1,9 @@
 //! Clusters with a secret, and clusters with only the clients' password.
 
-use forebay_redis_tests::cluster::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
 use forebay_redis_tests::connection::Connection;
+use forebay_redis_tests::load::{Load, LoadOptions, value_of};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::forebay_binary;

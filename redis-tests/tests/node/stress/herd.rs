@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::herd::{Herd, TimedReply};
+use forebay_redis_tests::load::herd::{Herd, TimedReply};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
 

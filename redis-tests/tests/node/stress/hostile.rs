@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::database::Database;
-use forebay_redis_tests::herd::Herd;
+use forebay_redis_tests::load::herd::Herd;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};

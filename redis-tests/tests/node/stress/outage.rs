@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
+use forebay_redis_tests::load::{Load, Tally};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};
-use forebay_redis_tests::traffic::{Tally, Traffic};
 
 /// Time limit for each wait.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -77,13 +77,13 @@ fn cached_and_stale_keys_are_served_during_a_database_outage() {
     let mut database = Database::start(SCHEMA);
     let server = start(&database.url(), &[]);
     let mut client = server.connect();
-    let mut traffic = Traffic::new();
+    let mut traffic = Load::without_clients();
     for id in 0..100 {
         assert_eq!(client.command(&format!("GET hot:{id}")), v(1));
         assert_eq!(client.command(&format!("GET stale:{id}")), v(1));
     }
     for name in ["hot", "hot", "stale", "stale"] {
-        traffic.add(name, server.address(), move |n| format!("GET {name}:{}", n % 100), |_, reply| *reply == v(1));
+        traffic.add(name, server.connect(), move |n| format!("GET {name}:{}", n % 100), v(1));
     }
     add_fresh_readers(&mut traffic, &server);
     await_right(&traffic, 0, &["hot", "stale", "fresh"]);
@@ -141,7 +141,7 @@ fn loads_go_to_the_primary_while_the_replica_is_down() {
     let database = Database::start(SCHEMA);
     let mut standby = database.standby();
     let server = start(&database.url(), &["--origin-replica", &standby.url()]);
-    let mut traffic = Traffic::new();
+    let mut traffic = Load::without_clients();
     add_fresh_readers(&mut traffic, &server);
     await_right(&traffic, 0, &["fresh"]);
     let (by_primary, by_standby) = (database.statement_count("AS fresh"), standby.statement_count("AS fresh"));
@@ -169,10 +169,10 @@ fn loads_go_to_the_primary_while_the_replica_is_down() {
 }
 
 /// Adds a client for each of the [`FRESH_GROUPS`].
-fn add_fresh_readers(traffic: &mut Traffic, server: &Forebay) {
+fn add_fresh_readers(traffic: &mut Load, server: &Forebay) {
     for number in 0..FRESH_GROUPS {
         let command = move |n| format!("GET fresh{number}:{}:{n}", n % 100);
-        traffic.add("fresh", server.address(), command, |_, reply| *reply == v(1));
+        traffic.add("fresh", server.connect(), command, v(1));
     }
 }
 
@@ -190,7 +190,7 @@ fn v(version: u32) -> Reply {
     Reply::Bulk(format!("v{version}").into_bytes())
 }
 
-fn await_right(traffic: &Traffic, phase: usize, names: &[&'static str]) {
+fn await_right(traffic: &Load, phase: usize, names: &[&'static str]) {
     for name in names {
         let enough = || traffic.tally(phase, name).right >= ENOUGH;
         assert!(eventually(TIMEOUT, enough), "{name} in phase {phase}: {:?}", traffic.tally(phase, name));
@@ -198,7 +198,7 @@ fn await_right(traffic: &Traffic, phase: usize, names: &[&'static str]) {
 }
 
 /// Prints and returns the three tallies of a phase.
-fn tallies(traffic: &Traffic, phase: usize) -> [Tally; 3] {
+fn tallies(traffic: &Load, phase: usize) -> [Tally; 3] {
     ["hot", "stale", "fresh"].map(|name| {
         let tally = traffic.tally(phase, name);
         println!(

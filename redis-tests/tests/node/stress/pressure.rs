@@ -11,8 +11,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use forebay_redis_tests::connection::{Connection, encode};
-use forebay_redis_tests::herd::Herd;
-use forebay_redis_tests::probe::{Latencies, Probe, ProbeRequests};
+use forebay_redis_tests::load::herd::Herd;
+use forebay_redis_tests::load::probe::{Latencies, Probe, ProbeRequests};
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{Forebay, ForebayOptions};

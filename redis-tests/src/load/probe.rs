@@ -2,13 +2,11 @@
 //! the server's other work delays a user.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use super::generator::Generator;
 use crate::connection::encode;
 
 /// Time limit for one reply.
@@ -16,10 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running probe. It sends the next request when the last reply has arrived and the pause is
 /// over.
-pub struct Probe {
-    ended: Arc<AtomicBool>,
-    asking: JoinHandle<io::Result<Vec<Duration>>>,
-}
+pub struct Probe(Generator<Vec<Duration>>);
 
 /// The requests of a probe.
 pub struct ProbeRequests {
@@ -57,14 +52,15 @@ impl Probe {
     /// When the server does not accept the connection.
     pub fn start(address: SocketAddr, requests: ProbeRequests) -> Self {
         let mut stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
-        let ended = Arc::new(AtomicBool::new(false));
-        let is_ended = Arc::clone(&ended);
-        let asking = thread::spawn(move || {
-            stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(TIMEOUT))?;
-            ask_until(&is_ended, &mut stream, &requests)
+        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(TIMEOUT))).expect("socket options");
+        let (request, mut answer) = (requests.requests.concat(), vec![0; requests.answer * requests.requests.len()]);
+        let mut probe = Self(Generator::default());
+        probe.0.add(requests.rest, move |latencies| {
+            let began = Instant::now();
+            stream.write_all(&request).and_then(|()| stream.read_exact(&mut answer)).expect("a probe gets its reply");
+            latencies.push(began.elapsed());
         });
-        Self { ended, asking }
+        probe
     }
 
     /// Stops the probe and returns the latencies.
@@ -72,31 +68,16 @@ impl Probe {
     /// # Panics
     /// When a reply did not arrive.
     pub fn end(self) -> Latencies {
-        self.ended.store(true, Relaxed);
-        let answers = self.asking.join().expect("a probe does not panic");
-        let mut sorted = answers.unwrap_or_else(|error| panic!("a probe got no reply: {error}"));
-        sorted.sort_unstable();
-        Latencies { sorted }
+        Latencies::of(self.0.end().concat())
     }
-}
-
-fn ask_until(ended: &AtomicBool, stream: &mut TcpStream, requests: &ProbeRequests) -> io::Result<Vec<Duration>> {
-    let request = requests.requests.concat();
-    let mut answer = vec![0; requests.answer * requests.requests.len()];
-    let mut took = Vec::new();
-    while !ended.load(Relaxed) {
-        let began = Instant::now();
-        stream.write_all(&request)?;
-        stream.read_exact(&mut answer)?;
-        took.push(began.elapsed());
-        if !requests.rest.is_zero() {
-            thread::sleep(requests.rest);
-        }
-    }
-    Ok(took)
 }
 
 impl Latencies {
+    pub(super) fn of(mut latencies: Vec<Duration>) -> Self {
+        latencies.sort_unstable();
+        Self { sorted: latencies }
+    }
+
     /// The number of latencies.
     pub fn count(&self) -> usize {
         self.sorted.len()

@@ -1,27 +1,38 @@
-//! Many clients that read and write all the time. Their statistics for each second show the effect
-//! of a fault on users.
+//! The load generator. A [`Load`] is many clients that check and record each reply. Their
+//! statistics show the effect of a fault on users.
+//!
+//! A [`probe`] records only latencies, and a [`herd`] sends one request on thousands of connections.
+
+pub(crate) mod generator;
+pub mod herd;
+pub mod probe;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::failover_client::{CallResult, ClosedConnections, FailoverClient};
+use crate::cluster::failover_client::{CallResult, ClosedConnections, FailoverClient};
+use crate::connection::Connection;
 use crate::process::eventually;
 use crate::reply::Reply;
+use generator::{Generator, await_more};
+use probe::Latencies;
 
 /// The number of kinds of failures that a report shows.
 const SHOWN_KINDS: usize = 6;
 
 /// The beginning of the description of a reply that is neither an error nor correct.
 const WRONG: &str = "wrong reply to";
+
+/// The pause of a client of [`Load::add`], which leaves CPU time for a database on this machine.
+const REST: Duration = Duration::from_millis(1);
 
 /// Options of the clients. The value of each key follows from its name (see [`value_of`]), so the
 /// clients can check every reply.
@@ -63,24 +74,25 @@ impl Default for LoadOptions {
 /// Running clients.
 pub struct Load {
     began: Instant,
+    /// The start of each phase, since the start of the load.
+    phases: Vec<Duration>,
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<Vec<Sample>>>,
+    clients: Generator<ClosedConnections>,
 }
 
 #[derive(Default)]
 struct Shared {
-    should_stop: AtomicBool,
+    samples: Mutex<Vec<Sample>>,
     right: AtomicU64,
     right_reads: AtomicU64,
     failed: AtomicU64,
-    counted: AtomicU64,
-    closed_before_request: AtomicU64,
-    closed_during_request: AtomicU64,
 }
 
 /// A request and its result.
 #[derive(Debug)]
 struct Sample {
+    /// The command, or the name that [`Load::add`] got.
+    name: &'static str,
     /// When the request was sent, since the start of the load.
     began: Duration,
     took: Duration,
@@ -88,24 +100,90 @@ struct Sample {
     failure: Option<String>,
 }
 
+/// Replies to the clients of one name in one phase.
+#[derive(Debug, Default)]
+pub struct Tally {
+    pub right: u64,
+    /// `-ORIGINDOWN …`
+    pub origin_down: u64,
+    /// All other replies, and broken connections.
+    pub wrong: u64,
+    pub first_wrong: Option<String>,
+    pub slowest: Duration,
+}
+
 impl Load {
+    /// Begins phase 0 of a load whose clients come from [`Self::add`].
+    pub fn without_clients() -> Self {
+        let (shared, clients) = Default::default();
+        Self { began: Instant::now(), phases: vec![Duration::ZERO], shared, clients }
+    }
+
     /// Starts the clients. The first client begins with the first node, the second with the second,
     /// and so on.
     pub fn start(options: &LoadOptions, nodes: &[SocketAddr]) -> Self {
-        let (began, shared) = (Instant::now(), Arc::<Shared>::default());
-        let client = |number: usize| {
+        let mut load = Self::without_clients();
+        for number in 0..options.clients {
             let connection = FailoverClient::new(nodes.to_vec(), number, options.timeout);
             let mut client = Client {
                 connection: if options.retries_closed { connection.retrying_closed() } else { connection },
                 counter: (format!("{}:counter:{number}", options.writes), None),
                 random: StdRng::seed_from_u64(options.seed ^ ((number as u64) << 32)),
                 options: options.clone(),
-                shared: Arc::clone(&shared),
             };
-            thread::spawn(move || client.run(began))
+            let (began, shared) = (load.began, Arc::clone(&load.shared));
+            load.clients.add(options.rest, move |closed| {
+                shared.record(began, || client.ask());
+                *closed = client.connection.closed();
+            });
+        }
+        load
+    }
+
+    /// Adds a client whose n-th request is `line(n)`, and must get the reply `expected`. The client
+    /// never reconnects.
+    pub fn add(
+        &mut self,
+        name: &'static str,
+        mut connection: Connection,
+        line: impl Fn(u64) -> String + Send + 'static,
+        expected: Reply,
+    ) {
+        let (began, shared, mut sent) = (self.began, Arc::clone(&self.shared), 0);
+        let mut ask = move || {
+            let line = line(sent);
+            sent += 1;
+            match connection.call(&Vec::from_iter(line.split(' '))) {
+                Ok(raw) => failure(&line, CallResult::Reply(Reply::parse(&raw)), Some(&expected)),
+                Err(error) => Some(format!("{line}: {error}")),
+            }
         };
-        let clients = (0..options.clients).map(client).collect();
-        Self { began, shared, clients }
+        self.clients.add(REST, move |_| shared.record(began, || (name, ask())));
+    }
+
+    /// Begins the next phase and returns its number.
+    pub fn next_phase(&mut self) -> usize {
+        self.phases.push(self.now());
+        self.phases.len() - 1
+    }
+
+    /// The requests of the clients called `name` that were both sent and answered in `phase`.
+    pub fn tally(&self, phase: usize, name: &str) -> Tally {
+        let (from, to) = (self.phases[phase], self.phases.get(phase + 1).copied().unwrap_or(Duration::MAX));
+        let counts = |sample: &&Sample| sample.began >= from && sample.name == name && sample.began + sample.took < to;
+        let mut tally = Tally::default();
+        for sample in self.shared.samples().iter().filter(counts) {
+            tally.slowest = tally.slowest.max(sample.took);
+            match &sample.failure {
+                None => tally.right += 1,
+                Some(words) if words.starts_with("ORIGINDOWN ") => tally.origin_down += 1,
+                Some(words) => {
+                    tally.wrong += 1;
+                    tally.first_wrong.get_or_insert_with(|| words.clone());
+                }
+            }
+        }
+        tally
     }
 
     /// The time since the start of the load.
@@ -133,8 +211,7 @@ impl Load {
     /// # Panics
     /// When they do not arrive within `limit`.
     pub fn await_right(&self, more: u64, limit: Duration) {
-        let enough = self.right() + more;
-        assert!(eventually(limit, || self.right() >= enough), "fewer than {more} correct replies within {limit:?}");
+        await_more(&self.shared.right, more, limit);
     }
 
     /// Waits for `more` correct replies without a failed request between them.
@@ -154,16 +231,31 @@ impl Load {
 
     /// Stops the clients.
     pub fn end(self) -> Report {
-        self.shared.should_stop.store(true, Ordering::Relaxed);
-        let took = self.began.elapsed();
-        let samples = self.clients.into_iter().flat_map(|client| client.join().expect("a client does not panic"));
-        let mut samples: Vec<Sample> = samples.collect();
+        let (took, mut closed) = (self.now(), ClosedConnections::default());
+        for client in self.clients.end() {
+            closed.before_request += client.before_request;
+            closed.during_request += client.during_request;
+        }
+        let mut samples = std::mem::take(&mut *self.shared.samples());
         samples.sort_by_key(|sample| sample.began);
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let Shared { counted, closed_before_request, closed_during_request, .. } = &*self.shared;
-        let closed =
-            ClosedConnections { before_request: of(closed_before_request), during_request: of(closed_during_request) };
-        Report { samples, took, counted: of(counted), closed }
+        Report { samples, took, closed }
+    }
+}
+
+impl Shared {
+    /// Times a request, which returns its name and its failure, if any.
+    fn record(&self, start: Instant, request: impl FnOnce() -> (&'static str, Option<String>)) {
+        let began = start.elapsed();
+        let (name, failure) = request();
+        let took = start.elapsed() - began;
+        let counter = if failure.is_some() { &self.failed } else { &self.right };
+        counter.fetch_add(1, Ordering::Relaxed);
+        self.right_reads.fetch_add(u64::from(name == "GET" && failure.is_none()), Ordering::Relaxed);
+        self.samples().push(Sample { name, began, took, failure });
+    }
+
+    fn samples(&self) -> MutexGuard<'_, Vec<Sample>> {
+        self.samples.lock().expect("no client panics while it holds the lock")
     }
 }
 
@@ -173,88 +265,46 @@ struct Client {
     counter: (String, Option<i64>),
     random: StdRng,
     options: LoadOptions,
-    shared: Arc<Shared>,
 }
 
 impl Client {
-    fn run(&mut self, began: Instant) -> Vec<Sample> {
-        let mut samples = Vec::new();
-        while !self.shared.should_stop.load(Ordering::Relaxed) {
-            let sent = began.elapsed();
-            let failure = self.ask();
-            samples.push(Sample { began: sent, took: began.elapsed() - sent, failure });
-            thread::sleep(self.options.rest);
-        }
-        let ClosedConnections { before_request, during_request } = self.connection.closed();
-        self.shared.closed_before_request.fetch_add(before_request, Ordering::Relaxed);
-        self.shared.closed_during_request.fetch_add(during_request, Ordering::Relaxed);
-        samples
-    }
-
-    /// Sends one request, and returns the failure, if any. If no node accepts a connection, the
-    /// request has failed too, because an application would see an error.
-    fn ask(&mut self) -> Option<String> {
+    /// Sends one request, and returns its command and its failure, if any.
+    fn ask(&mut self) -> (&'static str, Option<String>) {
         if self.random.random_bool(self.options.count_share) {
-            return self.count_up();
+            return ("INCR", self.count_up());
         }
         let number = self.random.random_range(0..self.options.keys);
-        let is_write = self.random.random_bool(self.options.write_share);
-        let (key, request) = if is_write { self.write(number) } else { self.read(number) };
-        let failure = match self.connection.call(&request) {
-            CallResult::NotSent(words) | CallResult::Lost(words) => Some(words),
-            CallResult::Reply(Reply::Error(words)) => Some(String::from_utf8_lossy(&words).into_owned()),
-            CallResult::Reply(Reply::Simple(words)) if is_write && words == b"OK" => None,
-            CallResult::Reply(Reply::Bulk(value)) if !is_write && value == value_of(&key).into_bytes() => None,
-            CallResult::Reply(other) => Some(format!("{WRONG} {}: {other}", request.join(" "))),
-        };
-        self.count(is_write, failure.is_some());
-        failure
+        if self.random.random_bool(self.options.write_share) {
+            let key = format!("{}:{number}", self.options.writes);
+            let result = self.connection.call(&["SET", &key, &value_of(&key)]);
+            return ("SET", failure(format_args!("SET {key}"), result, Some(&Reply::ok())));
+        }
+        let key = format!("{}:{number}", self.options.reads);
+        let result = self.connection.call(&["GET", &key]);
+        ("GET", failure(format_args!("GET {key}"), result, Some(&Reply::bulk(&value_of(&key)))))
     }
 
     fn count_up(&mut self) -> Option<String> {
         let (name, known) = &mut self.counter;
-        let expected = known.take().map(|value| value + 1);
-        let failure = match self.connection.call(&["INCR", name]) {
-            CallResult::NotSent(words) => {
-                *known = expected.map(|value| value - 1);
-                Some(words)
-            }
-            CallResult::Lost(words) => Some(words),
-            CallResult::Reply(Reply::Integer(value)) => {
-                *known = Some(value);
-                let is_right = expected.is_none_or(|expected| expected == value);
-                (!is_right).then(|| format!("{WRONG} INCR {name}: {value}, not {expected:?}"))
-            }
-            CallResult::Reply(Reply::Error(words)) => Some(String::from_utf8_lossy(&words).into_owned()),
-            CallResult::Reply(other) => Some(format!("{WRONG} INCR {name}: {other}")),
+        let (before, result) = (*known, self.connection.call(&["INCR", name]));
+        *known = match result {
+            CallResult::NotSent(_) => before,
+            CallResult::Reply(Reply::Integer(value)) => Some(value),
+            _ => None,
         };
-        self.shared.counted.fetch_add(u64::from(failure.is_none()), Ordering::Relaxed);
-        self.count(true, failure.is_some());
-        failure
+        // If the earlier value is unknown, any integer is correct.
+        let expected = before.map(|value| value + 1).or(*known).map(Reply::Integer);
+        failure(format_args!("INCR {name} after {before:?}"), result, expected.as_ref())
     }
+}
 
-    fn write(&self, number: u32) -> (String, Vec<String>) {
-        let key = format!("{}:{number}", self.options.writes);
-        let request = vec!["SET".to_owned(), key.clone(), value_of(&key)];
-        (key, request)
-    }
-
-    fn read(&self, number: u32) -> (String, Vec<String>) {
-        let key = format!("{}:{number}", self.options.reads);
-        let request = vec!["GET".to_owned(), key.clone()];
-        (key, request)
-    }
-
-    fn count(&self, is_write: bool, has_failed: bool) {
-        let Shared { right, right_reads, failed, .. } = &*self.shared;
-        if has_failed {
-            failed.fetch_add(1, Ordering::Relaxed);
-            return;
-        }
-        right.fetch_add(1, Ordering::Relaxed);
-        if !is_write {
-            right_reads.fetch_add(1, Ordering::Relaxed);
-        }
+/// Describes any result but the expected reply. If no node accepts a connection, the request has
+/// failed too, because an application would see an error.
+fn failure(request: impl fmt::Display, result: CallResult, expected: Option<&Reply>) -> Option<String> {
+    match result {
+        CallResult::NotSent(words) | CallResult::Lost(words) => Some(words),
+        CallResult::Reply(Reply::Error(words)) => Some(String::from_utf8_lossy(&words).into_owned()),
+        CallResult::Reply(reply) => (Some(&reply) != expected).then(|| format!("{WRONG} {request}: {reply}")),
     }
 }
 
@@ -269,8 +319,6 @@ pub struct Report {
     /// Sorted by the time of the request.
     samples: Vec<Sample>,
     took: Duration,
-    /// Increments with a correct reply.
-    counted: u64,
     closed: ClosedConnections,
 }
 
@@ -320,14 +368,6 @@ impl Report {
         meant.map(|sample| sample.took).max().unwrap_or_default()
     }
 
-    /// The latency that `share` of the requests (0 to 1) did not exceed.
-    pub fn quantile(&self, share: f64) -> Duration {
-        let mut took: Vec<Duration> = self.samples.iter().map(|sample| sample.took).collect();
-        took.sort_unstable();
-        let at = (share * took.len().saturating_sub(1) as f64).round() as usize;
-        took.get(at).copied().unwrap_or_default()
-    }
-
     /// The numbers of correct and failed requests in each second.
     pub fn seconds(&self) -> Vec<(usize, usize)> {
         self.count(Duration::from_secs(1), |sample| sample.began)
@@ -371,16 +411,15 @@ impl Report {
 /// Prints the statistics.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (p50, p99) = (self.quantile(0.5), self.quantile(0.99));
         let (total, failed, share) = (self.total(), self.failed(), self.failed_share_of_a_minute() * 100.0);
-        let slowest = self.quantile(1.0);
         writeln!(f, "{total} requests in {:.1?}, {failed} failed ({share:.4} % of a minute's requests)", self.took)?;
-        writeln!(f, "    p50 {p50:.2?}, p99 {p99:.2?}, slowest {slowest:.2?}")?;
+        writeln!(f, "    {}", Latencies::of(self.samples.iter().map(|sample| sample.took).collect()))?;
         for (words, count) in self.kinds().iter().take(SHOWN_KINDS) {
             writeln!(f, "    {count} × {words}")?;
         }
-        if self.counted > 0 {
-            writeln!(f, "    {} increments were correct", self.counted)?;
+        let counted = self.samples.iter().filter(|sample| sample.name == "INCR" && sample.failure.is_none()).count();
+        if counted > 0 {
+            writeln!(f, "    {counted} increments were correct")?;
         }
         if self.closed.before_request + self.closed.during_request > 0 {
             let ClosedConnections { before_request, during_request } = self.closed;
@@ -403,7 +442,7 @@ mod tests {
 
     fn sample(began: u64, took: u64, failure: Option<&str>) -> Sample {
         let [began, took] = [began, took].map(Duration::from_millis);
-        Sample { began, took, failure: failure.map(str::to_owned) }
+        Sample { name: "GET", began, took, failure: failure.map(str::to_owned) }
     }
 
     #[test]
@@ -414,7 +453,7 @@ mod tests {
             sample(1300, 1, Some("closed by 8")),
             sample(2500, 1, None),
         ];
-        let report = Report { samples, took: Duration::from_secs(3), counted: 0, closed: ClosedConnections::default() };
+        let report = Report { samples, took: Duration::from_secs(3), closed: ClosedConnections::default() };
         assert_eq!(report.errors_ended_after(Duration::from_millis(1000)), Duration::from_millis(301));
         assert_eq!(report.errors_ended_after(Duration::from_millis(2000)), Duration::ZERO);
         assert_eq!(report.seconds(), [(1, 1), (0, 1), (1, 0)]);

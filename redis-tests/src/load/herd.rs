@@ -1,5 +1,6 @@
 //! Thousands of connections that send the same request at the same moment.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Open connections, all accepted by the server.
 pub struct Herd {
     runtime: Runtime,
-    connections: Vec<TcpStream>,
+    connections: Vec<AsyncConnection>,
 }
 
 /// A reply, and the time between the first request of the herd and this reply.
@@ -34,8 +35,7 @@ pub struct TimedReply {
 }
 
 impl Herd {
-    /// Opens `size` connections and sends a PING on each, so that none is left in the listener's
-    /// queue.
+    /// Opens `size` connections.
     ///
     /// # Panics
     /// When the server does not accept them all.
@@ -56,7 +56,8 @@ impl Herd {
                 break;
             }
             let chunk = CONNECTING.min(size.div_ceil(addresses.len())).min(size - connections.len());
-            connections.extend(runtime.block_on(connect(*address, chunk)));
+            let opening = (0..chunk).map(|_| in_time(AsyncConnection::open(*address)));
+            connections.extend(at_once(&runtime, opening));
         }
         Self { runtime, connections }
     }
@@ -66,78 +67,74 @@ impl Herd {
     /// # Panics
     /// When a connection gets no complete reply.
     pub fn ask(&mut self, args: &[&str]) -> Vec<TimedReply> {
-        let connections = std::mem::take(&mut self.connections);
-        let asked = self.runtime.block_on(ask_all(connections, encode(args)));
-        let (connections, answers) = asked.into_iter().unzip();
+        let (request, began) = (encode(args), Instant::now());
+        let asking = self.connections.drain(..).map(|mut connection| {
+            let request = request.clone();
+            async move {
+                connection.0.write_all(&request).await.expect("the server reads");
+                let reply = in_time(connection.read()).await;
+                (connection, TimedReply { reply, after: began.elapsed() })
+            }
+        });
+        let (connections, answers) = at_once(&self.runtime, asking).into_iter().unzip();
         self.connections = connections;
         answers
     }
 
     /// Sends bytes on every connection without waiting for replies.
     pub fn send(&mut self, bytes: &[u8]) {
-        let Self { runtime, connections } = self;
-        runtime.block_on(async {
-            for connection in connections {
-                connection.write_all(bytes).await.expect("the server reads a few bytes");
-            }
-        });
+        for connection in &mut self.connections {
+            self.runtime.block_on(connection.0.write_all(bytes)).expect("the server reads a few bytes");
+        }
     }
 
     /// Reads one reply on every connection.
     pub fn read(&mut self) -> Vec<Reply> {
-        let Self { runtime, connections } = self;
-        runtime.block_on(async {
-            let mut replies = Vec::with_capacity(connections.len());
-            for connection in connections {
-                replies.push(read_reply(connection).await);
-            }
-            replies
-        })
+        self.connections.iter_mut().map(|connection| self.runtime.block_on(in_time(connection.read()))).collect()
     }
 }
 
-async fn connect(address: SocketAddr, count: usize) -> Vec<TcpStream> {
-    let mut connecting = JoinSet::new();
-    for _ in 0..count {
-        connecting.spawn(async move {
-            #[expect(clippy::disallowed_methods, reason = "this is a client, not a node")]
-            let mut connection = TcpStream::connect(address).await.expect("the server accepts");
-            connection.set_nodelay(true).expect("a socket option");
-            connection.write_all(b"PING\r\n").await.expect("the server reads");
-            assert_eq!(read_reply(&mut connection).await, Reply::Simple(b"PONG".to_vec()));
-            connection
-        });
-    }
-    connecting.join_all().await
-}
+/// A connection without a thread, because a thousand threads could not start at the same moment.
+pub struct AsyncConnection(TcpStream);
 
-async fn ask_all(connections: Vec<TcpStream>, request: Vec<u8>) -> Vec<(TcpStream, TimedReply)> {
-    let mut asking = JoinSet::new();
-    let began = Instant::now();
-    for mut connection in connections {
-        let request = request.clone();
-        asking.spawn(async move {
-            connection.write_all(&request).await.expect("the server reads");
-            let reply = read_reply(&mut connection).await;
-            (connection, TimedReply { reply, after: began.elapsed() })
-        });
+impl AsyncConnection {
+    /// Connects and sends a PING, so that the connection has left the listener's queue.
+    pub async fn open(address: SocketAddr) -> io::Result<Self> {
+        #[expect(clippy::disallowed_methods, reason = "this is a client, not a node")]
+        let mut connection = Self(TcpStream::connect(address).await?);
+        connection.0.set_nodelay(true)?;
+        connection.0.write_all(b"PING\r\n").await?;
+        assert_eq!(connection.read().await?, Reply::Simple(b"PONG".to_vec()));
+        Ok(connection)
     }
-    asking.join_all().await
-}
 
-async fn read_reply(connection: &mut TcpStream) -> Reply {
-    let mut bytes = Vec::new();
-    let whole = async {
-        loop {
+    /// Sends a command and returns its reply.
+    pub async fn call(&mut self, args: &[&str]) -> io::Result<Reply> {
+        self.0.write_all(&encode(args)).await?;
+        self.read().await
+    }
+
+    async fn read(&mut self) -> io::Result<Reply> {
+        let mut bytes = Vec::new();
+        while self.0.read_buf(&mut bytes).await? > 0 {
             if let Some((reply, length)) = Reply::read(&bytes).expect("the server speaks RESP") {
                 assert_eq!(length, bytes.len(), "one request has one reply");
-                return reply;
+                return Ok(reply);
             }
-            let read = connection.read_buf(&mut bytes).await.expect("the connection holds");
-            assert_ne!(read, 0, "the server closed the connection before its reply was complete");
         }
-    };
-    tokio::time::timeout(TIMEOUT, whole).await.expect("a reply in time")
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}
+
+fn at_once<T: Send + 'static>(
+    runtime: &Runtime,
+    tasks: impl Iterator<Item: Future<Output = T> + Send + 'static>,
+) -> Vec<T> {
+    runtime.block_on(async { JoinSet::from_iter(tasks).join_all().await })
+}
+
+async fn in_time<T>(reply: impl Future<Output = io::Result<T>>) -> T {
+    tokio::time::timeout(TIMEOUT, reply).await.expect("a reply in time").expect("the connection holds")
 }
 
 /// Raises the limit of open file descriptors to the maximum that this process may have.
