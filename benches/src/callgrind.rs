@@ -159,7 +159,7 @@ fn read_counts(contender: &Contender, name: &str) -> Result<Count, Failure> {
     let unreadable = |error| Failure::NotCounted { error };
     let mut sum = Count::default();
     let mut files = 0;
-    for entry in fs::read_dir(contender.directory()).map_err(unreadable)? {
+    for entry in fs::read_dir(contender.process.directory()).map_err(unreadable)? {
         let path: PathBuf = entry.map_err(unreadable)?.path();
         if path.file_name().is_some_and(|file| file.to_string_lossy().starts_with(name)) {
             let text = fs::read(&path).map_err(unreadable)?;

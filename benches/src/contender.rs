@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use forebay_redis_tests::process::{ServerProcess, StartError, free_ports, loopback};
+use forebay_redis_tests::server::{ForebayOptions, ForebayPorts, RedisServer};
 
 use crate::failure::Failure;
 use crate::load::driver::{Driver, LoadError};
@@ -63,7 +64,7 @@ pub(crate) struct Contender {
     wire: Wire,
     is_floor: bool,
     address: SocketAddr,
-    process: ServerProcess,
+    pub(crate) process: ServerProcess,
     /// The current data of the server.
     dataset: Option<Dataset>,
 }
@@ -138,35 +139,11 @@ impl Contender {
         CpuTime::of(self.pid())
     }
 
-    /// The resident memory in bytes.
-    pub(crate) fn resident_bytes(&self) -> u64 {
-        self.process.resident_bytes()
-    }
-
-    /// The highest resident memory since the start, in bytes.
-    pub(crate) fn peak_resident_bytes(&self) -> u64 {
-        self.process.peak_resident_bytes()
-    }
-
-    /// Makes [`Self::peak_resident_bytes`] begin anew.
-    pub(crate) fn reset_peak(&self) {
-        self.process.reset_peak();
-    }
-
     /// A number of `INFO memory` or `INFO persistence`.
     pub(crate) fn memory_field(&self, name: &str) -> Result<u64, Failure> {
         let fields = wire::statistics(self.address, self.wire).map_err(Failure::Statistics)?;
         let number = fields.iter().find(|(field, _)| field == name).and_then(|(_, value)| value.parse().ok());
         number.ok_or_else(|| Failure::Statistics(std::io::Error::other(format!("INFO lacks the number {name}"))))
-    }
-
-    /// The working directory.
-    pub(crate) fn directory(&self) -> &Path {
-        self.process.directory()
-    }
-
-    pub(crate) fn into_process(self) -> ServerProcess {
-        self.process
     }
 
     /// Sends SIGTERM and waits for the end.
@@ -215,12 +192,32 @@ impl Kind {
     /// The command that starts the server, and its port.
     fn command(&self, directory: &Path) -> (Command, u16) {
         match self {
-            Kind::Redis { program, io_threads } => redis(program, *io_threads),
+            Kind::Redis { program, io_threads: ..=1 } => RedisServer::command(program, &[]),
+            Kind::Redis { program, io_threads } => RedisServer::command(
+                program,
+                &["--io-threads", &io_threads.to_string(), "--io-threads-do-reads", "yes"],
+            ),
             Kind::Memcached { threads } => memcached(*threads),
             Kind::Floor => floor(),
-            Kind::Member { binary } => member(binary, directory),
-            Kind::Forebay { binary, threads, groups } => forebay(binary, *threads, *groups, directory),
+            Kind::Member { binary } => forebay(binary, &ForebayOptions::with(&["--threads", "1"]), directory),
+            Kind::Forebay { binary, threads, groups } => {
+                // Forebay runs alone, like the other servers.
+                let options = ForebayOptions { alone: true, ..groups.options(*threads, directory) };
+                forebay(binary, &options, directory)
+            }
         }
+    }
+}
+
+impl Groups {
+    /// The options of a node with these groups. Their database is a file in `directory`.
+    pub(crate) fn options(self, threads: usize, directory: &Path) -> ForebayOptions {
+        let mut options = ForebayOptions::with(&["--threads", &threads.to_string()]);
+        if self == Groups::Matching {
+            options.args.extend(["--origin".into(), format!("sqlite://{}/origin.db?mode=rwc", directory.display())]);
+            options.config = Some(GROUPS.to_owned());
+        }
+        options
     }
 }
 
@@ -231,16 +228,6 @@ fn under(runner: &[String], command: Command) -> Command {
     let mut run = Command::new(program);
     run.args(arguments).arg(command.get_program()).args(command.get_args());
     run
-}
-
-fn redis(program: &Path, io_threads: usize) -> (Command, u16) {
-    let [port] = free_ports();
-    let mut command = Command::new(program);
-    command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-    if io_threads > 1 {
-        command.args(["--io-threads", &io_threads.to_string(), "--io-threads-do-reads", "yes"]);
-    }
-    (command, port)
 }
 
 fn memcached(threads: usize) -> (Command, u16) {
@@ -259,37 +246,13 @@ fn floor() -> (Command, u16) {
     (command, port)
 }
 
-fn member(binary: &Path, directory: &Path) -> (Command, u16) {
-    let [peer, raft] = free_ports().map(|port| port.to_string());
-    let (mut command, port) = node(binary, 1, directory);
-    command.args(["--peer-port", &peer, "--raft-port", &raft]);
-    (command, port)
-}
-
-fn node(binary: &Path, threads: usize, directory: &Path) -> (Command, u16) {
-    let [port, direct, http, metrics] = free_ports().map(|port| port.to_string());
-    let mut command = Command::new(binary);
-    command.args(["node", "--bind", "127.0.0.1", "--threads", &threads.to_string(), "--data-dir"]);
-    command.arg(directory.join("data"));
-    command.args(["--port", &port, "--direct-port", &direct, "--http-port", &http, "--metrics-port", &metrics]);
-    (command, port.parse().expect("a port was written"))
-}
-
-fn forebay(binary: &Path, threads: usize, groups: Groups, directory: &Path) -> (Command, u16) {
-    let (mut command, port) = node(binary, threads, directory);
-    // Without a peer port, Forebay runs alone, like the other servers.
-    command.args(["--peer-port", "off"]);
-    if groups == Groups::Matching {
-        let path = directory.join("groups.toml");
-        fs::write(&path, GROUPS).expect("the directory is ours");
-        command.arg("--groups").arg(path);
-        command.arg("--origin").arg(format!("sqlite://{}?mode=rwc", directory.join("origin.db").display()));
-    }
-    (command, port)
+fn forebay(binary: &Path, options: &ForebayOptions, directory: &Path) -> (Command, u16) {
+    let ports = ForebayPorts::free();
+    (options.command(Command::new(binary), directory, ports), ports.resp)
 }
 
 /// Groups whose queries need no table. The last one matches `key:…`, the keys of string datasets.
-pub(crate) const GROUPS: &str = r#"
+const GROUPS: &str = r#"
 [[group]]
 name = "user"
 key = "user:{id}"

@@ -59,7 +59,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         server.load_dataset(&dataset)?;
         let (requests, waits) = load(&server, &dataset, options.minutes, &progress)?;
         let each = |bytes: u64| bytes as f64 / dataset.keys as f64;
-        let (used, resident) = (each(server.memory_field("used_memory")?), each(server.resident_bytes()));
+        let (used, resident) = (each(server.memory_field("used_memory")?), each(server.process.resident_bytes()));
         progress.step(format!("{name}: FLUSHALL ASYNC"))?;
         let flush = longest_wait_for_flush(&server)?.0;
         let [p999, slowest, flush] =

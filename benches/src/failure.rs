@@ -26,7 +26,7 @@ pub(crate) enum Failure {
     Client(std::io::Error),
     #[error("Postgres has refused a statement: {0}")]
     Sql(String),
-    #[error("the file with the groups cannot be written: {0}")]
+    #[error("a file for the groups cannot be written: {0}")]
     Groups(std::io::Error),
     #[error("the node's change feed does not run, or is far behind. The node's log:\n{0}")]
     NoFeed(String),

@@ -115,7 +115,7 @@ impl Footprint {
         };
         let parts = statistics.iter().filter(|(name, _)| names.contains(&name.as_str()));
         let used = parts.filter_map(|(_, value)| value.parse::<u64>().ok()).sum();
-        Ok(Footprint { used, resident: contender.resident_bytes() })
+        Ok(Footprint { used, resident: contender.process.resident_bytes() })
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use forebay_cluster::{SLOT_COUNT, slot_of};
 use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
+use forebay_redis_tests::server::{Forebay, ForebayPorts, PORT_OFF};
 
 use crate::failure::Failure;
 use crate::load::replies::Wire;
@@ -24,8 +25,7 @@ const FORMED: Duration = Duration::from_secs(60);
 /// The nodes of one cluster.
 pub(crate) struct Nodes {
     pub(crate) members: Vec<Member>,
-    /// The peer ports of the members.
-    peers: Vec<u16>,
+    peers: Vec<ForebayPorts>,
 }
 
 /// A node or a frontend.
@@ -61,18 +61,23 @@ impl Nodes {
     }
 
     fn launch(program: &Program, count: usize) -> Result<Nodes, Failure> {
-        let peers: Vec<u16> = (0..count).map(|_| free_ports::<1>()[0]).collect();
+        let peers: Vec<_> = (0..count).map(|_| ForebayPorts { metrics: PORT_OFF, ..ForebayPorts::free() }).collect();
         let members = peers.iter().map(|&own| Member::node(program, own, &peers)).collect::<Result<Vec<_>, _>>()?;
         Ok(Nodes { members, peers })
     }
 
     /// Starts a frontend of this cluster. It gets the program's variables, but not its arguments.
     pub(crate) fn start_frontend(&self, program: &Program) -> Result<Member, Failure> {
-        let frontend = Member::start(|_, _| {
-            let mut command = program.command("frontend");
-            join(&mut command, self.peers.iter());
-            command
-        })?;
+        let command = |_: &Path| {
+            let [open, http] = free_ports();
+            let mut command = Command::new(&program.binary);
+            command.envs(program.options.env.iter().cloned()).args(["frontend", "--bind", "127.0.0.1"]);
+            command.args(["--port", &open.to_string(), "--http-port", &http.to_string(), "--metrics-port", "off"]);
+            command.args(self.peers.iter().flat_map(join));
+            (command, loopback(open))
+        };
+        let (process, open) = ServerProcess::start("forebay", command, |&open| wire::answers(open, Wire::Resp))?;
+        let frontend = Member { process, open, direct: loopback(PORT_OFF) };
         let serves = progress::within(FORMED, || wire::ask(frontend.open, "EXISTS key").is_ok())?;
         if serves { Ok(frontend) } else { Err(Failure::NoCluster) }
     }
@@ -97,31 +102,12 @@ impl Nodes {
 }
 
 impl Member {
-    fn node(program: &Program, peer: u16, peers: &[u16]) -> Result<Member, Failure> {
-        Member::start(|directory, direct| {
-            let [raft] = free_ports();
-            let mut command = program.command("node");
-            command.args(["--bootstrap-expect", &peers.len().to_string()]).args(&program.arguments);
-            command.arg("--data-dir").arg(directory.join("data"));
-            join(&mut command, peers.iter().filter(|other| **other != peer));
-            for (flag, port) in [("--direct-port", direct), ("--raft-port", raft), ("--peer-port", peer)] {
-                command.args([flag, &port.to_string()]);
-            }
-            command
-        })
-    }
-
-    /// Starts a command, to which it adds the ports that nodes and frontends have in common.
-    fn start(command: impl Fn(&Path, u16) -> Command) -> Result<Member, Failure> {
-        let command = |directory: &Path| {
-            let [open, direct, http] = free_ports();
-            let mut command = command(directory, direct);
-            command.args(["--port", &open.to_string(), "--http-port", &http.to_string(), "--metrics-port", "off"]);
-            (command, [open, direct].map(loopback))
-        };
-        let (process, [open, direct]) =
-            ServerProcess::start("forebay", command, |&[open, _]| wire::answers(open, Wire::Resp))?;
-        Ok(Member { process, open, direct })
+    fn node(program: &Program, own: ForebayPorts, peers: &[ForebayPorts]) -> Result<Member, Failure> {
+        let mut options = program.options.clone();
+        options.args.extend(["--bootstrap-expect".to_owned(), peers.len().to_string()]);
+        options.args.extend(peers.iter().filter(|other| other.peer != own.peer).flat_map(join));
+        let process = Forebay::launch(|| Command::new(&program.binary), || own, &options)?.into_process();
+        Ok(Member { process, open: loopback(own.resp), direct: loopback(own.direct) })
     }
 
     /// A field of INFO.
@@ -156,10 +142,8 @@ impl Member {
     }
 }
 
-fn join<'p>(command: &mut Command, peers: impl Iterator<Item = &'p u16>) {
-    for &peer in peers {
-        command.args(["--join", &loopback(peer).to_string()]);
-    }
+fn join(node: &ForebayPorts) -> [String; 2] {
+    ["--join".to_owned(), loopback(node.peer).to_string()]
 }
 
 /// Parses `first-last` or a single slot.

@@ -85,7 +85,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     for round in 1..=options.rounds {
         for (saver, server) in savers.iter().zip(&filled) {
             progress.step(format!("round {round}: {}", saver.name))?;
-            let (saving, file) = (save(server, &[])?.0, server.directory().join(saver.file));
+            let (saving, file) = (save(server, &[])?.0, server.process.directory().join(saver.file));
             let (loading, copy) = saver.load(&file, options.keys + 3)?;
             let megabytes = fs::metadata(&file).map_err(Failure::Statistics)?.len() / 1_000_000;
             times.push(format!("| {} | {saving:.2?} | {loading:.2?} | {megabytes} MB |", saver.name));
@@ -172,8 +172,8 @@ fn save(server: &Contender, requests: &[&str]) -> Result<(Duration, Duration), F
 
 /// Saves while one client overwrites small values without a pause.
 fn disturbed(server: &Contender, requests: &[&str]) -> Result<Disturbance, Failure> {
-    let (address, is_over, before) = (server.address(), AtomicBool::new(false), server.resident_bytes());
-    server.reset_peak();
+    let (address, is_over, before) = (server.address(), AtomicBool::new(false), server.process.resident_bytes());
+    server.process.reset_peak();
     let write = || {
         let mut client = Client::connect(address)?;
         let request = || format!("SET key:{:011} new\r\n", rand::random_range(0..1_000_000));
@@ -191,7 +191,8 @@ fn disturbed(server: &Contender, requests: &[&str]) -> Result<Disturbance, Failu
     });
     let (waits, naps) = (waits?, naps?);
     // The pages that a fork has copied are not part of the parent's growth.
-    let grown = server.peak_resident_bytes().saturating_sub(before) + server.memory_field("rdb_last_cow_size")?;
+    let grown =
+        server.process.peak_resident_bytes().saturating_sub(before) + server.memory_field("rdb_last_cow_size")?;
     Ok(Disturbance {
         rare_wait: waits[(waits.len() - 1) * 9_999 / 10_000],
         longest_wait: waits[waits.len() - 1],

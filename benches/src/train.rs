@@ -3,15 +3,15 @@
 //! The compiler optimizes code that the profile lacks for size. So this workload has all commands
 //! of the benchmarks, on a single node and on a cluster, with plain keys and with loaded ones.
 
-use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use forebay_redis_tests::process::ServerProcess;
 
 use crate::compare::PIPELINES;
-use crate::contender::{Contender, GROUPS, Groups, Kind};
+use crate::contender::{Contender, Groups, Kind};
 use crate::failure::Failure;
 use crate::load::driver::Driver;
 use crate::load::keys::Spread;
@@ -57,20 +57,16 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
         progress.step(format!("a single node, {keys} keys"))?;
         let single = Contender::start("forebay", &Kind::Forebay { binary: binary.clone(), threads: 1, groups })?;
         send(single.address(), groups, &Workload::ALL, duration)?;
-        stop(vec![single.into_process()])?;
+        stop(vec![single.process])?;
         progress.step(format!("three nodes, {keys} keys"))?;
-        train_cluster(Program::new(&binary, &["--threads", "1"]), groups, duration)?;
+        train_cluster(&binary, groups, duration)?;
     }
     Ok(())
 }
 
-fn train_cluster(mut program: Program, groups: Groups, duration: Duration) -> Result<(), Failure> {
+fn train_cluster(binary: &Path, groups: Groups, duration: Duration) -> Result<(), Failure> {
     let directory = tempfile::tempdir().map_err(Failure::Groups)?;
-    if groups == Groups::Matching {
-        let [file, origin] = ["groups.toml", "origin.db"].map(|name| directory.path().join(name).display().to_string());
-        fs::write(&file, GROUPS).map_err(Failure::Groups)?;
-        program.arguments.extend(["--groups".into(), file, "--origin".into(), format!("sqlite://{origin}?mode=rwc")]);
-    }
+    let program = Program { binary: binary.to_owned(), options: groups.options(1, directory.path()) };
     let nodes = Nodes::start(&program, 3)?;
     // A cluster refuses a transaction with keys in several slots.
     let workloads = Vec::from_iter(Workload::ALL.into_iter().filter(|workload| *workload != Workload::Multi));

@@ -77,15 +77,17 @@ impl RedisServer {
 
     /// As [`Self::start`], for any release of Redis or Valkey, and without debug commands.
     pub fn start_binary(binary: &Path, args: &[&str]) -> Result<Self, StartError> {
-        let command = |_: &Path| {
-            let [port] = free_ports();
-            let mut command = Command::new(binary);
-            command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
-            command.args(args);
-            (command, port)
-        };
+        let command = |_: &Path| Self::command(binary, args);
         let (process, port) = ServerProcess::start("redis-server", command, |port| answers(*port))?;
         Ok(Self { process, port })
+    }
+
+    /// The command that starts the server on a free port, and this port.
+    pub fn command(binary: &Path, args: &[&str]) -> (Command, u16) {
+        let [port] = free_ports();
+        let mut command = Command::new(binary);
+        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]).args(args);
+        (command, port)
     }
 
     /// The address of the RESP port.
@@ -126,6 +128,9 @@ pub struct ForebayOptions {
     pub alone: bool,
 }
 
+/// Turns one of the [`ForebayPorts`] off.
+pub const PORT_OFF: u16 = 0;
+
 /// The ports of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct ForebayPorts {
@@ -142,10 +147,18 @@ pub struct ForebayPorts {
 impl Forebay {
     /// Starts a node and waits until it answers.
     pub fn start(options: ForebayOptions) -> Result<Self, StartError> {
-        let binary = forebay_binary();
+        Self::launch(forebay_command, ForebayPorts::free, &options)
+    }
+
+    /// As [`Self::start`], for any binary. Each attempt calls `binary` and `ports` again.
+    pub fn launch(
+        binary: impl Fn() -> Command,
+        ports: impl Fn() -> ForebayPorts,
+        options: &ForebayOptions,
+    ) -> Result<Self, StartError> {
         let command = |directory: &Path| {
-            let ports = ForebayPorts::free();
-            (options.command(&binary, directory, ports), ports)
+            let ports = ports();
+            (options.command(binary(), directory, ports), ports)
         };
         let (process, ports) = ServerProcess::start("forebay", command, |ports| answers(ports.resp))?;
         Ok(Self { process, ports })
@@ -163,10 +176,7 @@ impl Forebay {
 
     /// Starts a node on the ports of a node that has ended.
     pub fn start_on(ports: ForebayPorts, options: ForebayOptions) -> Result<Self, StartError> {
-        let binary = forebay_binary();
-        let command = |directory: &Path| (options.command(&binary, directory, ports), ports);
-        let (process, ports) = ServerProcess::start("forebay", command, |ports| answers(ports.resp))?;
-        Ok(Self { process, ports })
+        Self::launch(forebay_command, || ports, &options)
     }
 
     /// The status of a GET of `path` on the HTTP port, such as 200, or `None` without a response.
@@ -193,9 +203,18 @@ impl Forebay {
     pub fn process(&mut self) -> &mut ServerProcess {
         &mut self.process
     }
+
+    pub fn into_process(self) -> ServerProcess {
+        self.process
+    }
 }
 
 impl ForebayOptions {
+    /// Options with only these further arguments.
+    pub fn with(args: &[&str]) -> Self {
+        Self { args: args.iter().map(ToString::to_string).collect(), ..Self::default() }
+    }
+
     /// Options for a node that reads through to the database at `url`, with `groups` in TOML.
     pub fn in_front_of(url: &str, groups: &str) -> Self {
         // The audit would add to the queries that tests count, and remove old values before tests find them.
@@ -208,16 +227,10 @@ impl ForebayOptions {
         }
     }
 
-    fn command(&self, binary: &Path, directory: &Path, ports: ForebayPorts) -> Command {
-        let mut command = without_settings(binary);
-        let ports = ports.arguments();
-        command.arg("node");
-        for flag_and_port in ports.chunks(2) {
-            match &flag_and_port[0] {
-                flag if flag == "--peer-port" && self.alone => command.args(["--peer-port", "off"]),
-                _ => command.args(flag_and_port),
-            };
-        }
+    /// Adds the arguments and variables of a node to a `command` that names the binary.
+    pub fn command(&self, mut command: Command, directory: &Path, ports: ForebayPorts) -> Command {
+        let peer = if self.alone { PORT_OFF } else { ports.peer };
+        command.arg("node").args(ForebayPorts { peer, ..ports }.arguments());
         let bind = self.bind.as_deref().unwrap_or("127.0.0.1");
         command.args(["--bind", bind, "--enable-debug-command", "yes", "--data-dir"]);
         command.arg(directory.join("data"));
@@ -232,7 +245,8 @@ impl ForebayOptions {
 }
 
 impl ForebayPorts {
-    fn free() -> Self {
+    /// Ports that no other test or benchmark uses.
+    pub fn free() -> Self {
         let [resp, direct, http, peer, raft, metrics] = free_ports();
         Self { resp, direct, http, peer, raft, metrics }
     }
@@ -247,7 +261,7 @@ impl ForebayPorts {
             ("--raft-port", self.raft),
             ("--metrics-port", self.metrics),
         ]
-        .map(|(flag, port)| [flag.to_owned(), port.to_string()])
+        .map(|(flag, port)| [flag.to_owned(), if port == PORT_OFF { "off".to_owned() } else { port.to_string() }])
         .as_flattened()
         .to_vec()
         .try_into()

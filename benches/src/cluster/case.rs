@@ -88,10 +88,10 @@ impl Case {
         placement: &Placement,
     ) -> Result<Route, Failure> {
         // Each route has its own Postgres, so that a waiting route's feed has nothing to read.
-        let origin = (self == Case::Loaded).then(|| Origin::start(keys)).transpose()?;
+        let origin = (self == Case::Loaded).then(|| Origin::start(keys));
         let mut program = program.clone();
         // A variable, so that a baseline's own variables and arguments override it.
-        program.variables.insert(0, ("FOREBAY_THREADS".to_owned(), "1".to_owned()));
+        program.options.env.insert(0, ("FOREBAY_THREADS".to_owned(), "1".to_owned()));
         if let Some(origin) = &origin {
             origin.configure(&mut program);
         }

@@ -1,13 +1,11 @@
 //! The Postgres of one route, and the client that commits changes to its rows.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
 use forebay_redis_tests::database::Database;
 use sqlx::{Connection, PgConnection};
-use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
 use crate::nodes::{Member, Nodes, Program};
@@ -34,27 +32,24 @@ const UPDATE: &str = "UPDATE items SET value = repeat(md5(value), 2) WHERE id = 
 
 pub(super) struct Origin {
     database: Database,
-    groups: NamedTempFile,
     rows: usize,
 }
 
 impl Origin {
-    pub(super) fn start(rows: usize) -> Result<Origin, Failure> {
-        let groups = NamedTempFile::with_suffix(".toml").map_err(Failure::Groups)?;
-        fs::write(&groups, GROUP).map_err(Failure::Groups)?;
+    pub(super) fn start(rows: usize) -> Origin {
         let database = Database::start(&format!(
             "CREATE TABLE items (id text PRIMARY KEY, value text NOT NULL);
              INSERT INTO items SELECT lpad(n::text, 11, '0'), repeat(md5(n::text), 2)
              FROM generate_series(0, {rows} - 1) AS n;
              ANALYZE items"
         ));
-        Ok(Origin { database, groups, rows })
+        Origin { database, rows }
     }
 
     /// Adds the arguments with which a node loads its keys from this database.
     pub(super) fn configure(&self, program: &mut Program) {
-        let groups = self.groups.path().display().to_string();
-        program.arguments.extend(["--origin".to_owned(), self.database.url(), "--groups".to_owned(), groups]);
+        program.options.args.extend(["--origin".to_owned(), self.database.url()]);
+        program.options.config = Some(GROUP.to_owned());
     }
 
     /// Waits until the feed leader follows the write-ahead log.

@@ -69,7 +69,7 @@ pub(super) fn run(servers: &[(&'static str, Kind)]) -> Result<(), Failure> {
                 eprintln!("values of {load}: {name}, {policy}");
                 let server = Contender::start(name, kind)?;
                 let Figures { reads, hits, used, resident } = measure(&server, policy, phases)?;
-                let peak = server.peak_resident_bytes();
+                let peak = server.process.peak_resident_bytes();
                 println!(
                     "| {load} | {name}, {policy} | {} | {} | {} | {:.2} | {:.2} | {:.1} |",
                     mean(&used) >> 20,
@@ -107,7 +107,7 @@ fn measure(server: &Contender, policy: &str, phases: &[Phase]) -> Result<Figures
             if sample >= SAMPLES / 2 {
                 (figures.reads, figures.hits) = (figures.reads + pipelines * PIPELINE, figures.hits + hits);
                 figures.used.push(server.memory_field("used_memory")?);
-                figures.resident.push(server.resident_bytes());
+                figures.resident.push(server.process.resident_bytes());
             }
         }
     }

@@ -2,7 +2,6 @@
 //! memory grow, and how long another client waits meanwhile.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +10,8 @@ use std::time::{Duration, Instant};
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::load::probe::{Probe, ProbeRequests};
-use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
+use forebay_redis_tests::process::ServerProcess;
+use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, PORT_OFF, RedisServer};
 
 use super::client::Client;
 use crate::failure::Failure;
@@ -84,12 +84,18 @@ struct Sample {
 pub(super) fn run(divided_by: usize) -> Result<(), Failure> {
     let binary = forebay_binary()?;
     let database = Database::start(SCHEMA);
-    let (forebay, address) = start(&binary, &database)?;
-    let (redis, redis_address) = start_redis()?;
+    let mut forebay = start(&binary, &database)?;
+    let mut redis = RedisServer::start_binary(Path::new("redis-server"), &[])?;
+    let (address, redis_address) = (forebay.address(), redis.address());
     let pair = Nodes::start(&Program::new(&binary, Nodes::PLAIN), 2)?.members;
     let servers = [
-        Server { name: "Forebay", address, key: "key".to_owned(), processes: vec![&forebay] },
-        Server { name: "redis-server", address: redis_address, key: "key".to_owned(), processes: vec![&redis] },
+        Server { name: "Forebay", address, key: "key".to_owned(), processes: vec![forebay.process()] },
+        Server {
+            name: "redis-server",
+            address: redis_address,
+            key: "key".to_owned(),
+            processes: vec![redis.process()],
+        },
         Server {
             name: "Forebay, forwarded",
             address: pair[0].open,
@@ -122,29 +128,11 @@ pub(super) fn run(divided_by: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start(binary: &Path, database: &Database) -> Result<(ServerProcess, SocketAddr), Failure> {
-    let command = |directory: &Path| {
-        let [port, http] = free_ports();
-        let groups = directory.join("groups.toml");
-        fs::write(&groups, GROUPS).expect("the directory is ours");
-        let mut command = Command::new(binary);
-        command.args(["node", "--bind", "127.0.0.1", "--origin-load-timeout", "60s", "--origin", &database.url()]);
-        command.arg("--groups").arg(groups).arg("--data-dir").arg(directory.join("data"));
-        command.args(["--port", &port.to_string(), "--http-port", &http.to_string()]);
-        command.args(["--direct-port", "off", "--peer-port", "off", "--metrics-port", "off"]);
-        (command, loopback(port))
-    };
-    Ok(ServerProcess::start("forebay", command, |&address| wire::answers(address, Wire::Resp))?)
-}
-
-fn start_redis() -> Result<(ServerProcess, SocketAddr), Failure> {
-    let command = |_: &Path| {
-        let [port] = free_ports();
-        let mut command = Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--save", "", "--port", &port.to_string()]);
-        (command, loopback(port))
-    };
-    Ok(ServerProcess::start("redis-server", command, |&address| wire::answers(address, Wire::Resp))?)
+fn start(binary: &Path, database: &Database) -> Result<Forebay, Failure> {
+    let options = ForebayOptions::with(&["--origin-load-timeout", "60s", "--origin", &database.url()]);
+    let options = ForebayOptions { config: Some(GROUPS.to_owned()), alone: true, ..options };
+    let ports = || ForebayPorts { direct: PORT_OFF, metrics: PORT_OFF, ..ForebayPorts::free() };
+    Ok(Forebay::launch(|| Command::new(binary), ports, &options)?)
 }
 
 impl Server<'_> {

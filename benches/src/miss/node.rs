@@ -7,14 +7,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use forebay_redis_tests::process::{ServerProcess, free_ports, loopback};
+use forebay_redis_tests::process::ServerProcess;
+use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts};
 
 use super::clients::KEY_PREFIX;
 use super::database::{self, Database};
 use super::keys::KeyType;
 use super::plan::{Part, Route};
 use crate::failure::Failure;
-use crate::load::replies::Wire;
 use crate::processor::ProcessId;
 use crate::{progress, wire};
 
@@ -47,8 +47,14 @@ struct Slot<'d> {
 impl<'d> Node<'d> {
     /// Starts a node, and waits until its change feed runs.
     pub(super) fn start(setup: &NodeSetup<'_>, database: &'d Database) -> Result<Node<'d>, Failure> {
-        let command = |directory: &Path| setup.command(database, directory);
-        let (process, address) = ServerProcess::start("forebay", command, |&at| wire::answers(at, Wire::Resp))?;
+        let binary = || {
+            let mut command = Command::new(setup.binary);
+            // Ctrl-C must not reach the node. It is stopped before the tables are printed.
+            command.process_group(0);
+            command
+        };
+        let server = Forebay::launch(binary, ForebayPorts::free, &setup.options(database))?;
+        let (address, process) = (server.address(), server.into_process());
         let node = Node { process, address, _slot: Slot { database, route: setup.route } };
         node.await_feed(|| node.field("feed_wal").is_ok_and(|state| state == "following"))?;
         Ok(node)
@@ -78,25 +84,14 @@ impl<'d> Node<'d> {
 }
 
 impl NodeSetup<'_> {
-    fn command(&self, database: &Database, directory: &Path) -> (Command, SocketAddr) {
+    fn options(&self, database: &Database) -> ForebayOptions {
         let role = database::role(self.route);
         let url = |port| format!("postgres://{role}@127.0.0.1:{port}/{}", database::NAME);
-        let groups = directory.join("groups.toml");
-        std::fs::write(&groups, self.group()).expect("the directory is ours");
-        let mut command = Command::new(self.binary);
-        command.args(["node", "--bind", "127.0.0.1", "--feed-name", &role, "--origin", &url(self.origin_port)]);
+        let mut options = ForebayOptions::with(&["--feed-name", &role, "--origin", &url(self.origin_port)]);
         if self.part == Part::Pooler {
-            command.args(["--feed-origin", &url(database.port())]);
+            options.args.extend(["--feed-origin".to_owned(), url(database.port())]);
         }
-        command.arg("--groups").arg(groups).arg("--data-dir").arg(directory.join("data"));
-        let flags = ["--port", "--direct-port", "--http-port", "--metrics-port", "--peer-port", "--raft-port"];
-        let ports = free_ports::<6>();
-        for (flag, port) in flags.into_iter().zip(ports) {
-            command.args([flag, &port.to_string()]);
-        }
-        // Ctrl-C must not reach the node. It is stopped before the tables are printed.
-        command.process_group(0);
-        (command, loopback(ports[0]))
+        ForebayOptions { config: Some(self.group()), ..options }
     }
 
     fn group(&self) -> String {

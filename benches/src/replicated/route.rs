@@ -98,7 +98,7 @@ impl Route {
     pub(super) fn to_forebay(name: String, program: &Program, entry: Entry, acks: u8) -> Result<Route, Failure> {
         let (mut program, is_spread) = (program.clone(), entry == Entry::Spread);
         let placement = if is_spread { "spread" } else { "together" };
-        program.arguments.extend([format!("--placement={placement}"), format!("--min-acks={acks}")]);
+        program.options.args.extend([format!("--placement={placement}"), format!("--min-acks={acks}")]);
         let nodes = if is_spread { Nodes::start(&program, 3)? } else { Nodes::start_together(&program, 3)? };
         let address = nodes.members[usize::from(entry == Entry::Other)].open;
         Ok(Route { name, waits: false, address, servers: Servers::Forebay(nodes, entry) })
