@@ -17,6 +17,7 @@ mod floor;
 mod gates;
 mod guest;
 mod hit_ratio;
+mod hot_keys;
 mod instructions;
 mod interrupt;
 mod invalidation;
@@ -62,6 +63,7 @@ enum Measurement {
     Instructions(instructions::Options),
     Contention(contention::Options),
     Cluster(cluster::Options),
+    HotKeys(hot_keys::Options),
     Replicated(replicated::Options),
     Messaging(messaging::Options),
     Miss(miss::Options),
@@ -76,8 +78,8 @@ enum Measurement {
     DerivedRules,
     Endurance(endurance::Options),
     Experiment(experiment::Options),
-    /// Runs all measurements except `hit-ratio`, `simulate`, `endurance` and the experiments.
-    /// `compare` runs twice: with one worker and with two.
+    /// Runs all measurements except `hit-ratio`, `hot-keys`, `simulate`, `endurance` and the
+    /// experiments. `compare` runs twice: with one worker and with two.
     All,
     HitRatio(hit_ratio::Options),
     Train(train::Options),
@@ -134,6 +136,7 @@ fn run(measurement: &Measurement) -> Result<(), Failure> {
         Measurement::Instructions(options) => instructions::run(options),
         Measurement::Contention(options) => contention::run(options),
         Measurement::Cluster(options) => cluster::run(options),
+        Measurement::HotKeys(options) => hot_keys::run(options),
         Measurement::Replicated(options) => replicated::run(options),
         Measurement::Messaging(options) => messaging::run(options),
         Measurement::Guest(options) => guest::run(options),
@@ -205,6 +208,7 @@ mod tests {
             ("compare --pipelines 1,0", "0 is not in 1.."),
             ("experiment scale --nodes 3", "3 is not in 4..=32"),
             ("experiment faults --only flood", "possible values: follower, leader, zone, partition"),
+            ("hot-keys --share 30", "it is not a number from 0 to 1"),
             ("miss --rows 100", "100 is not in 10000..=100000000"),
             ("hit-ratio --capacity 0", "0 is not in 1.."),
         ] {

@@ -25,6 +25,11 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
+/// A share from 0 to 1.
+pub(crate) fn share(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|share| (0.0..=1.0).contains(share)).ok_or("it is not a number from 0 to 1")
+}
+
 /// A number of shards. Each shard has the same number of slots, so it must be a power of two.
 pub(crate) fn shards(text: &str) -> Result<usize, String> {
     let shards = text.parse().ok().filter(|shards: &usize| shards.is_power_of_two());

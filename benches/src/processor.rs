@@ -87,6 +87,15 @@ pub(crate) fn unpin_this_thread() {
     pin_this_thread(&(0..count()).collect::<Vec<_>>());
 }
 
+/// Keeps the calling thread from preempting others when it wakes up (`SCHED_BATCH` in sched(7)).
+pub(crate) fn batch_this_thread() {
+    #[cfg(target_os = "linux")]
+    // SAFETY: the parameters are integers, for which zero is valid, and the call only reads them.
+    unsafe {
+        assert_eq!(libc::pthread_setschedparam(libc::pthread_self(), libc::SCHED_BATCH, &std::mem::zeroed()), 0);
+    }
+}
+
 /// The number of processors.
 pub(crate) fn count() -> usize {
     // SAFETY: the call only returns a number.

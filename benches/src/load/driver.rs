@@ -28,7 +28,7 @@ const LATENCY_MAX_NANOS: u64 = 60_000_000_000;
 /// Significant digits of latencies.
 const LATENCY_DIGITS: u8 = 2;
 
-/// Connections to one server. They send the requests of a [`Tape`], which are encoded in advance.
+/// Connections that send the requests of a [`Tape`], which are encoded in advance.
 pub(crate) struct Driver<'t> {
     poll: Poll,
     events: Events,
@@ -110,6 +110,17 @@ impl<'t> Driver<'t> {
         pipeline: usize,
         tape: &'t Tape,
     ) -> Result<Driver<'t>, LoadError> {
+        Driver::connect_to_all(&[address], wire, connections, pipeline, tape)
+    }
+
+    /// As [`Self::connect`], with the connections spread over several servers.
+    pub(crate) fn connect_to_all(
+        addresses: &[SocketAddr],
+        wire: Wire,
+        connections: usize,
+        pipeline: usize,
+        tape: &'t Tape,
+    ) -> Result<Driver<'t>, LoadError> {
         let poll = Poll::new()?;
         let mut driver = Driver {
             poll,
@@ -123,7 +134,7 @@ impl<'t> Driver<'t> {
             total: Arrived::default(),
         };
         for number in 0..connections {
-            let stream = std::net::TcpStream::connect(address)?;
+            let stream = std::net::TcpStream::connect(addresses[number % addresses.len()])?;
             stream.set_nodelay(true)?;
             stream.set_nonblocking(true)?;
             let mut stream = TcpStream::from_std(stream);
