@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 
 use crate::connection::Connection;
 use crate::http;
-use crate::process::{eventually, free_ports, loopback};
+use crate::process::{eventually, loopback};
 use crate::server::{ForebayPorts, forebay_binary, forebay_command, without_settings};
 
 /// Time limit from the start until the node is ready or has ended.
@@ -54,8 +54,7 @@ impl DiskNode {
     }
 
     fn spawn(data: &Path, options: &DiskNodeOptions) -> Self {
-        let [resp, direct, http, peer, raft, metrics] = free_ports();
-        let ports = ForebayPorts { resp, direct, http, peer, raft, metrics };
+        let ports = ForebayPorts::free();
         let output = NamedTempFile::new().expect("a file for the output");
         let handle = || output.as_file().try_clone().expect("a handle to the output");
         let mut command = without_settings("sh");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::http;
-use forebay_redis_tests::process::{ServerProcess, eventually, free_ports, loopback};
+use forebay_redis_tests::process::{ServerProcess, eventually, loopback};
 use forebay_redis_tests::server::{Forebay, ForebayOptions, ForebayPorts, forebay_command};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,8 +42,7 @@ fn the_same_command_twice_fails_without_waiting() {
 }
 
 fn waiting_behind(first: &mut Forebay) -> (ServerProcess, ForebayPorts) {
-    let [resp, direct, http, peer, raft, metrics] = free_ports();
-    let ports = ForebayPorts { resp, direct, http, peer, raft, metrics };
+    let ports = ForebayPorts::free();
     let command = |_: &Path| (node(ports, first.process().directory()), ());
     let (mut second, ()) = ServerProcess::start("forebay", command, |()| true).expect("a process");
     let is_decided = eventually(TIMEOUT, || second.has_ended() || second.output().contains(WAITING));
