@@ -8,11 +8,8 @@ pub mod origins;
 
 use std::sync::Arc;
 
-use forebay_origin::KeyKind;
-use forebay_origin::Origin;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::OwnedEntry;
+use forebay_origin::{KeyKind, Origin};
+use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
 
 use crate::core::Core;

@@ -16,27 +16,20 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use forebay_cluster::Release;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
 use forebay_cluster::peer::arrivals::Arrivals;
 use forebay_cluster::state::SETTINGS_SINCE;
-use forebay_store::EvictionPolicy;
-use forebay_store::Store;
-use forebay_store::UnixMillis;
+use forebay_cluster::{Release, SLOT_COUNT, Topology};
+use forebay_store::{EvictionPolicy, Store, UnixMillis};
 use tokio::sync::watch;
 
 use crate::base::clock::Clock;
-use crate::base::guards::Guard;
-use crate::base::guards::Guards;
+use crate::base::guards::{Guard, Guards};
 use crate::base::reclaim::Reclaimer;
 use crate::base::telemetry::Telemetry;
 use crate::replication::read_leases::ReplicaReads;
 use gates::Gates;
 use identity::Identity;
-use member::Cluster;
-use member::LocalMember;
-use member::Participant;
+use member::{Cluster, LocalMember, Participant};
 use roles::Roles;
 use settings::Settings;
 

@@ -50,8 +50,7 @@ mod writing;
 use std::sync::Arc;
 
 use forebay_cluster::Topology;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 use forebay_store::Key;
 
 use crate::base::clock::Instant;
@@ -66,13 +65,8 @@ use crate::redis::clients::Client;
 use crate::replication::read_leases::LeaseTime;
 use flight::Flights;
 
-pub use batch::BATCH_REQUESTS;
-pub use batch::Batch;
-pub use batch::Keys as BatchKeys;
-pub use batch::Requests;
-pub use finish::Loads;
-pub use finish::SleepTime;
-pub use finish::Wait;
+pub use batch::{BATCH_REQUESTS, Keys as BatchKeys, Requests};
+pub use finish::{Loads, SleepTime, Wait};
 pub use release::Withheld;
 
 /// The most runs of one request. Each run after the first follows a load of the keys that the run

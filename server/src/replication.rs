@@ -65,43 +65,27 @@ mod stream;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::state::Incarnation;
-use forebay_cluster::state::Position;
-use forebay_cluster::state::SlotSet;
+use forebay_cluster::state::{Incarnation, Position, SlotSet};
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_resp::Args;
-use forebay_store::Garbage;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Store;
-use forebay_store::UnixMillis;
-use parking_lot::Mutex;
-use parking_lot::RwLock;
-use tokio::sync::Notify;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use forebay_store::{Garbage, Key, Keyspace, Store, UnixMillis};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::base::guards::Guards;
 use crate::replication::hot::Grants;
 use peer::Peer;
-use read_leases::GrantedLeases;
-use read_leases::LeaseTime;
-use read_leases::ReadableSlots;
-use read_leases::ReplicaReads;
+use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
 use slot_log::SlotLog;
 
 pub use ack::Recorded;
 pub use effect::Shortage;
-pub use slot_log::Duty;
-pub use slot_log::Missed;
+pub use slot_log::{Duty, Missed};
 pub use stream::Opener;
 
 /// Replicates this node's slots to other nodes, and other nodes' slots to this one. Only a node of

@@ -42,13 +42,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use behind::state::Behind;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::OwnedEntry;
+use forebay_store::{Key, Keyspace, OwnedEntry};
 use turns::Turns;
 
-use crate::cache::Cache;
-use crate::cache::UnfinishedWrites;
+use crate::cache::{Cache, UnfinishedWrites};
 use crate::core::Core;
 use crate::keyspace::upkeep::Upkeep;
 

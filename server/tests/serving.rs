@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use forebay::app::cluster::duties;
 use forebay::app::config::{Config, Invocation};
+use forebay::app::start::app::App;
 use forebay::cache::groups::GroupsService;
 use forebay::core::roles::Role;
-use forebay::app::start::app::App;
 use forebay_cluster::membership::groups::{ApplyGroups, GroupsHandler};
 use forebay_origin::EmbeddedDatabase;
 use futures_util::FutureExt;
@@ -508,8 +508,10 @@ async fn invalid_tls_files_are_reported_with_their_flags() {
         let files = [certificates.path(cert), certificates.path(key)];
         async move {
             let config = config(&[&FREE_PORTS[..], &["--tls-cert", &files[0], "--tls-key", &files[1]]].concat());
-            let config =
-                Config { identity: forebay::app::config::IdentityConfig { data_dir: None, ..config.identity }, ..config };
+            let config = Config {
+                identity: forebay::app::config::IdentityConfig { data_dir: None, ..config.identity },
+                ..config
+            };
             App::start(&config, &Handle::current()).await.err().expect("an error").to_string()
         }
     };

@@ -11,7 +11,7 @@ mod write_behind;
 
 use std::cell::{Cell, RefCell};
 
-use forebay::guards::Guard;
+use forebay::base::guards::Guard;
 use forebay_redis_tests::checker::history::History;
 use forebay_redis_tests::checker::transaction_order::Transaction;
 use tokio::time::sleep;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay::app::config::{Config, Invocation};
-use forebay::node::Node;
 use forebay::app::start::app::App;
+use forebay::node::Node;
 use forebay_platform::SimulatedMachine;
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};

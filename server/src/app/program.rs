@@ -15,39 +15,19 @@ use std::time::Duration;
 
 use forebay_cluster::membership::admin::AdminError;
 use forebay_cluster::membership::groups::GroupsError;
-use forebay_origin::Fault;
-use forebay_origin::ServedTables;
+use forebay_origin::{Fault, ServedTables};
 use futures_util::FutureExt;
-use tokio::runtime::Builder;
-use tokio::runtime::Handle;
-use tokio::runtime::Runtime;
-use tracing::error;
-use tracing::info;
-use tracing::warn;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tracing::{error, info, warn};
 
-use crate::app::cli::administer;
 use crate::app::cli::administer::AdministerError;
-use crate::app::cli::check;
-use crate::app::cli::demo;
-use crate::app::cli::feed;
-use crate::app::cli::generate;
-use crate::app::cli::migrate;
+use crate::app::cli::{administer, check, demo, feed, generate, migrate};
 use crate::app::cluster::survivor::Survivor;
-use crate::app::config::Config;
-use crate::app::config::ConfigError;
-use crate::app::config::Invocation;
-use crate::app::config::Task;
-use crate::app::config::unknown_variables;
-use crate::app::start::app::App;
-use crate::app::start::app::Ports;
-use crate::app::start::data_lock;
+use crate::app::config::{Config, ConfigError, Invocation, Task, unknown_variables};
+use crate::app::start::app::{App, Ports};
 use crate::app::start::error::StartError;
-use crate::app::start::logging;
-use crate::app::start::process_list;
-use crate::app::start::required_feeds;
 use crate::app::start::signals::Signals;
-use crate::app::start::summary;
-use crate::app::start::tables;
+use crate::app::start::{data_lock, logging, process_list, required_feeds, summary, tables};
 use crate::node::Node;
 
 /// Threads for loads and housekeeping. Requests have threads of their own.

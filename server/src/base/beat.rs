@@ -2,11 +2,9 @@
 //! count from one moment, and the checks that are due share one wake-up.
 
 use std::sync::LazyLock;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use tokio::time::Interval;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Interval, MissedTickBehavior};
 
 static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 

@@ -2,8 +2,7 @@
 //! Like the used memory, the limit belongs to the whole process.
 
 use std::collections::HashMap;
-use std::hash::BuildHasher;
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 

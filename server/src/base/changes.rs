@@ -12,9 +12,7 @@
 use std::collections::HashMap;
 
 use forebay_resp::Args;
-use forebay_store::ChangedKeys;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{ChangedKeys, Key, Keyspace};
 
 /// A run's list is first shortened at this many commands. Each takes about 500 bytes.
 const LONG: usize = 2048;
@@ -156,9 +154,7 @@ impl KeyCommand {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Expiry;
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Expiry, Store, StoreConfig};
 
     use super::*;
 

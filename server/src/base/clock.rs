@@ -1,8 +1,6 @@
 //! The two clocks: wall time for deadlines, and the cycle counter for durations.
 
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use forebay_store::UnixMillis;
 

@@ -6,18 +6,13 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use forebay_cluster::NodeId;
-use http_body_util::BodyExt;
-use http_body_util::Empty;
-use http_body_util::Limited;
-use hyper::Request;
-use hyper::Uri;
+use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use hyper::header;
+use hyper::{Request, Uri, header};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use sha2::Digest;
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 use tokio::net::TcpStream;
 
 /// The environment variable in which ECS passes the endpoint's URL to a container.

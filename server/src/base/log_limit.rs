@@ -1,7 +1,6 @@
 //! Limits how often a recurring event is logged.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 

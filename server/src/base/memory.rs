@@ -5,8 +5,7 @@
 //! when they reach [`SLACK`]. So most allocations touch no cache line that threads share, and the
 //! total is off by at most [`SLACK`] per thread.
 
-use std::alloc::GlobalAlloc;
-use std::alloc::Layout;
+use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ffi::c_void;
 use std::sync::LazyLock;
@@ -14,8 +13,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_allocator as mimalloc;
-use forebay_store::allocated_layout;
-use forebay_store::natural_alignment;
+use forebay_store::{allocated_layout, natural_alignment};
 
 /// Bytes that a thread may allocate or free before it adds them to the total.
 pub const SLACK: i64 = 32 * 1024;

@@ -1,8 +1,7 @@
 //! Encodes a huge value on a thread of its own, only as fast as its pieces are taken.
 
 use std::io;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;

@@ -6,10 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::Receiver;
-use std::sync::mpsc::SyncSender;
-use std::sync::mpsc::TrySendError;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use forebay_store::Garbage;
@@ -117,9 +114,7 @@ fn free(garbage: Garbage, counts: &ValueCounts) {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Expiry;
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Expiry, Store, StoreConfig};
 
     use super::*;
 

@@ -13,15 +13,13 @@
 //!    waits at them does, because it would otherwise never get `BUSY`.
 //! 3. A nested round runs no background work, and no tasks of other threads.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
-use tokio::runtime::RuntimeFlavor;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Enough for a new thread to take over the tasks of a runtime's thread.
 const HANDOFF: Duration = Duration::from_millis(1);

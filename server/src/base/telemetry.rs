@@ -21,8 +21,7 @@ use history::LoadHistory;
 use latency::LatencyEvents;
 use logins::Logins;
 use per_worker::PerWorker;
-use rates::Rates;
-use rates::Totals;
+use rates::{Rates, Totals};
 use slowlog::SlowLog;
 use top_keys::TopKeys;
 

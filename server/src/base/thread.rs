@@ -4,8 +4,7 @@
 
 use std::io;
 
-use tokio::runtime::Builder;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
 /// The thread. It ends when this is dropped, or earlier by [`RuntimeThread::stop`].

@@ -21,9 +21,8 @@ use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
 use tracing::info;
 
-use crate::cache::CacheDriver;
 use crate::cache::freshness::meter;
-use crate::cache::groups;
+use crate::cache::{CacheDriver, groups};
 use crate::core::member::LocalMember;
 use events::EventHandler;
 use follower::Follower;

@@ -63,21 +63,17 @@ mod refreshes;
 pub mod sweep;
 pub mod sync;
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use forebay_origin::Feed;
-use forebay_origin::FeedStatus;
-use forebay_origin::FeedView;
+use forebay_origin::{Feed, FeedStatus, FeedView};
 use parking_lot::Mutex;
 
 use delays::Delays;
 use memory::Memory;
 
-pub use changed::ReportedChange;
-pub use changed::apply;
+pub use changed::{ReportedChange, apply};
 
 /// The state that keeps this node's cached values fresh.
 #[derive(Default)]

@@ -64,30 +64,20 @@ pub mod tables;
 pub mod unfollowed;
 pub mod warm;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::Groups;
-use forebay_origin::KeyKind;
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::TableSelection;
+use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Origin, Rules, TableSelection};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use invalidated::InvalidatedGroups;
 
 pub use apply::differences;
-pub use follow::Follower;
-pub use follow::invalidate_alone;
+pub use follow::{Follower, invalidate_alone};
 pub use service::GroupsService;
 
 /// The agreed groups at one node.

@@ -7,18 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::Standing;
-use forebay_cluster::membership::OriginCheck;
-use forebay_cluster::membership::OriginComparison;
-use forebay_cluster::state::SETTINGS_SINCE;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::membership::{OriginCheck, OriginComparison};
+use forebay_cluster::state::{SETTINGS_SINCE, StateChange};
 use futures_util::future::BoxFuture;
-use tracing::error;
-use tracing::info;
+use tracing::{error, info};
 
 use crate::cache::Cache;
 use crate::core::member::LocalMember;
-use crate::core::member::settings::ORIGIN;
-use crate::core::member::settings::UNSET;
+use crate::core::member::settings::{ORIGIN, UNSET};
 
 /// The pause after a difference, or after a comparison without a result. The latter doubles.
 const PAUSE: Duration = Duration::from_secs(5);

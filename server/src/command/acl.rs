@@ -7,25 +7,15 @@ pub(crate) mod file;
 pub(crate) mod rules;
 pub(crate) mod screen;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 
 use super::server::introspection::describe::CATEGORIES;
-use super::table::Table;
-use super::table::help;
+use super::table::{Table, help};
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::UsersEdit;
-use crate::command::call::permission;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Positions, Spec};
+use crate::command::call::{Call, Errand, Flow, UsersEdit, permission};
 use crate::redis::users::log::DenialEntry;
-use crate::redis::users::user::DEFAULT;
-use crate::redis::users::user::Selector;
+use crate::redis::users::user::{DEFAULT, Selector};
 
 const ANYONE: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE);
 const ADMIN: Flags = ANYONE.union(Flags::ADMIN);

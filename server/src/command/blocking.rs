@@ -5,14 +5,11 @@
 //! holds the request until one of the keys changes ([`crate::redis::waiting`]).
 
 use std::borrow::Cow;
-use std::hash::DefaultHasher;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 use forebay_resp::Args;
-use forebay_store::Keyspace;
-use forebay_store::ObjectType;
-use forebay_store::parse_integer;
+use forebay_store::{Keyspace, ObjectType, parse_integer};
 
 use super::argument::scores;
 use super::key::look_to_write;
@@ -21,19 +18,10 @@ use super::list::transfer as list_transfer;
 use super::sorted_set::pop as sorted_set_pop;
 use super::stream::read::StreamRead;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
-use crate::core::member::level::COLLECTIONS;
-use crate::core::member::level::MESSAGING;
-use crate::redis::waiting::Awaited;
-use crate::redis::waiting::Ticket;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::call::{Call, Errand, Flow};
+use crate::core::member::level::{COLLECTIONS, MESSAGING};
+use crate::redis::waiting::{Awaited, Ticket};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
 const TAKEN: KeyUse = KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::DELETE);
@@ -383,10 +371,8 @@ enum Operation {
 
 impl Operation {
     fn parse(call: &Call<'_>, at: usize) -> Result<Operation, CommandError> {
-        use lists::End::Left;
-        use lists::End::Right;
-        use sorted_set_pop::End::Max;
-        use sorted_set_pop::End::Min;
+        use lists::End::{Left, Right};
+        use sorted_set_pop::End::{Max, Min};
         Ok(match call.args.get(at).ok_or(CommandError::Syntax)? {
             b"LPOP" => Operation::PopElements(Left, None),
             b"RPOP" => Operation::PopElements(Right, None),

@@ -11,20 +11,15 @@ pub mod spec;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Expiry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::UnixMillis;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Expiry, Key, Keyspace, UnixMillis};
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::session::Session;
 use crate::node::Node;
 use command::Command;
-use spec::Merge;
-use spec::Run;
+use spec::{Merge, Run};
 
 /// One run of a command.
 pub struct Call<'c> {

@@ -9,11 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::table::help;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::session::Replies;
 
 pub(crate) use kill::NO_SUCH_CLIENT;

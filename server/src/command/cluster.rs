@@ -14,19 +14,14 @@ mod role;
 mod shards;
 mod slots;
 
-use forebay_cluster::TopologyNode;
-use forebay_cluster::slot_of;
+use forebay_cluster::{TopologyNode, slot_of};
 
 use super::table::help;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::session::EntryPort;
-use layout::Layout;
-use layout::Replicas;
+use layout::{Layout, Replicas};
 
 pub(super) use role::Role;
 

@@ -2,19 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::Args;
-use forebay_resp::Protocol;
+use forebay_resp::{Args, Protocol};
 
 use super::acl::screen;
 use super::cluster::Role;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
 use crate::command::call::options::OptionParser;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Positions, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::session::Replies;
 use crate::core::identity::REDIS_VERSION;
 use crate::redis::users::user::DEFAULT;

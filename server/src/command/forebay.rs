@@ -3,11 +3,9 @@
 mod explain;
 mod preview;
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{SLOT_COUNT, TopologyNode};
 use forebay_origin::Xid;
 use forebay_resp::Reply;
 use forebay_store::Keyspace;
@@ -16,15 +14,8 @@ use serde::Serialize;
 use crate::base::error::CommandError;
 use crate::cache::freshness;
 use crate::cache::freshness::ReportedChange;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Merge, Spec};
+use crate::command::call::{Call, Errand, Flow};
 use crate::writes::behind;
 
 /// The flags of commands that nodes send to each other. Clients cannot call these commands.

@@ -7,11 +7,8 @@ pub(super) mod expiry;
 mod field_list;
 mod replay;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::HashMut;
-use forebay_store::HashRef;
-use forebay_store::Keyspace;
+use forebay_resp::{Args, Reply};
+use forebay_store::{HashMut, HashRef, Keyspace};
 
 use super::argument::long_double::LongDouble;
 use super::key::scan::hscan;
@@ -19,13 +16,7 @@ use super::random::hrandfield;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use replay::replicate_fields;
 
 const READ: Flags = Flags::READONLY;

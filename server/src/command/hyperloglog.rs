@@ -10,30 +10,16 @@ mod sparse;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_resp::Args;
-use forebay_store::Expiry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::StringMut;
+use forebay_store::{Expiry, Key, Keyspace, StringMut};
 
 use super::string::current;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::call::{Call, Flow};
 use crate::core::member::level::MOVING_IN;
-use counter::CACHE;
-use counter::Counter;
-use counter::CounterRef;
-use counter::HEADER;
-use estimate::Observation;
-use estimate::REGISTERS;
-use estimate::Registers;
+use counter::{CACHE, Counter, CounterRef, HEADER};
+use estimate::{Observation, REGISTERS, Registers};
 
 const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const CHANGED: KeyUse = KeyUse::RW.union(KeyUse::ACCESS);

@@ -10,22 +10,14 @@ mod select;
 mod text;
 
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use path::JsonPath;
-use printer::Printer;
-use printer::Style;
+use printer::{Printer, Style};
 use select::Selection;
 use text::Json;
 

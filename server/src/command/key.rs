@@ -13,23 +13,13 @@ pub(crate) mod scan;
 pub(crate) mod sort;
 
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::ObjectType;
-use forebay_store::Presence;
-use forebay_store::ReadOptions;
+use forebay_store::{Key, Keyspace, ObjectType, Presence, ReadOptions};
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 

@@ -6,26 +6,16 @@
 mod search;
 pub(crate) mod transfer;
 
-use forebay_store::Keyspace;
-use forebay_store::ListMut;
-use forebay_store::ListRef;
+use forebay_store::{Keyspace, ListMut, ListRef};
 
 use super::argument::index_range::IndexRange;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::COLLECTIONS;
-use search::lpos;
-use search::lrem;
-use transfer::lmove;
-use transfer::lmpop;
-use transfer::rpoplpush;
+use search::{lpos, lrem};
+use transfer::{lmove, lmpop, rpoplpush};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE;

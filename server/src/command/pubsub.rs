@@ -1,34 +1,20 @@
 //! Pub/sub commands. [`crate::redis::pubsub`] explains how messages reach the subscribers of other nodes.
 
-use bytes::Buf;
-use bytes::Bytes;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use bytes::{Buf, Bytes};
+use forebay_resp::{Protocol, Reply};
 
 use super::acl::agreed::has_lost_channel;
 use super::table::help;
 use crate::base::error::CommandError;
 use crate::base::events::HeldMessage;
 use crate::base::glob;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::ChannelArguments;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
-use crate::command::session::EntryPort;
-use crate::command::session::Replies;
+use crate::command::call::spec::{Categories, ChannelArguments, Flags, KeySpec, KeyUse, Spec};
+use crate::command::call::{Call, Errand, Flow};
+use crate::command::session::{EntryPort, Replies};
 use crate::core::member::level::MESSAGING;
-use crate::redis::pubsub::channels::ChannelKind;
-use crate::redis::pubsub::channels::ChannelKind::Pattern;
-use crate::redis::pubsub::channels::ChannelKind::Plain;
-use crate::redis::pubsub::channels::ChannelKind::Sharded;
-use crate::redis::pubsub::channels::Reach;
-use crate::redis::pubsub::channels::is_shared;
+use crate::redis::pubsub::channels::ChannelKind::{Pattern, Plain, Sharded};
+use crate::redis::pubsub::channels::{ChannelKind, Reach, is_shared};
 
 const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE).union(Flags::IN_SCRIPTS);
 const SUBSCRIBES: Flags = ANY_TIME.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED);

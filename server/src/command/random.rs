@@ -3,12 +3,7 @@
 use std::collections::HashSet;
 
 use forebay_resp::Protocol;
-use forebay_store::Encoding;
-use forebay_store::HashRef;
-use forebay_store::Keyspace;
-use forebay_store::SetMember;
-use forebay_store::SetRef;
-use forebay_store::SortedSetRef;
+use forebay_store::{Encoding, HashRef, Keyspace, SetMember, SetRef, SortedSetRef};
 use rand::seq::SliceRandom;
 
 use crate::base::error::CommandError;

@@ -7,37 +7,20 @@ pub(crate) mod script;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_script::Input;
-use forebay_script::LuaHost;
-use forebay_script::Script;
-use forebay_script::ScriptError;
-use forebay_script::ScriptFlags;
-use forebay_script::Sha;
-use forebay_script::Vm;
-use forebay_store::Keyspace;
-use forebay_store::parse_integer;
+use forebay_resp::{Args, Reply};
+use forebay_script::{Input, LuaHost, Script, ScriptError, ScriptFlags, Sha, Vm};
+use forebay_store::{Keyspace, parse_integer};
 
 use super::server::monitor;
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Code;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::MESSAGING;
 use crate::keyspace::upkeep::room;
 use crate::node::Node;
-use crate::redis::scripts::memory_limit;
-use crate::redis::scripts::request::MissingScript;
-use crate::redis::scripts::request::ScriptKind;
-use crate::redis::scripts::request::ScriptTask;
-use crate::redis::scripts::with_vm;
+use crate::redis::scripts::request::{MissingScript, ScriptKind, ScriptTask};
+use crate::redis::scripts::{memory_limit, with_vm};
 use host::ScriptHost;
 
 const RUNS: Flags = Flags::NOSCRIPT

@@ -17,12 +17,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::cluster::Role;
 use crate::base::error::CommandError;
 use crate::base::stall;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Errand, Flow};
 use crate::command::session::EntryPort;
 use crate::node::Node;
 

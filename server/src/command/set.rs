@@ -8,18 +8,11 @@ pub(crate) mod algebra;
 use forebay_store::Keyspace;
 
 use super::key::scan::sscan;
-use super::random::Pool;
-use super::random::pick_different;
-use super::random::srandmember;
+use super::random::{Pool, pick_different, srandmember};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY;

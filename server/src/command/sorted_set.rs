@@ -11,8 +11,7 @@ pub(crate) mod ranges;
 mod scored_members;
 
 use forebay_resp::Args;
-use forebay_store::Keyspace;
-use forebay_store::SortedSetMut;
+use forebay_store::{Keyspace, SortedSetMut};
 use smallvec::SmallVec;
 
 use super::argument::scores::parse_score;
@@ -21,17 +20,9 @@ use super::random::zrandmember;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use crate::core::member::level::COLLECTIONS;
-use pop::zmpop;
-use pop::zpopmax;
-use pop::zpopmin;
+use pop::{zmpop, zpopmax, zpopmin};
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);

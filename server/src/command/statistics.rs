@@ -3,8 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 
 use crate::base::clock::Instant;
 use crate::base::error::CommandError;

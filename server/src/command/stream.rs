@@ -12,19 +12,11 @@ mod range;
 pub(crate) mod read;
 mod write;
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 
 use super::table::help;
 use crate::command::call::Call;
-use crate::command::call::spec::Begin;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::MESSAGING;
 
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST);

@@ -9,31 +9,14 @@ pub(crate) mod numbers;
 mod packed_integer;
 pub(crate) mod substrings;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Expiry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::NotLoaded;
-use forebay_store::Presence;
-use forebay_store::StringRef;
-use forebay_store::StringView;
-use forebay_store::ValueRef;
-use forebay_store::WrongType;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Expiry, Key, Keyspace, NotLoaded, Presence, StringRef, StringView, ValueRef, WrongType};
 
-use super::argument::expire_options::ExpireTime;
-use super::argument::expire_options::Lifetime;
-use super::argument::expire_options::TimeForm;
+use super::argument::expire_options::{ExpireTime, Lifetime, TimeForm};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::core::member::level::MOVING_IN;
 
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);

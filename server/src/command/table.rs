@@ -14,9 +14,7 @@ use forebay_resp::Args;
 use super::FAMILIES;
 use crate::base::error::CommandError;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Run;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Flags, Run, Spec};
 use names::NameIndex;
 
 /// The error for an unknown command quotes at most this many bytes of the name, and as many of all
@@ -209,9 +207,7 @@ fn unknown(args: Args<'_>) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::call::spec::Categories;
-    use crate::command::call::spec::Find;
-    use crate::command::call::spec::Load;
+    use crate::command::call::spec::{Categories, Find, Load};
 
     #[test]
     fn names_are_lower_case_and_can_be_found() {

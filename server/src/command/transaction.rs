@@ -8,13 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::error::CommandError;
 use crate::base::stall;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
+use crate::command::call::{Call, Flow};
 use crate::core::member::level::COLLECTIONS;
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);

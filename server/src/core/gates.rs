@@ -1,9 +1,7 @@
 //! The node's shutdown, and `CLIENT PAUSE`. Requests wait or are refused meanwhile.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 
 use forebay_store::UnixMillis;
 use tokio::sync::Notify;

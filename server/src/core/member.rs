@@ -12,18 +12,13 @@ pub mod settings;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_utils::atomic::AtomicCell;
-use forebay_cluster::ClusterState;
-use forebay_cluster::Release;
-use forebay_cluster::membership::Lease;
-use forebay_cluster::membership::Membership;
-use forebay_cluster::membership::Watcher;
+use forebay_cluster::membership::{Lease, Membership, Watcher};
 use forebay_cluster::peer::Peers;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{Applied, StateChange};
+use forebay_cluster::{ClusterState, Release};
 use tokio::sync::watch;
 
 use crate::base::error::CommandError;

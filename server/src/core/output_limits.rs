@@ -5,10 +5,8 @@
 //! of one batch at most. The hard limit closes connections whose replies are too large. The soft
 //! limit closes connections whose clients read too slowly.
 
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 
 use arc_swap::ArcSwap;
 use forebay_store::UnixMillis;

@@ -1,16 +1,13 @@
 //! The effects of `--preset` that no other setting has.
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::Standing;
 use forebay_cluster::state::Member;
+use forebay_cluster::{ClusterState, Standing};
 use forebay_store::EvictionPolicy;
 
-use super::identity::OnUnsure;
-use super::identity::Preset;
+use super::identity::{OnUnsure, Preset};
 use crate::core::Core;
 use crate::core::member::Cluster;
-use crate::core::member::settings::ON_UNSURE;
-use crate::core::member::settings::PRESET;
+use crate::core::member::settings::{ON_UNSURE, PRESET};
 
 impl Core {
     /// A frontend without its own choice follows the nodes that have the preset.

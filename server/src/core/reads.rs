@@ -13,28 +13,21 @@
 mod message;
 mod nearest;
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
 use forebay_cluster::state::SlotSet;
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Topology};
 use futures_util::future::join_all;
 
-use crate::base::beat;
-use crate::base::memory;
-use crate::base::stall;
+use crate::base::{beat, memory, stall};
 use crate::core::Core;
 use crate::core::member::Cluster;
 use crate::core::member::level::READ_LEASES;
-use crate::core::member::reads::ReadRoutes;
-use crate::core::member::reads::Uses;
+use crate::core::member::reads::{ReadRoutes, Uses};
 use crate::core::roles::Role;
 use message::ReadReport;
 use nearest::Nearest;

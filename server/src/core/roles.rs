@@ -1,11 +1,8 @@
 //! This node's role in each slot, and the slots whose entries need revalidation, because the groups
 //! ([`crate::cache::groups`]) have changed.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU8;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_store::Keyspace;
@@ -154,8 +151,7 @@ impl Role {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Store, StoreConfig};
 
     #[test]
     fn a_role_stays_as_it_was_set() {

@@ -1,15 +1,13 @@
 //! Counts the requests of clients, and answers requests that are refused.
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 
 use super::Engine;
 use crate::base::clock::Instant;
 use crate::base::error::CommandError;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::command::statistics;
 use crate::command::table::Unresolved;
 

@@ -14,11 +14,7 @@ use forebay_resp::Reply;
 use super::forward;
 use super::forward::ForwardOutcome;
 use crate::command::call::command::Command;
-use crate::command::session::ahead::Ahead;
-use crate::command::session::ahead::Bundle;
-use crate::command::session::ahead::BundleState;
-use crate::command::session::ahead::RequestState;
-use crate::command::session::ahead::SentTransaction;
+use crate::command::session::ahead::{Ahead, Bundle, BundleState, RequestState, SentTransaction};
 use crate::replication::copy_lease::CopyLease;
 
 /// The engine's next step for a request.

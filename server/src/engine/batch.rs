@@ -13,24 +13,14 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use arrayvec::ArrayVec;
 use forebay_cluster::Topology;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::MAX_PREFETCHED;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Key, MAX_PREFETCHED};
 
-use super::Engine;
-use super::FirstRun;
-use super::Request;
-use super::Step;
-use super::Wait;
-use super::gates;
+use super::{Engine, FirstRun, Request, Step, Wait, gates};
 use crate::base::clock::Instant;
 use crate::command::call::Errand;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::InvalidKeyCount;
-use crate::command::call::spec::Run;
+use crate::command::call::spec::{Categories, Flags, InvalidKeyCount, Run};
 use crate::command::session::Session;
 use crate::replication::read_leases::LeaseTime;
 

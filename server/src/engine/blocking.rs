@@ -10,31 +10,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use futures_util::future::Either;
-use futures_util::future::select;
+use forebay_resp::{Args, Reply};
+use futures_util::future::{Either, select};
 use tokio::time::Instant;
 
-use super::Engine;
-use super::forward;
 use super::transaction::content_of;
+use super::{Engine, forward};
 use crate::base::error::CommandError;
 use crate::command::acl::screen;
-use crate::command::blocking::BlockingRequest;
-use crate::command::blocking::Phase;
+use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::session::Session;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
-use crate::redis::clients::Unblocked;
-use crate::redis::waiting::Awaited;
-use crate::redis::waiting::Ticket;
-use crate::redis::waiting::WaitingRequest;
+use crate::redis::clients::{Client, Order, Unblocked};
+use crate::redis::waiting::{Awaited, Ticket, WaitingRequest};
 
 /// The longest time that an owner holds an attempt. After that, the client's node sends the next
 /// one to the present owner of the keys.

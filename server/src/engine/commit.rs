@@ -13,10 +13,8 @@
 use forebay_store::Keyspace;
 use tracing::trace;
 
-use super::Engine;
-use super::Request;
-use crate::base::changes::KeyChange;
-use crate::base::changes::Replay;
+use super::{Engine, Request};
+use crate::base::changes::{KeyChange, Replay};
 use crate::command::call::spec::Flags;
 use crate::command::session::Session;
 use crate::core::member::LocalMember;

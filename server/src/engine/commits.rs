@@ -8,26 +8,15 @@
 
 use std::time::Duration;
 
-use forebay_origin::Feed;
-use forebay_origin::Group;
-use forebay_origin::Groups;
-use forebay_origin::KeyKind;
-use forebay_origin::Reads;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_origin::{Feed, Group, Groups, KeyKind, Reads};
+use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
-use super::Engine;
-use super::Request;
 use super::transaction::content_of;
+use super::{Engine, Request};
 use crate::base::error::CommandError;
-use crate::cache::freshness::sync::Scope;
-use crate::cache::freshness::sync::SyncError;
-use crate::cache::freshness::sync::sync;
-use crate::command::session::EntryPort;
-use crate::command::session::Replies;
-use crate::command::session::Session;
+use crate::cache::freshness::sync::{Scope, SyncError, sync};
+use crate::command::session::{EntryPort, Replies, Session};
 use crate::node::Node;
 use crate::redis::tracking;
 

@@ -2,12 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 
-use super::Engine;
-use super::Step;
 use super::patience::Patience;
+use super::{Engine, Step};
 use crate::command::call::Errand;
 use crate::command::session::Session;
 

@@ -3,25 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_cluster::{SLOT_COUNT, Standing, Topology, TopologyNode as Member};
+use forebay_resp::{Args, Protocol, Reply};
 
-use super::Engine;
-use super::forward;
 use super::forward::ForwardOutcome;
 use super::merge::Merged;
-use super::part;
 use super::patience::Patience;
-use super::unsure;
+use super::{Engine, forward, part, unsure};
 use crate::base::error::CommandError;
 use crate::command::acl::screen;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Merge;
+use crate::command::call::spec::{Flags, Merge};
 use crate::command::session::Session;
 
 impl Engine {

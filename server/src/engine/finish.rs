@@ -3,23 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_cluster::peer::CallError;
-use forebay_cluster::peer::PeerCall;
+use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use super::Engine;
-use super::FirstRun;
-use super::Request;
-use super::Step;
-use super::ahead;
 use super::flight::Joined;
-use super::forward;
 use super::forward::ForwardOutcome;
-use super::gates;
 use super::patience::Patience;
+use super::{Engine, FirstRun, Request, Step, ahead, forward, gates};
 use crate::base::clock::Instant;
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
@@ -29,9 +21,8 @@ use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
 use crate::command::session::ahead::Sent;
+use crate::command::session::{EntryPort, Session};
 use crate::redis::waiting::WaitingRequest;
 use crate::replication::copy_lease::CopyLease;
 

@@ -9,19 +9,10 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
-use forebay_cluster::peer::CallError;
-use forebay_cluster::peer::MAX_CALL;
-use forebay_cluster::peer::MAX_CONTENT;
-use forebay_cluster::peer::PeerCall;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use forebay_cluster::peer::{CallError, MAX_CALL, MAX_CONTENT, PeerCall};
+use forebay_cluster::{Topology, TopologyNode as Member};
+use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Key;
 
 use super::unsure;

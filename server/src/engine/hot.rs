@@ -4,28 +4,18 @@
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Keyspace;
 
-use super::Engine;
-use super::Request;
-use super::commits;
+use super::{Engine, Request, commits};
 use crate::base::telemetry::sampling;
 use crate::command::call::command::Command;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::node::Node;
-use crate::replication::copy_lease::CopyLease;
-use crate::replication::copy_lease::LONGEST;
-use crate::replication::hot::Asker;
-use crate::replication::hot::Found;
-use crate::replication::hot::MAX_REPLY;
-use crate::replication::hot::Wanted;
+use crate::replication::copy_lease::{CopyLease, LONGEST};
+use crate::replication::hot::{Asker, Found, MAX_REPLY, Wanted};
 
 /// Called after a successful run, while its keys are still locked. If the request came from another
 /// node, this may grant that node a lease to cache the reply.

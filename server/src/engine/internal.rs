@@ -2,19 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Buf;
-use bytes::Bytes;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use bytes::{Buf, Bytes};
+use forebay_resp::{Args, Reply};
 
-use super::Engine;
-use super::Withheld;
+use super::{Engine, Withheld};
 use crate::cache::CacheDriver;
-use crate::command::session::CallerKind;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
-use crate::core::requests::OwnReply;
-use crate::core::requests::OwnRequests;
+use crate::command::session::{CallerKind, EntryPort, Session};
+use crate::core::requests::{OwnReply, OwnRequests};
 
 impl Engine {
     pub fn cache_driver(self: &Arc<Self>) -> CacheDriver {

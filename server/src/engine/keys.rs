@@ -2,14 +2,10 @@
 
 use bytes::Bytes;
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
-use forebay_store::ReadOptions;
+use forebay_store::{Key, Keyspace, Presence, ReadOptions};
 use smallvec::SmallVec;
 
-use super::Engine;
-use super::Request;
+use super::{Engine, Request};
 use crate::command::call::command::Command;
 use crate::command::call::spec::InvalidKeyCount;
 use crate::command::session::Session;

@@ -8,12 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::Topology;
-use forebay_origin::GroupId;
-use forebay_origin::KeyKind;
-use forebay_origin::Origin;
-use forebay_origin::WriteStrategy;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_origin::{GroupId, KeyKind, Origin, WriteStrategy};
+use forebay_resp::{Args, Reply};
 use futures_util::future::try_join_all;
 
 use super::Engine;
@@ -22,8 +18,7 @@ use crate::base::error::CommandError;
 use crate::cache::freshness::epoch;
 use crate::command::call::KeyedRequest;
 use crate::command::call::spec::Flags;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::writes::scratch;
 
 impl Engine {

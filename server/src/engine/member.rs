@@ -1,25 +1,17 @@
 //! Requests without keys that only a member of the cluster can run.
 
 use std::ops::ControlFlow;
-use std::ops::ControlFlow::Break;
-use std::ops::ControlFlow::Continue;
+use std::ops::ControlFlow::{Break, Continue};
 
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_cluster::{Standing, Topology, TopologyNode};
+use forebay_resp::{Args, Reply};
 
-use super::Engine;
-use super::everywhere::Parts;
-use super::everywhere::may_own;
-use super::forward;
+use super::everywhere::{Parts, may_own};
 use super::patience::Patience;
-use super::unsure;
+use super::{Engine, forward, unsure};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::core::member::level::MESSAGING;
 use crate::redis::pubsub;
 

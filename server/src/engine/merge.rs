@@ -1,9 +1,7 @@
 //! Merges the replies to the parts of a request into one reply.
 
 use bytes::Bytes;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
-use forebay_resp::take_reply;
+use forebay_resp::{Reply, take_number, take_reply};
 
 use super::forward;
 use crate::base::error::CommandError;

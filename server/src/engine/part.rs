@@ -2,22 +2,15 @@
 //! parts, and runs its own part as if another node had sent it.
 
 use bytes::Buf;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
 use forebay_cluster::peer::PeerCall;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_cluster::{Topology, TopologyNode as Member};
+use forebay_resp::{Args, Protocol, Reply};
 
-use super::Engine;
-use super::Step;
-use super::forward;
-use super::forward::ForwardOutcome;
-use super::forward::PackedRequests;
+use super::forward::{ForwardOutcome, PackedRequests};
+use super::{Engine, Step, forward};
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 
 impl Engine {
     /// Sends a part to another member. `None` if the member is this node.

@@ -5,9 +5,8 @@ use std::time::Duration;
 use forebay_cluster::membership::Timing;
 use tokio::time::Instant;
 
-use super::Engine;
-use super::MAX_RUNS;
 use super::blocking::ATTEMPT;
+use super::{Engine, MAX_RUNS};
 use crate::command::session::EntryPort;
 
 /// The longest time that a request waits until the owners of its keys can be reached. After that

@@ -2,17 +2,11 @@
 
 use forebay_cluster::Topology;
 use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 
-use super::Engine;
-use super::Request;
-use super::Step;
-use super::Wait;
-use super::forward;
 use super::forward::Target;
-use super::route;
 use super::route::Route;
+use super::{Engine, Request, Step, Wait, forward, route};
 use crate::base::error::CommandError;
 use crate::cache::freshness::sweep;
 use crate::command::call::Errand;

@@ -1,11 +1,7 @@
 //! Starts the loads that the later requests of a pipeline will need, when its first request waits.
 //! So all loads of the pipeline run at the same time, in shared queries.
 
-use forebay_resp::Args;
-use forebay_resp::Decoded;
-use forebay_resp::Decoder;
-use forebay_resp::Frame;
-use forebay_resp::Limits;
+use forebay_resp::{Args, Decoded, Decoder, Frame, Limits};
 
 use super::Engine;
 use super::flight::FlightBatch;

@@ -15,20 +15,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::ClusterState;
-use forebay_cluster::peer::Answer;
-use forebay_cluster::peer::CallError;
+use forebay_cluster::peer::{Answer, CallError};
 use forebay_cluster::state::Member;
 use forebay_tasks::Tasks;
-use futures_util::future::join;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::Engine;
 use crate::core::preset::members_with_preset;
 pub(super) use frontends::Frontends;
-use wire::Findings;
-use wire::ProcessRequest;
-use wire::Question;
-use wire::Topic;
+use wire::{Findings, ProcessRequest, Question, Topic};
 
 /// The longest wait for a process. With the default timeout, a silent node is declared down before.
 const ANSWER_TIME: Duration = Duration::from_secs(3);

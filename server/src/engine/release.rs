@@ -1,11 +1,8 @@
 //! Decides when replies may leave the node. Every listener, and the node's own requests, ask here.
 
-use super::ACKNOWLEDGE;
-use super::Engine;
-use super::unsure;
+use super::{ACKNOWLEDGE, Engine, unsure};
 use crate::base::guards::Guard;
-use crate::command::session::Session;
-use crate::command::session::Unacknowledged;
+use crate::command::session::{Session, Unacknowledged};
 
 /// The reason why the replies of requests that have run must not be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]

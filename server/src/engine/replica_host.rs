@@ -1,37 +1,25 @@
 //! Gives replication access to the node's store and commands.
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Garbage;
-use forebay_store::KEPT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
-use forebay_store::Store;
-use forebay_store::UnixMillis;
+use forebay_cluster::{NodeNumber, Standing};
+use forebay_resp::{Args, Reply};
+use forebay_store::{Garbage, KEPT, Key, Keyspace, SlotCursor, Store, UnixMillis};
 use tracing::debug;
 
 use crate::base::memory;
 use crate::command::call::KeyedRequest;
 use crate::command::call::spec::Run;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::command::table::Table;
 use crate::core::member::level::READ_LEASES;
 use crate::keyspace::snapshot::belongs_to_the_database;
 use crate::keyspace::upkeep::eviction;
 use crate::node::Node;
 use crate::redis::clients::Client;
-use crate::replication::Host;
-use crate::replication::Missed;
-use crate::replication::Shortage;
 use crate::replication::read_leases::ReplicaReads;
+use crate::replication::{Host, Missed, Shortage};
 
 /// Gives replication access to the node's store and commands.
 pub struct ReplicationHost {

@@ -1,13 +1,10 @@
 //! Decides whether a replica answers a read: one of this node, or one of a node nearby.
 //! [`crate::replication::read_leases`] shows why that is as good as the owner's answer.
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 
-use super::Engine;
-use super::Request;
-use super::commits;
 use super::forward::Target;
+use super::{Engine, Request, commits};
 use crate::base::guards::Guard;
 use crate::cache::freshness::sweep;
 use crate::command::session::Session;

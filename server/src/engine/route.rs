@@ -2,19 +2,15 @@
 
 use std::time::Instant;
 
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
+use forebay_cluster::{Topology, TopologyNode as Member};
 use forebay_store::Key;
 
-use super::Step;
-use super::Wait;
-use super::forward;
+use super::{Step, Wait, forward};
 use crate::base::error::CommandError;
 use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::core::roles::Role;
 use crate::node::Node;
 

@@ -13,27 +13,18 @@
 //! - A position within a slot is valid only for the process that returned it. Another process has
 //!   the keys in another order, and lists the slot from its beginning.
 
-use bytes::Buf;
-use bytes::Bytes;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
-use forebay_cluster::slot_of;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
+use bytes::{Buf, Bytes};
+use forebay_cluster::{SLOT_COUNT, Topology, TopologyNode as Member, slot_of};
+use forebay_resp::{Args, Reply, take_number};
 use forebay_store::CURSOR_BITS;
 
-use super::Engine;
-use super::everywhere::Parts;
-use super::everywhere::may_own;
-use super::forward;
+use super::everywhere::{Parts, may_own};
 use super::merge::unexpected_reply;
 use super::patience::Patience;
+use super::{Engine, forward};
 use crate::base::error::CommandError;
 use crate::command::acl::screen;
-use crate::command::key::scan::PROCESS_BITS;
-use crate::command::key::scan::parse_cursor;
+use crate::command::key::scan::{PROCESS_BITS, parse_cursor};
 use crate::command::session::Session;
 
 /// The point that a scan has reached. Encoded as a number it has 53 bits, because JavaScript's

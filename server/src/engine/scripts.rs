@@ -5,31 +5,22 @@
 //! its first EVALSHA. So no step needs every node's answer.
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
-use forebay_script::Script;
-use forebay_script::Sha;
+use forebay_resp::{Protocol, Reply, take_number};
+use forebay_script::{Script, Sha};
 use futures_util::future::join_all;
 
-use super::Engine;
 use super::everywhere::may_own;
-use super::forward;
-use super::forward::ForwardOutcome;
-use super::forward::PackedRequests;
+use super::forward::{ForwardOutcome, PackedRequests};
 use super::patience::Patience;
+use super::{Engine, forward};
 use crate::base::error::CommandError;
 use crate::command::session::Session;
 use crate::redis::scripts;
 use crate::redis::scripts::cache::ScriptOrigin;
-use crate::redis::scripts::request::LibraryEdit;
-use crate::redis::scripts::request::MissingScript;
-use crate::redis::scripts::request::ScriptKind;
-use crate::redis::scripts::request::ScriptTask;
+use crate::redis::scripts::request::{LibraryEdit, MissingScript, ScriptKind, ScriptTask};
 use crate::redis::scripts::running::NOT_BUSY;
 
 /// The longest wait for another node. A node that is silent for longer is about to be declared

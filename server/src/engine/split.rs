@@ -2,25 +2,18 @@
 //! merged.
 
 use bytes::Buf;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Topology;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_cluster::{NodeNumber, Topology};
+use forebay_resp::{Args, Reply};
 use smallvec::SmallVec;
 
-use super::Engine;
-use super::forward;
 use super::forward::ForwardOutcome;
 use super::merge::Merged;
-use super::part;
 use super::patience::Patience;
-use super::unsure;
+use super::{Engine, forward, part, unsure};
 use crate::base::error::CommandError;
 use crate::command::acl::screen;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Merge;
+use crate::command::call::spec::{Find, Flags, Merge};
 use crate::command::session::Session;
 
 /// The keys of a request that one node owns, as indexes among all keys of the request.

@@ -11,47 +11,30 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Buf;
-use bytes::Bytes;
-use forebay_cluster::Topology;
-use forebay_cluster::slot_of;
+use bytes::{Buf, Bytes};
 use forebay_cluster::state::Incarnation;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
-use forebay_resp::take_reply;
+use forebay_cluster::{Topology, slot_of};
+use forebay_resp::{Args, Reply, take_number, take_reply};
 
-use super::Engine;
-use super::Request;
-use super::Step;
-use super::Wait;
-use super::forward;
 use super::forward::ForwardOutcome;
-use super::gates;
 use super::keys::Keys;
 use super::merge::unexpected_reply;
 use super::patience::Patience;
-use super::route;
+use super::{Engine, Request, Step, Wait, forward, gates, route};
 use crate::base::clock::Instant;
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill::LoadResult;
 use crate::command::acl::screen;
-use crate::command::blocking::BlockingRequest;
-use crate::command::blocking::Phase;
+use crate::command::blocking::{BlockingRequest, Phase};
 use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
-use crate::command::scripting;
 use crate::command::server::monitor;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
 use crate::command::session::ahead::SentTransaction;
-use crate::command::session::transaction::Transaction;
-use crate::command::session::transaction::WatchedKey;
-use crate::command::statistics;
-use crate::command::transaction::packed::PackedTransaction;
-use crate::command::transaction::packed::QueuedCommand;
-use crate::command::transaction::packed::QueuedCommands;
+use crate::command::session::transaction::{Transaction, WatchedKey};
+use crate::command::session::{EntryPort, Session};
+use crate::command::transaction::packed::{PackedTransaction, QueuedCommand, QueuedCommands};
+use crate::command::{scripting, statistics};
 
 pub(super) const QUEUED: &[u8] = b"+QUEUED\r\n";
 

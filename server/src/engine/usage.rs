@@ -3,8 +3,7 @@
 use forebay_resp::Args;
 use forebay_store::Key;
 
-use super::Engine;
-use super::Request;
+use super::{Engine, Request};
 use crate::base::telemetry::sampling;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;

@@ -3,34 +3,23 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use bytes::Buf;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
-use tracing::info;
-use tracing::warn;
+use forebay_resp::{Args, Reply, take_number};
+use tracing::{info, warn};
 
 use super::Engine;
 use super::merge::unexpected_reply;
 use super::patience::Patience;
 use crate::base::error::CommandError;
-use crate::command::acl::agreed;
-use crate::command::acl::edit;
-use crate::command::acl::file;
 use crate::command::acl::file::FileUsers;
-use crate::command::acl::screen;
+use crate::command::acl::{agreed, edit, file, screen};
 use crate::command::call::UsersEdit;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
-use crate::core::member::level::MOVING_IN;
-use crate::core::member::level::require_release;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
+use crate::command::session::{EntryPort, Session};
+use crate::core::member::level::{MOVING_IN, require_release};
+use crate::redis::clients::{Client, Order};
 use crate::redis::users::Directory;
 
 /// The pause after the users of `--aclfile` could not be applied at the start.

@@ -2,17 +2,13 @@
 
 use forebay_cluster::peer::PeerCall;
 use forebay_cluster::state::Incarnation;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::take_number;
+use forebay_resp::{Args, Protocol, take_number};
 
-use super::Engine;
 use super::everywhere::may_own;
-use super::forward;
 use super::forward::ForwardOutcome;
+use super::{Engine, forward};
 use crate::command::call::ReplicaWait;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 
 impl Engine {
     /// Waits until `goal.wanted` replicas hold the session's writes, or until the time limit, and

@@ -3,46 +3,28 @@
 
 use forebay_cluster::Topology;
 use forebay_origin::WriteStrategy;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Presence;
+use forebay_resp::{Args, Protocol, Reply};
+use forebay_store::{Key, Presence};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use smallvec::SmallVec;
 
-use super::Engine;
-use super::MAX_RUNS;
-use super::Request;
-use super::Step;
 use super::finish::Wait;
 use super::flight::Joined;
-use super::forward;
 use super::forward::ForwardOutcome;
 use super::merge::Merged;
-use super::split::KeyArgs;
-use super::split::units;
-use super::unsure;
+use super::split::{KeyArgs, units};
+use super::{Engine, MAX_RUNS, Request, Step, forward, unsure};
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill::LoadResult;
 use crate::cache::freshness::sweep;
-use crate::command::call::Errand;
-use crate::command::call::KeyedRequest;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Merge;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
-use crate::writes::behind;
-use crate::writes::change;
-use crate::writes::scratch;
+use crate::command::call::spec::{Flags, KeyUse, Merge};
+use crate::command::call::{Errand, KeyedRequest};
+use crate::command::session::{EntryPort, Session};
 use crate::writes::scratch::Copied;
-use crate::writes::store::After;
-use crate::writes::store::OriginWrite;
-use crate::writes::store::Settled;
-use crate::writes::store::settle;
+use crate::writes::store::{After, OriginWrite, Settled, settle};
+use crate::writes::{behind, change, scratch};
 
 /// The most keys of one request that are written at the same time.
 const MAX_AT_ONCE: usize = 16;

@@ -21,8 +21,7 @@ use std::time::Duration;
 use forebay_cluster::Listener;
 use forebay_platform::net::NetStream;
 use forebay_tasks::Supervisor;
-use socket2::SockRef;
-use socket2::TcpKeepalive;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -33,8 +32,7 @@ use crate::node::Node;
 use crate::redis::clients::Client;
 use crate::redis::tracking;
 
-pub use workers::Threads;
-pub use workers::Workers;
+pub use workers::{Threads, Workers};
 
 /// The pause after a connection could not be accepted. If the system has no descriptor or memory
 /// for it, an attempt without a pause would fail again at once, and the loop would spin.

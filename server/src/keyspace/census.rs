@@ -4,18 +4,13 @@
 //! console asks. Slots are hashes of keys, so a part of the walk is a fair sample of the whole.
 
 use std::collections::HashMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::Groups;
-use forebay_origin::JsonText;
-use forebay_store::SlotCursor;
-use forebay_store::VisitedEntry;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
-use serde::Deserialize;
-use serde::Serialize;
+use forebay_origin::{Groups, JsonText};
+use forebay_store::{SlotCursor, VisitedEntry};
+use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
 
 use crate::cache::Cache;
 

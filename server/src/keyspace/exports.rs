@@ -1,9 +1,7 @@
 //! The huge values that `forebay export` is reading in pieces.
 
 use forebay_rdb::payload;
-use forebay_store::Key;
-use forebay_store::LentEntry;
-use forebay_store::UnixMillis;
+use forebay_store::{Key, LentEntry, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::mpsc::error::TryRecvError;

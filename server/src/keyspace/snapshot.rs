@@ -42,21 +42,14 @@ pub mod warm;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_cluster::state::ClusterId;
-use forebay_cluster::state::Position;
-use forebay_origin::Groups;
-use forebay_origin::WriteStrategy;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::LentEntry;
-use forebay_store::UnixMillis;
+use forebay_cluster::state::{ClusterId, Position};
+use forebay_origin::{Groups, WriteStrategy};
+use forebay_store::{Key, Keyspace, LentEntry, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -14,14 +14,10 @@ pub mod trouble;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{NodeNumber, Standing, Topology, TopologyNode};
 use futures_util::future::join_all;
-use serde::Deserialize;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::base::peer_topic::PeerTopic;
 use crate::base::stall;

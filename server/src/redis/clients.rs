@@ -4,17 +4,8 @@ pub mod id;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI32;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU8;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -25,11 +16,8 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
 use super::mailbox;
-use super::mailbox::Mailbox;
-use super::mailbox::Overflow;
-use super::mailbox::Push;
-use crate::core::output_limits::Class;
-use crate::core::output_limits::Unsent;
+use super::mailbox::{Mailbox, Overflow, Push};
+use crate::core::output_limits::{Class, Unsent};
 use crate::redis::pubsub::channels::Subscribed;
 use crate::redis::tracking::terms::Terms;
 use crate::redis::users::user::DEFAULT;

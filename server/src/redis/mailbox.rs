@@ -4,9 +4,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_resp::LINK_MIN;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_resp::{LINK_MIN, Protocol, Reply};
 
 use super::clients::id::ClientId;
 use crate::core::output_limits::Class;
@@ -213,8 +211,7 @@ mod tests {
 
     use super::*;
     use crate::redis::clients::Client;
-    use crate::redis::pubsub::channels::ChannelKind;
-    use crate::redis::pubsub::channels::Channels;
+    use crate::redis::pubsub::channels::{ChannelKind, Channels};
 
     fn client(protocol: u8) -> Arc<Client> {
         let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));

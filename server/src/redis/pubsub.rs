@@ -34,22 +34,17 @@ use std::time::Instant;
 use bytes::Bytes;
 use forebay_cluster::ClusterState;
 use forebay_cluster::peer::Answer;
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
+use forebay_cluster::state::{StateChange, Subject};
 use tracing::info;
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::core::Core;
-use crate::core::member::level::MESSAGING;
-use crate::core::member::level::require_release;
+use crate::core::member::level::{MESSAGING, require_release};
 use crate::redis::pubsub::channels::wire;
-use crate::redis::pubsub::channels::wire::Ask;
-use crate::redis::pubsub::channels::wire::ListenerRequest;
-use crate::redis::pubsub::channels::wire::SourceAnswer;
+use crate::redis::pubsub::channels::wire::{Ask, ListenerRequest, SourceAnswer};
 
-pub use listen::listen;
-pub use listen::subscriptions_known;
+pub use listen::{listen, subscriptions_known};
 
 pub struct PubSub {
     core: Arc<Core>,

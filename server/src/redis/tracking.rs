@@ -80,13 +80,11 @@ pub(super) mod terms;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::core::Core;
 use crate::redis::clients::Clients;
@@ -97,22 +95,10 @@ use subscribers::Subscribers;
 use subscriptions::Subscriptions;
 use table::TrackingTable;
 
-pub use answer::answer_listener;
 pub use answer::clear_up;
 pub use drain::drain;
-pub use notify::Burst;
-pub use notify::begin;
-pub use notify::decide;
-pub use notify::end;
-pub use notify::flushed;
-pub use notify::moved;
-pub use notify::remember;
-pub use notify::remember_elsewhere;
-pub use notify::shrink_table;
-pub use notify::watch;
-pub use terms::Mode;
-pub use terms::Terms;
-pub use terms::Tracks;
+pub use notify::{begin, end, flushed, moved, remember, remember_elsewhere, shrink_table, watch};
+pub use terms::{Mode, Terms, Tracks};
 
 /// A reader of a key: a connection of this node, or another node on behalf of its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

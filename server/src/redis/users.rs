@@ -38,24 +38,15 @@ pub mod user;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use arc_swap::ArcSwap;
-use arc_swap::ArcSwapOption;
-use arc_swap::Guard;
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use forebay_cluster::peer::Password;
 use parking_lot::RwLock;
 
 use log::DenialLog;
-use user::DEFAULT;
-use user::PasswordHash;
-use user::Passwords;
-use user::User;
-use user::hash;
+use user::{DEFAULT, PasswordHash, Passwords, User, hash};
 
 /// The users, and this process' own passwords for the default user.
 pub struct Users {

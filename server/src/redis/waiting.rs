@@ -15,17 +15,13 @@
 //! second (`engine/blocking.rs`). If it does not repeat the request within [`GRACE`], the places
 //! are removed.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::ObjectType;
+use forebay_store::{Key, Keyspace, ObjectType};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -281,8 +277,7 @@ impl Drop for WaitingRequest {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Store, StoreConfig};
     use futures_util::FutureExt;
 
     use super::*;

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use super::Replication;
 use super::peer::Peer;
-use super::slot_log::Replica;
-use super::slot_log::SlotLog;
+use super::slot_log::{Replica, SlotLog};
 
 /// Records of changes that a client has made or seen. The changes survive the loss of their owner
 /// as soon as replicas have processed these records. Empty if the slots have no replicas.

@@ -1,16 +1,13 @@
 //! Owners regularly send digests of their slots, so that replicas can detect that they have
 //! diverged.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_store::DigestLimits;
-use forebay_store::UnixMillis;
+use forebay_store::{DigestLimits, UnixMillis};
 
-use super::Host;
-use super::Replication;
 use super::effect::Record;
+use super::{Host, Replication};
 use crate::base::beat;
 
 /// Every slot is compared once in this time.

@@ -5,8 +5,7 @@
 //! replicas.* An entry that a step has ended outlives it there by at most the size of the step.
 
 use std::ops::RangeInclusive;
-use std::time::Instant;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 

@@ -5,8 +5,7 @@
 //! **Invariant.** *A lease ends at its holder before it ends at the owner.* The holder counts from
 //! its request, and allows for a slower clock. The owner counts from its reply, which is later.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::Timing;
 

@@ -19,8 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use forebay_cluster::state::Position;
-use forebay_store::EvictionScope;
-use forebay_store::UnixMillis;
+use forebay_store::{EvictionScope, UnixMillis};
 use smallvec::SmallVec;
 
 use reader::FieldReader;

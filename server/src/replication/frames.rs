@@ -1,12 +1,8 @@
 //! Reassembles records from frames. A frame can end within a record, at any byte.
 
-use bytes::Buf;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, Bytes, BytesMut};
 
-use super::effect::LENGTH;
-use super::effect::MAX_RECORD;
-use super::effect::MalformedRecord;
+use super::effect::{LENGTH, MAX_RECORD, MalformedRecord};
 
 /// Reassembles records. Most records are complete in one frame, and are returned without a copy.
 #[derive(Default)]

@@ -6,31 +6,21 @@
 //! later, with the change. The scan of the slot can miss an entry that is created or removed
 //! meanwhile. For such an entry, the effect alone is enough.
 
-use std::collections::HashSet;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
+use forebay_store::{Keyspace, SlotCursor};
 
-use super::Host;
-use super::Replication;
-use super::effect::LENGTH;
-use super::effect::MAX_RECORD;
-use super::effect::Record;
-use super::effect::Writer;
-use super::huge::Departure;
-use super::huge::is_huge;
+use super::effect::{LENGTH, MAX_RECORD, Record, Writer};
+use super::huge::{Departure, is_huge};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::slot_log::Replica;
-use super::slot_log::SlotLog;
-use super::slot_log::Stage;
+use super::slot_log::{Replica, SlotLog, Stage};
+use super::{Host, Replication};
 use crate::base::budget;
 
 /// The number of slots that are sent to a peer in turns, so that a large slot does not delay the

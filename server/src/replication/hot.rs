@@ -49,13 +49,8 @@ mod tests;
 
 use std::time::Duration;
 
-pub use copies::CachedReplies;
-pub use copies::CopiesAge;
-pub use copies::Found;
-pub use copies::Wanted;
-pub use grants::Asker;
-pub use grants::Grants;
-pub use grants::Revocation;
+pub use copies::{CachedReplies, CopiesAge, Found, Wanted};
+pub use grants::{Asker, Grants, Revocation};
 pub use message::answer_revocation;
 
 /// The shortest key lease that is granted. A shorter one would save less than it costs.

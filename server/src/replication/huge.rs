@@ -10,23 +10,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::peer::MAX_PIECE;
-use forebay_store::ArrivingEntry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::LentEntry;
-use forebay_store::Malformed;
-use forebay_store::ObjectType;
-use forebay_store::VisitedEntry;
+use forebay_store::{ArrivingEntry, Key, Keyspace, LentEntry, Malformed, ObjectType, VisitedEntry};
 use tokio::sync::mpsc;
 
-use super::Host;
-use super::Replication;
 use super::effect::Record;
 use super::slot_log::ReplicaState;
-use crate::base::budget;
-use crate::base::pieces;
-use crate::base::pieces::LONGEST_WAIT;
-use crate::base::pieces::Piece;
+use super::{Host, Replication};
+use crate::base::pieces::{LONGEST_WAIT, Piece};
+use crate::base::{budget, pieces};
 
 /// A value that waits for its gap.
 pub(super) struct Departure {

@@ -20,18 +20,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_store::Keyspace;
 use parking_lot::MutexGuard;
 
-use super::Recorded;
-use super::Replication;
-use super::effect::LENGTH;
-use super::effect::MAX_RECORD;
-use super::effect::Writer;
+use super::effect::{LENGTH, MAX_RECORD, Writer};
 use super::outbox::Shared;
 use super::peer::Peer;
-use super::recording::ChangedKey;
-use super::recording::write_changes;
-use super::recording::write_removals;
-use super::slot_log::Replica;
-use super::slot_log::SlotLog;
+use super::recording::{ChangedKey, write_changes, write_removals};
+use super::slot_log::{Replica, SlotLog};
+use super::{Recorded, Replication};
 
 /// The changes of one slot, as a record of its own.
 struct SlotRecord<'r, 'w> {

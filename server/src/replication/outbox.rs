@@ -4,16 +4,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Release;
-use std::task::Wake;
-use std::task::Waker;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::task::{Wake, Waker};
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use forebay_cluster::peer::MAX_CONTENT;
-use forebay_cluster::peer::MAX_PIECE;
-use forebay_cluster::peer::inline;
+use bytes::{Bytes, BytesMut};
+use forebay_cluster::peer::{MAX_CONTENT, MAX_PIECE, inline};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

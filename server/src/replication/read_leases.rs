@@ -55,12 +55,9 @@ mod suspensions;
 
 use std::time::Duration;
 
-pub(super) use granting::GrantedLeases;
-pub(super) use granting::SlotReaders;
+pub(super) use granting::{GrantedLeases, SlotReaders};
 pub(super) use holding::LeaseHolder;
-pub use readable::LeaseTime;
-pub use readable::ReadableSlots;
-pub use readable::ReplicaReads;
+pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
 

@@ -4,21 +4,12 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use forebay_cluster::NodeNumber;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Position;
-use forebay_cluster::state::Slot;
-use forebay_cluster::state::SlotSet;
-use forebay_store::Garbage;
-use forebay_store::Keyspace;
+use forebay_cluster::state::{ClusterState, Position, Slot, SlotSet};
+use forebay_store::{Garbage, Keyspace};
 
-use super::Host;
-use super::Replication;
 use super::peer::Peer;
-use super::slot_log::Duty;
-use super::slot_log::Missed;
-use super::slot_log::Replica;
-use super::slot_log::ReplicaState;
-use super::slot_log::SlotLog;
+use super::slot_log::{Duty, Missed, Replica, ReplicaState, SlotLog};
+use super::{Host, Replication};
 use crate::base::guards::Guard;
 
 impl Replication {

@@ -9,25 +9,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
-use forebay_store::Garbage;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Store;
-use forebay_store::ValueRef;
+use forebay_store::{Garbage, Key, Keyspace, Store, ValueRef};
 use smallvec::SmallVec;
 
 use super::Replication;
 use super::ack::Recorded;
-use super::effect::Effect;
-use super::effect::LENGTH;
-use super::effect::MAX_RECORD;
-use super::effect::Record;
-use super::effect::Writer;
+use super::effect::{Effect, LENGTH, MAX_RECORD, Record, Writer};
 use super::outbox::Shared;
-use super::slot_log::Replica;
-use super::slot_log::SlotLog;
-use crate::base::changes::KeyChange;
-use crate::base::changes::Replay;
+use super::slot_log::{Replica, SlotLog};
+use crate::base::changes::{KeyChange, Replay};
 use crate::base::guards::Guard;
 
 /// After a command, a value of up to this size is sent whole. For a larger value, the command is

@@ -3,11 +3,8 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::time::{Duration, Instant};
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -15,33 +12,18 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::peer::inline;
 use forebay_cluster::state::Position;
 use forebay_resp::Args;
-use forebay_store::ArrivingEntry;
-use forebay_store::DigestLimits;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::MAX_PREFETCHED;
-use forebay_store::UnixMillis;
+use forebay_store::{ArrivingEntry, DigestLimits, Key, Keyspace, MAX_PREFETCHED, UnixMillis};
 use smallvec::SmallVec;
 
-use super::EffectStream;
-use super::Host;
-use super::Replication;
-use super::effect::Effect;
-use super::effect::MalformedRecord;
-use super::effect::Record;
-use super::effect::ReplicaReply;
-use super::frames::Assembler;
-use super::frames::whole_records;
+use super::effect::{Effect, MalformedRecord, Record, ReplicaReply};
+use super::frames::{Assembler, whole_records};
 use super::huge::Arrival;
 use super::outbox::FRAME;
 use super::pacing::Pacing;
-use super::read_leases::LeaseHolder;
-use super::read_leases::ReplicaReads;
-use super::slot_log::Duty;
-use super::slot_log::ReplicaState;
-use super::slot_log::SlotLog;
-use crate::base::budget;
-use crate::base::stall;
+use super::read_leases::{LeaseHolder, ReplicaReads};
+use super::slot_log::{Duty, ReplicaState, SlotLog};
+use super::{EffectStream, Host, Replication};
+use crate::base::{budget, stall};
 
 /// The longest time that a replica waits for the cluster state that the sender has already applied.
 /// After that the stream ends, and the owner opens a new one.

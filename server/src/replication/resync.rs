@@ -14,10 +14,7 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
-use forebay_store::Store;
+use forebay_store::{Key, Keyspace, SlotCursor, Store};
 
 /// The keys that have arrived. For a slot of a million keys this takes about 16 MB during the full
 /// sync.

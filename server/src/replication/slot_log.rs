@@ -10,8 +10,7 @@ use forebay_cluster::state::Position;
 use forebay_store::SlotCursor;
 use smallvec::SmallVec;
 
-use super::effect::Effect;
-use super::effect::Record;
+use super::effect::{Effect, Record};
 use super::outbox::Shared;
 use super::peer::Peer;
 use super::read_leases::SlotReaders;

@@ -12,17 +12,13 @@ use forebay_cluster::peer::inline;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::EffectStream;
-use super::Host;
-use super::Replication;
-use super::effect::MalformedRecord;
-use super::effect::ReplicaReply;
+use super::effect::{MalformedRecord, ReplicaReply};
 use super::frames::Assembler;
 use super::full_sync::FullSyncs;
 use super::outbox::FRAME;
-use super::pacing;
 use super::peer::Peer;
 use super::read_leases::ReadLease;
+use super::{EffectStream, Host, Replication, pacing};
 use crate::base::pieces::LONGEST_WAIT;
 
 /// The pause before a stream is opened again, after it could not be opened or has ended. The pause

@@ -13,19 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_cluster::slot_of;
-use forebay_store::DigestLimits;
-use forebay_store::Expiry;
-use forebay_store::Fill;
-use forebay_store::FillValue;
-use forebay_store::Store;
-use forebay_store::StoreConfig;
+use forebay_store::{DigestLimits, Expiry, Fill, FillValue, Store, StoreConfig};
 use proptest::prelude::*;
 
 use super::*;
-use cluster::Node;
-use cluster::START;
-use cluster::TestCluster;
-use cluster::yield_times;
+use cluster::{Node, START, TestCluster, yield_times};
 
 /// The hash tags of the test keys. There are only a few, so that each slot gets many changes.
 const TAGS: [&str; 5] = ["{a}", "{b}", "{c}", "{d}", "{e}"];

@@ -63,23 +63,15 @@ mod write;
 use std::time::Duration;
 
 use forebay_journal::record::KeyRecord;
-use forebay_store::Fill;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
-use forebay_store::UnixMillis;
+use forebay_store::{Fill, Key, Keyspace, Presence, UnixMillis};
 
 use super::scratch;
 use crate::replication::Duty;
 use crate::writes::Writes;
 
-pub use adoption::CLUSTER_SUFFIX;
-pub use adoption::adopt;
-pub use adoption::save_all_pending;
-pub use lanes::flush_before_the_end;
-pub use lanes::start;
-pub use replay::inherit;
-pub use replay::take_from_a_journal;
+pub use adoption::{CLUSTER_SUFFIX, adopt, save_all_pending};
+pub use lanes::{flush_before_the_end, start};
+pub use replay::{inherit, take_from_a_journal};
 pub use write::write;
 
 /// The time for which a record that is done is kept. During this time, an older record from a

@@ -1,11 +1,7 @@
 //! Derives the change for the database from a command that has run on a copy of the entry.
 
 use bytes::Bytes;
-use forebay_origin::Group;
-use forebay_origin::NewValue;
-use forebay_origin::Shape;
-use forebay_origin::Value;
-use forebay_origin::WriteChange;
+use forebay_origin::{Group, NewValue, Shape, Value, WriteChange};
 use forebay_resp::Args;
 use smallvec::SmallVec;
 

@@ -1,15 +1,11 @@
 //! Changes of single fields of a hash, or of single members of a set or a sorted set.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use forebay_origin::Value;
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::ObjectType;
-use forebay_store::ValueRef;
+use forebay_store::{Key, Keyspace, ObjectType, ValueRef};
 
 use super::change::WriteSpec;
 

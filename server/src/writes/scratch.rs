@@ -1,16 +1,9 @@
 //! Runs a command on a copy of one key's entry, so that no other client sees the result.
 
 use bytes::Bytes;
-use forebay_origin::Loaded;
-use forebay_origin::Value;
+use forebay_origin::{Loaded, Value};
 use forebay_resp::Args;
-use forebay_store::Expiry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Store;
-use forebay_store::StoreConfig;
-use forebay_store::UnixMillis;
-use forebay_store::ValueRef;
+use forebay_store::{Expiry, Key, Keyspace, Store, StoreConfig, UnixMillis, ValueRef};
 
 use super::change::WriteSpec;
 use super::fields;

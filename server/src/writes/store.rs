@@ -5,25 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_origin::Group;
-use forebay_origin::GroupId;
-use forebay_origin::NewValue;
-use forebay_origin::Rules;
-use forebay_origin::Shape;
-use forebay_origin::Snapshot;
-use forebay_origin::Value;
-use forebay_origin::Write;
-use forebay_origin::WriteChange;
-use forebay_origin::WriteError;
-use forebay_origin::WriteStrategy;
-use forebay_origin::Written;
-use forebay_store::Fence;
-use forebay_store::FillOutcome;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::OwnedEntry;
-use forebay_store::Presence;
-use forebay_store::UnixMillis;
+use forebay_origin::{
+    Group, GroupId, NewValue, Rules, Shape, Snapshot, Value, Write, WriteChange, WriteError, WriteStrategy, Written,
+};
+use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
 use smallvec::SmallVec;
 
 use super::fields;
@@ -33,8 +18,7 @@ use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
 use crate::replication::hot::Revocation;
 use crate::writes::Writes;
-use crate::writes::turns::EntryReceiver;
-use crate::writes::turns::Turn;
+use crate::writes::turns::{EntryReceiver, Turn};
 
 /// A change of one key, to be made at the origin and in the cache.
 pub struct OriginWrite {

@@ -10,9 +10,7 @@ use bytes::Bytes;
 use forebay_cluster::state::SlotSet;
 use forebay_store::OwnedEntry;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The most writes of one key that may have the turn or wait for it.
 const MAX_OF_KEY: usize = 4096;
@@ -185,9 +183,7 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Expiry;
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Expiry, Store, StoreConfig};
 
     use super::*;
 

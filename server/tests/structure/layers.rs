@@ -45,23 +45,25 @@ fn each_way_to_use_a_higher_layer_is_found() {
 
 #[test]
 fn no_import_within_a_folder_points_upward() {
- let (rows, sources) = (rows(), sources());
- let ordered = Vec::from_iter(rows.iter().filter(|row| row.contains(" > ")));
- assert!(!ordered.is_empty(), "the orders are found");
- for row in ordered {
-   let (folder, order) = (word(row), row.rsplit(": ").next().expect("an order"));
-   let order = Vec::from_iter(order.split(" > "));
-   for (path, code) in &sources {
-     let Some(path) = path.strip_prefix(&format!("{folder}/")) else { continue };
-     let above = &order[..order.iter().position(|module| *module == layer_of(path)).unwrap_or(0)];
-     let code = code.replace("crate::", "root::").replace(&format!("root::{folder}::"), "crate::");
-     assert_eq!(used_modules(path, &code).iter().find(|used| above.contains(used)), None, "{folder}/{path}");
-   }
- }
+    let (rows, sources) = (rows(), sources());
+    let ordered = Vec::from_iter(rows.iter().filter(|row| row.contains(" > ")));
+    assert!(!ordered.is_empty(), "the orders are found");
+    for row in ordered {
+        let (folder, order) = (word(row), row.rsplit(": ").next().expect("an order"));
+        let order = Vec::from_iter(order.split(" > "));
+        for (path, code) in &sources {
+            let Some(path) = path.strip_prefix(&format!("{folder}/")) else { continue };
+            let above = &order[..order.iter().position(|module| *module == layer_of(path)).unwrap_or(0)];
+            let code = code.replace("crate::", "root::").replace(&format!("root::{folder}::"), "crate::");
+            assert_eq!(used_modules(path, &code).iter().find(|used| above.contains(used)), None, "{folder}/{path}");
+        }
+    }
 }
 
 /// The names of the layers, from the top down.
-fn layers() -> Vec<String> { rows().iter().map(|row| word(row).to_owned()).collect() }
+fn layers() -> Vec<String> {
+    rows().iter().map(|row| word(row).to_owned()).collect()
+}
 
 fn rows() -> Vec<String> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/architecture.md"));

@@ -6,7 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use forebay::guards::Guard;
+use forebay::base::guards::Guard;
 use forebay_redis_tests::checker::history::Outcome;
 use forebay_redis_tests::connection::encode;
 use forebay_redis_tests::reply::Reply;

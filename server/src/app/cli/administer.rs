@@ -11,23 +11,15 @@ mod warm;
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::PeerTlsError;
 use forebay_cluster::membership::Status;
-use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::membership::admin::AdminError;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Member;
-use forebay_cluster::state::Placement;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::membership::admin::{Admin, AdminError};
+use forebay_cluster::state::{Applied, ClusterState, Member, Placement, StateChange};
+use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
-use crate::app::config::ClusterAction;
-use crate::app::config::Config;
+use crate::app::config::{ClusterAction, Config};
 use crate::core::member::health::watch::PAIR;
 use crate::core::member::settings;
 

@@ -3,17 +3,11 @@
 use std::fmt;
 
 use forebay_cluster::discovery::Seeds;
-use forebay_origin::CheckReport;
-use forebay_origin::DerivedGroups;
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::ServedTables;
-use forebay_origin::script_of;
-use forebay_origin::serve_tables;
-use forebay_origin::without_repeated_fixes;
+use forebay_origin::{
+    CheckReport, DerivedGroups, Fault, GroupConfig, ServedTables, script_of, serve_tables, without_repeated_fixes,
+};
 
-use crate::app::config::ClusterRole;
-use crate::app::config::Config;
+use crate::app::config::{ClusterRole, Config};
 use crate::app::start::tables;
 use crate::front::tls::ClientTls;
 

@@ -14,18 +14,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::EmbeddedDatabase;
-use forebay_origin::Fault;
-use forebay_origin::OriginConfig;
-use forebay_origin::parse_groups;
+use forebay_origin::{EmbeddedDatabase, Fault, OriginConfig, parse_groups};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::app::config::Config;
-use crate::app::config::DemoOptions;
+use crate::app::config::{Config, DemoOptions};
 use crate::app::start::error::StartError;
 use crate::app::start::signals::Signals;
 use keyboard::Keyboard;

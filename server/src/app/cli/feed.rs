@@ -2,15 +2,9 @@
 
 use std::fmt;
 
-use forebay_origin::FeedObject;
-use forebay_origin::FootprintError;
-use forebay_origin::Inventory;
-use forebay_origin::ListedSlot;
-use forebay_origin::list_feed_objects;
-use forebay_origin::remove_feed_objects;
+use forebay_origin::{FeedObject, FootprintError, Inventory, ListedSlot, list_feed_objects, remove_feed_objects};
 
-use crate::app::config::Config;
-use crate::app::config::FeedAction;
+use crate::app::config::{Config, FeedAction};
 
 /// The result of the command.
 pub struct Report {

@@ -1,8 +1,7 @@
 //! `forebay completions` and `forebay manual`, which describe the command line to a shell and to man.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use clap_complete::Shell;
 

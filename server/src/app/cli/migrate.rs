@@ -1,14 +1,11 @@
 //! Gives [`forebay_migrate`] the table of commands and the signals.
 
-use forebay_migrate::CommandTraits;
-use forebay_migrate::MigrateError;
 use forebay_migrate::command_line::Migration;
+use forebay_migrate::{CommandTraits, MigrateError};
 use tokio::runtime::Runtime;
 
 use crate::app::start::signals::Signals;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Flags, KeyUse, Spec};
 use crate::command::table::Table;
 
 pub(crate) fn run(migration: &Migration, runtime: &Runtime) -> Result<bool, MigrateError> {

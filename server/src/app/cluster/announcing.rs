@@ -4,31 +4,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing;
 use forebay_cluster::membership::NODE_TIMEOUT;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::SETTINGS_SINCE;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{Applied, SETTINGS_SINCE, StateChange};
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
 use forebay_origin::length;
-use tracing::debug;
-use tracing::info;
+use tracing::{debug, info};
 
 use crate::base::beat;
 use crate::cache::groups::foreign;
 use crate::core::member::LocalMember;
-use crate::core::member::settings::DATABASES;
-use crate::core::member::settings::GROUPS;
-use crate::core::member::settings::KEYS;
-use crate::core::member::settings::LAST_COPY_WAIT;
-use crate::core::member::settings::MIN_ACKS;
-use crate::core::member::settings::ON_UNSURE;
-use crate::core::member::settings::ORIGIN;
-use crate::core::member::settings::POLICY;
-use crate::core::member::settings::PRESET;
-use crate::core::member::settings::TABLES;
-use crate::core::member::settings::UNSET;
+use crate::core::member::settings::{
+    DATABASES, GROUPS, KEYS, LAST_COPY_WAIT, MIN_ACKS, ON_UNSURE, ORIGIN, POLICY, PRESET, TABLES, UNSET,
+};
 use crate::node::Node;
 
 /// The interval of the checks, because `CONFIG SET` and new tables change the settings.

@@ -3,15 +3,11 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::SlotSet;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{Applied, ClusterState, SlotSet, StateChange};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -269,9 +265,7 @@ pub fn thaw(node: &Node, states: &watch::Receiver<Arc<ClusterState>>, number: No
 #[cfg(test)]
 mod tests {
     use forebay_cluster::NodeId;
-    use forebay_cluster::state::ClusterId;
-    use forebay_cluster::state::Description;
-    use forebay_cluster::state::Incarnation;
+    use forebay_cluster::state::{ClusterId, Description, Incarnation};
 
     use super::*;
 

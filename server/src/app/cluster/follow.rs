@@ -6,15 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyBuilder;
-use forebay_cluster::TopologyNode as Member;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Slot;
+use forebay_cluster::state::{ClusterState, Slot};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyBuilder, TopologyNode as Member};
 use forebay_store::Keyspace;
 use tracing::debug;
 
@@ -26,12 +20,8 @@ use crate::core::roles::Role;
 use crate::engine::replica_host::ReplicationHost;
 use crate::keyspace::snapshot;
 use crate::node::Node;
-use crate::redis::pubsub;
-use crate::redis::scripts;
-use crate::redis::tracking;
-use crate::replication::Duty;
-use crate::replication::Host;
-use crate::replication::Replication;
+use crate::redis::{pubsub, scripts, tracking};
+use crate::replication::{Duty, Host, Replication};
 use crate::writes::behind;
 
 /// Applies each new state, for ever. `has_no_peers` is true if no other nodes are configured.

@@ -7,19 +7,11 @@
 
 use std::sync::Arc;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::membership::Succession;
+use forebay_cluster::{ClusterState, SLOT_COUNT};
 use forebay_journal::record::KeyRecord;
-use forebay_store::Expiry;
-use forebay_store::KEPT;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
-use forebay_store::Store;
-use forebay_store::ValueRef;
-use tracing::error;
-use tracing::info;
-use tracing::warn;
+use forebay_store::{Expiry, KEPT, Keyspace, SlotCursor, Store, ValueRef};
+use tracing::{error, info, warn};
 
 use crate::command::server::config::copy_parameters;
 use crate::node::Node;

@@ -2,18 +2,12 @@
 
 use std::path::PathBuf;
 
-use forebay_cluster::Access;
-use forebay_cluster::PeerTls;
-use forebay_cluster::PeerTlsError;
-use forebay_cluster::PeerTlsFiles;
 use forebay_cluster::peer::ClusterSecrets;
+use forebay_cluster::{Access, PeerTls, PeerTlsError, PeerTlsFiles};
 use forebay_origin::Fault;
 
-use super::Config;
-use super::TlsConfig;
-use super::parse;
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::reader::{Complaint, SettingsReader};
+use super::{Config, TlsConfig, parse};
 use crate::command::acl::file;
 use crate::command::acl::rules::RuleContext;
 use crate::redis::users::user::DEFAULT;

@@ -1,12 +1,9 @@
 //! The addresses on which a process listens (`--bind`).
 
 use std::fmt;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::reader::{Complaint, SettingsReader};
 
 /// One or more addresses. The first is the main one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,8 +87,7 @@ fn addresses(text: &str) -> Result<Vec<BindAddress>, Complaint> {
 
 #[cfg(test)]
 mod tests {
-    use crate::app::config::tests::config;
-    use crate::app::config::tests::faults;
+    use crate::app::config::tests::{config, faults};
 
     #[test]
     fn several_addresses_are_taken_with_the_outside_one_first() {

@@ -7,10 +7,8 @@ use forebay_cluster::discovery::Discovery;
 use forebay_cluster::membership::Timing;
 use forebay_cluster::state::Placement;
 
-use super::Task;
-use super::parse;
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::reader::{Complaint, SettingsReader};
+use super::{Task, parse};
 
 /// A member that is down for a minute counts as lost, so a failover must end well before.
 const LONGEST_NODE_TIMEOUT: Duration = Duration::from_secs(30);

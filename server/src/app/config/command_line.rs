@@ -3,29 +3,17 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Arg;
-use clap::ArgAction;
-use clap::ArgMatches;
-use clap::Command;
-use clap::ValueHint;
 use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use clap_complete::Shell;
 use forebay_cluster::state::Placement;
-use forebay_migrate::command_line::Migration;
-use forebay_migrate::command_line::{self as migration};
+use forebay_migrate::command_line::{
+    Migration, {self as migration},
+};
 
-use super::ChangeOptions;
-use super::ClusterAction;
-use super::DemoOptions;
-use super::FeedAction;
-use super::GroupsAction;
-use super::Suggestion;
-use super::Task;
-use super::help;
-use super::setting::Audience;
-use super::setting::Setting;
-use super::table::CONFIG_FILE;
-use super::table::settings;
+use super::setting::{Audience, Setting};
+use super::table::{CONFIG_FILE, settings};
+use super::{ChangeOptions, ClusterAction, DemoOptions, FeedAction, GroupsAction, Suggestion, Task, help};
 
 /// The argument of `forebay cluster` that names a node.
 const NODE: &str = "member";

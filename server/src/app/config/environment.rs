@@ -1,11 +1,9 @@
 //! Finds misspelt environment variables, such as `FOREBAY_ORIGN`, which have no effect.
 
-use forebay_origin::Fault;
-use forebay_origin::nearest;
+use forebay_origin::{Fault, nearest};
 
 use super::setting::Setting;
-use super::table::CONFIG_FILE;
-use super::table::settings;
+use super::table::{CONFIG_FILE, settings};
 
 /// The prefix of the environment variables that contain settings.
 const PREFIX: &str = "FOREBAY_";

@@ -1,15 +1,8 @@
 //! The configuration file.
 
-use forebay_origin::Fault;
-use forebay_origin::GroupsFile;
-use forebay_origin::Lines;
-use forebay_origin::Span;
-use forebay_origin::nearest;
-use forebay_origin::parse_document;
-use forebay_origin::read_groups;
+use forebay_origin::{Fault, GroupsFile, Lines, Span, nearest, parse_document, read_groups};
 use toml::Spanned;
-use toml::de::DeTable;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
 use super::setting::Setting;
 use super::table::settings;

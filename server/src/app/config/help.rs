@@ -1,7 +1,6 @@
 //! The examples in the help, and the short help of `-h`, which fits on a screen.
 
-use clap::Arg;
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::command_line::command;
 

@@ -1,15 +1,9 @@
 //! Reads the settings of the Kafka cluster that reports the database's changes.
 
-use forebay_origin::KafkaCertificate;
-use forebay_origin::KafkaConfig;
-use forebay_origin::KafkaLogin;
-use forebay_origin::KafkaPassword;
-use forebay_origin::KafkaTls;
-use forebay_origin::KafkaToken;
+use forebay_origin::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 
 use super::parse;
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::reader::{Complaint, SettingsReader};
 
 pub(super) fn read_kafka(reader: &mut SettingsReader<'_>) -> KafkaConfig {
     let first_topic = reader.value("feed-topic", parse::topic);

@@ -3,22 +3,12 @@
 
 use std::path::PathBuf;
 
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::GroupsFile;
-use forebay_origin::OriginConfig;
-use forebay_origin::TableSelection;
-use forebay_origin::read_groups_file;
+use forebay_origin::{Fault, GroupConfig, GroupsFile, OriginConfig, TableSelection, read_groups_file};
 
-use super::GroupsAction;
-use super::Task;
 use super::kafka::read_kafka;
-use super::origin_url::with_default_user;
-use super::origin_url::with_password_file;
-use super::parse;
-use super::read_file;
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::origin_url::{with_default_user, with_password_file};
+use super::reader::{Complaint, SettingsReader};
+use super::{GroupsAction, Task, parse, read_file};
 
 pub(super) fn read_origin(reader: &mut SettingsReader<'_>) -> Option<OriginConfig> {
     let environment = reader.environment;

@@ -1,10 +1,8 @@
 //! The settings that give parameters of `CONFIG SET` their first values. They have the names and
 //! units of redis.conf, and `CONFIG SET`'s own code checks and applies them.
 
-use super::reader::Complaint;
-use super::reader::SettingsReader;
-use super::setting::Setting;
-use super::setting::Topic;
+use super::reader::{Complaint, SettingsReader};
+use super::setting::{Setting, Topic};
 use super::table::NO_DATA;
 use crate::command::server::config::ParameterValue;
 

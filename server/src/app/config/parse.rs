@@ -1,23 +1,16 @@
 //! Parses the text of a setting into its value.
 
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use forebay_cluster::NodeId;
 use forebay_cluster::discovery::Discovery;
-use forebay_cluster::state::MAX_WEIGHT;
-use forebay_cluster::state::Placement;
-use forebay_origin::KafkaTls;
-use forebay_origin::KafkaToken;
-use forebay_origin::Reads;
-use forebay_origin::ReplicaIdentity;
-use forebay_origin::SaslMechanism;
-use forebay_origin::TableSelection;
-use forebay_origin::is_feed_name;
-use forebay_origin::parse_duration;
+use forebay_cluster::state::{MAX_WEIGHT, Placement};
+use forebay_origin::{
+    KafkaTls, KafkaToken, Reads, ReplicaIdentity, SaslMechanism, TableSelection, is_feed_name, parse_duration,
+};
 use forebay_store::EvictionPolicy;
 
 use super::LogFormat;
@@ -26,8 +19,7 @@ use super::reader::Complaint;
 use crate::base::events::Classes;
 use crate::base::size::parse_size;
 use crate::cache::freshness::meter::samples::MOST_SAMPLES;
-use crate::core::identity::DebugCommands;
-use crate::core::identity::OnUnsure;
+use crate::core::identity::{DebugCommands, OnUnsure};
 use crate::replication::read_leases::ReplicaReads;
 
 /// The largest value of `--databases`. A node's store is divided into shards, and each shard has a

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use super::parse;
-use super::reader::Complaint;
-use super::reader::SettingsReader;
+use super::reader::{Complaint, SettingsReader};
 
 impl SettingsReader<'_> {
     pub(super) fn port_offset(&mut self) -> u16 {
@@ -56,8 +55,7 @@ impl SettingsReader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::app::config::tests::config;
-    use crate::app::config::tests::faults;
+    use crate::app::config::tests::{config, faults};
 
     #[test]
     fn all_ports_move_unless_they_are_free_or_off() {

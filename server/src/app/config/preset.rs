@@ -30,8 +30,7 @@ mod tests {
     use forebay_cluster::state::Placement;
     use forebay_store::EvictionPolicy;
 
-    use crate::app::config::tests::config;
-    use crate::app::config::tests::faults;
+    use crate::app::config::tests::{config, faults};
 
     #[test]
     fn single_settings_override_the_preset() {

@@ -3,18 +3,13 @@
 
 use std::cmp::Ordering;
 use std::ffi::OsString;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use forebay_origin::Fault;
-use forebay_origin::Span;
-use forebay_origin::TextFileError;
-use forebay_origin::read_text_file;
+use forebay_origin::{Fault, Span, TextFileError, read_text_file};
 
 use super::command_line::CommandLine;
 use super::file::ConfigFile;
-use super::setting::Setting;
-use super::setting::Topic;
+use super::setting::{Setting, Topic};
 use crate::core::identity::Preset;
 
 /// Looks up the value of an environment variable.

@@ -4,10 +4,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::setting::Setting;
-use super::setting::Topic;
-use super::table::CONFIG_FILE;
-use super::table::settings;
+use super::setting::{Setting, Topic};
+use super::table::{CONFIG_FILE, settings};
 
 /// The text of the page before the tables.
 const HEAD: &str = r#"<!-- Generated from the table of settings. To change it, edit server/src/app/config/table.rs, and run

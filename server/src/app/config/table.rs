@@ -4,8 +4,7 @@
 //! settings in the documentation all follow from the rows.
 
 use super::parameters::PARAMETERS;
-use super::setting::Setting;
-use super::setting::Topic;
+use super::setting::{Setting, Topic};
 
 pub(super) const NO_DATA: &str = "a frontend holds no data";
 const NO_LOADS: &str = "a frontend loads nothing: only the nodes that own the keys query the database";

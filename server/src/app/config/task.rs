@@ -6,8 +6,7 @@ use clap_complete::Shell;
 use forebay_cluster::state::Placement;
 use forebay_migrate::command_line::Migration;
 
-use super::setting::Audience;
-use super::setting::Setting;
+use super::setting::{Audience, Setting};
 
 /// The settings of `forebay feed`, which connects to a database and to no node. `forebay groups
 /// suggest` also has `--tables`, `--feed` and `--feed-replica-identity`.

@@ -3,9 +3,7 @@
 use std::ffi::OsString;
 use std::io::Write;
 
-use forebay_origin::KafkaLogin;
-use forebay_origin::KafkaTls;
-use forebay_origin::KafkaToken;
+use forebay_origin::{KafkaLogin, KafkaTls, KafkaToken};
 
 use super::*;
 

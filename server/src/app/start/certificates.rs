@@ -1,9 +1,7 @@
 //! Reads the certificates again when their files change. Open connections keep theirs.
 
 use std::convert::Infallible;
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +9,7 @@ use std::time::Duration;
 use forebay_cluster::PeerTls;
 use forebay_platform::spawn_blocking;
 use forebay_tasks::Tasks;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::front::tls::ClientTls;
 

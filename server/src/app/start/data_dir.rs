@@ -2,21 +2,15 @@
 //! needed to read the data.
 
 use std::fmt::Display;
-use std::fs;
-use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use forebay_cluster::NodeId;
-use forebay_cluster::Release;
-use forebay_cluster::files;
-use forebay_cluster::membership::LOG_FILE;
-use forebay_cluster::membership::id_of_log;
+use forebay_cluster::membership::{LOG_FILE, id_of_log};
+use forebay_cluster::{NodeId, Release, files};
 use tracing::warn;
 
 use super::data_files;
-use super::data_files::NODE_ID_FILE;
-use super::data_files::RELEASE_FILE;
+use super::data_files::{NODE_ID_FILE, RELEASE_FILE};
 
 /// A node id that differs from that of the Raft log in at most so many digits is damaged. The ids
 /// of two nodes differ in about 37 of their 40 digits.

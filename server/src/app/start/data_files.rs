@@ -1,18 +1,13 @@
 //! Recognizes a node's files in the data directory, and takes other users' rights to them away.
 //! The directory may be shared with other programs, as `.` and `/tmp` are.
 
-use std::fs;
-use std::fs::DirEntry;
-use std::fs::Permissions;
-use std::io;
+use std::fs::{DirEntry, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::{fs, io};
 
-use forebay_cluster::files::DAMAGED;
-use forebay_cluster::files::DIRECTORY_MODE;
-use forebay_cluster::files::FILE_MODE;
-use forebay_cluster::membership::LOG_FILE;
-use forebay_cluster::membership::SAVED_GROUPS;
+use forebay_cluster::files::{DAMAGED, DIRECTORY_MODE, FILE_MODE};
+use forebay_cluster::membership::{LOG_FILE, SAVED_GROUPS};
 use forebay_journal::dead_letters;
 use tracing::warn;
 

@@ -1,14 +1,12 @@
 //! Waits for a data directory that another process still uses. A supervisor such as ECS can start
 //! a node's new process while the old one drains.
 
-use std::fs::File;
-use std::fs::TryLockError;
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::Duration;
 
 use forebay_cluster::membership::LOG_FILE;
-use tokio::time::Instant;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::listeners::Listeners;

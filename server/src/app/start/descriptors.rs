@@ -1,10 +1,7 @@
 //! The process's limit on open file descriptors. Every connection takes one, and most systems start
 //! processes with a limit of 1,024, or 256 on macOS.
 
-use rustix::process::Resource;
-use rustix::process::Rlimit;
-use rustix::process::getrlimit;
-use rustix::process::setrlimit;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
 /// Descriptors that are not for clients: listeners, connections to the origin and to other nodes,

@@ -15,14 +15,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::app::start::app::App;
 use crate::base::stall;

@@ -14,13 +14,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use forebay_cluster::Access;
-use forebay_cluster::Topology;
 use forebay_cluster::discovery::Seeds;
 use forebay_cluster::membership::Watcher;
-use forebay_cluster::peer::Hello;
-use forebay_cluster::peer::Peers;
+use forebay_cluster::peer::{Hello, Peers};
 use forebay_cluster::state::Incarnation;
+use forebay_cluster::{Access, Topology};
 use forebay_tasks::Tasks;
 
 use super::error::StartError;
@@ -28,8 +26,7 @@ use crate::app::cluster::follow::publish;
 use crate::app::config::FrontendConfig;
 use crate::base::thread::RuntimeThread;
 use crate::command::acl;
-use crate::core::member::Cluster;
-use crate::core::member::Participant;
+use crate::core::member::{Cluster, Participant};
 use crate::core::reads;
 use crate::node::Node;
 

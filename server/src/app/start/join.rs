@@ -2,59 +2,40 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::Access;
-use forebay_cluster::Listener;
-use forebay_cluster::Release;
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::discovery::Seeds;
 use forebay_cluster::listener::PeerPort;
-use forebay_cluster::membership::Membership;
-use forebay_cluster::membership::MembershipConfig;
-use forebay_cluster::membership::Succession;
-use forebay_cluster::membership::Timing;
-use forebay_cluster::peer::Hello;
-use forebay_cluster::peer::PeerService;
-use forebay_cluster::peer::Peers;
-use forebay_cluster::state::Description;
-use forebay_cluster::state::Incarnation;
+use forebay_cluster::membership::{Membership, MembershipConfig, Succession, Timing};
+use forebay_cluster::peer::{Hello, PeerService, Peers};
+use forebay_cluster::state::{Description, Incarnation};
+use forebay_cluster::{Access, Listener, Release, SLOT_COUNT};
 use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
 use tonic::service::Routes;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::app::Ports;
 use super::data_dir;
 use super::error::StartError;
 use super::listeners::ClusterListeners;
 use super::node_address::NodeAddress;
-use crate::app::cluster::announcing;
-use crate::app::cluster::duties;
-use crate::app::cluster::follow;
-use crate::app::config::ClusterConfig;
-use crate::app::config::Config;
+use crate::app::cluster::{announcing, duties, follow};
+use crate::app::config::{ClusterConfig, Config};
 use crate::base::thread::RuntimeThread;
 use crate::cache::groups::GroupsService;
 use crate::cache::origins;
-use crate::core::member::Cluster;
-use crate::core::member::LocalMember;
-use crate::core::member::Participant;
-use crate::core::member::last_copies;
-use crate::core::member::replication;
 use crate::core::member::replication::StreamOpener;
 use crate::core::member::revoking::revoke;
 use crate::core::member::settings::MemberSettings;
+use crate::core::member::{Cluster, LocalMember, Participant, last_copies, replication};
 use crate::engine::Engine;
 use crate::engine::peers::PeerRequests;
 use crate::engine::replica_host::ReplicationHost;
 use crate::keyspace::snapshot::restore;
 use crate::node::Node;
-use crate::replication::Host;
-use crate::replication::Replication;
 use crate::replication::hot::Hot;
+use crate::replication::{Host, Replication};
 
 /// How long the start of a single node waits until the node has formed its cluster. After this
 /// time, the start continues, and the cluster forms in the background.

@@ -2,20 +2,15 @@
 //! reported before the node joins a cluster.
 
 use std::io;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use forebay_cluster::Listener;
 use forebay_origin::Fault;
 use socket2::SockRef;
-use tokio::net::TcpListener;
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 use tracing::warn;
 
-use crate::app::config::Bind;
-use crate::app::config::Config;
+use crate::app::config::{Bind, Config};
 
 /// The most connections that the system keeps for each listener until the node accepts them. The
 /// system may allow fewer (`net.core.somaxconn`).

@@ -1,25 +1,19 @@
 //! Sets up the log: lines on standard error, as text or as JSON.
 
-use std::fmt::Debug;
-use std::fmt::Write;
+use std::fmt::{Debug, Write};
 use std::io;
 use std::io::IsTerminal;
 
 use tracing::Level;
 use tracing::field::Field;
-use tracing::subscriber::SetGlobalDefaultError;
-use tracing::subscriber::set_global_default;
-use tracing_subscriber::Layer;
+use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
 use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt;
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::format::debug_fn;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::{Layer, fmt};
 
-use crate::app::config::LogConfig;
-use crate::app::config::LogFormat;
+use crate::app::config::{LogConfig, LogFormat};
 
 /// Sets up the process's log. Must be called once.
 ///

@@ -2,18 +2,12 @@
 //! ECS.
 
 use std::io;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use forebay_cluster::NodeId;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
-use crate::app::config::Config;
-use crate::app::config::IdentityConfig;
+use crate::app::config::{Config, IdentityConfig};
 use crate::app::start::data_dir;
 use crate::app::start::data_dir::DataDirError;
 use crate::base::ecs;

@@ -2,15 +2,11 @@
 
 use std::time::Instant;
 
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::examine;
-use forebay_origin::try_feeds;
+use forebay_origin::{Fault, GroupConfig, examine, try_feeds};
 use tracing::warn;
 
 use super::error::StartError;
-use super::tables::DATABASE_WAIT;
-use super::tables::PAUSE;
+use super::tables::{DATABASE_WAIT, PAUSE};
 use crate::app::config::Config;
 
 /// Checks the feeds of the configuration's groups as `forebay check` does, if they are required.

@@ -4,12 +4,8 @@
 use std::time::Duration;
 
 use forebay_cluster::topology::address;
-use forebay_origin::Feed;
-use forebay_origin::FeedState;
-use forebay_origin::Group;
-use forebay_origin::Shape;
-use tracing::info;
-use tracing::warn;
+use forebay_origin::{Feed, FeedState, Group, Shape};
+use tracing::{info, warn};
 
 use super::app::Ports;
 use crate::app::config::Config;

@@ -1,21 +1,13 @@
 //! `--tables`: adds a group for each selected table to the groups of the configuration.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::OriginConfig;
-use forebay_origin::ServedTables;
-use forebay_origin::TableSelection;
-use forebay_origin::TablesError;
-use forebay_origin::serve_tables;
+use forebay_origin::{Fault, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables};
 use tracing::warn;
 
 use super::error::StartError;
 use crate::app::config::Config;
-use crate::cache::groups::tables::report;
-use crate::cache::groups::tables::report_lines;
+use crate::cache::groups::tables::{report, report_lines};
 
 /// How long a node waits at its start for a database that does not answer. Containers start
 /// together, and a database that recovers from a crash takes a while. After this time, the node

@@ -7,10 +7,8 @@ use forebay_origin::Fault;
 use tracing::warn;
 
 use super::error::StartError;
-use crate::command::acl::agreed;
-use crate::command::acl::edit;
-use crate::command::acl::file;
 use crate::command::acl::file::FileUsers;
+use crate::command::acl::{agreed, edit, file};
 use crate::node::Node;
 use crate::redis::users::Directory;
 use crate::redis::users::user::DEFAULT;

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use forebay_origin::JsonText;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A few screens of commits.
 pub const KEPT_COMMITS: usize = 100;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The time between two points.
 pub const STEP: Duration = Duration::from_secs(2);

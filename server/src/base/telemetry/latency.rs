@@ -2,8 +2,7 @@
 //! `expire-cycle`. It has a spike when one run of this work takes at least
 //! `latency-monitor-threshold` milliseconds. With a threshold of 0, no spikes are recorded.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 

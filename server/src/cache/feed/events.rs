@@ -8,44 +8,25 @@ mod rosters;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::Fact;
-use forebay_cluster::state::StateChange as Agreed;
-use forebay_cluster::state::Subject;
-use forebay_origin::Barrier;
-use forebay_origin::DerivedGroups;
-use forebay_origin::Feed;
-use forebay_origin::FeedEvent;
-use forebay_origin::FeedMemory;
-use forebay_origin::FeedPosition;
-use forebay_origin::Gap;
-use forebay_origin::Lookups;
-use forebay_origin::Unfollowed;
-use forebay_origin::Visibility;
-use forebay_origin::Xid;
+use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
+use forebay_origin::{
+    Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Unfollowed, Visibility, Xid,
+};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
-use tokio::sync::watch;
-use tracing::info;
-use tracing::warn;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tracing::{info, warn};
 
 use crate::base::guards::Guard;
-use crate::cache::CacheDriver;
 use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::cache::groups;
-use crate::cache::groups::derived;
-use crate::cache::groups::unfollowed;
+use crate::cache::groups::{derived, unfollowed};
+use crate::cache::{CacheDriver, groups};
 use crate::redis::pubsub::changes as announce;
 
 /// Pause after the first failure to report a change. It doubles with each further failure.

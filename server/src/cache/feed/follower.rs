@@ -13,23 +13,16 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_origin::ChangeFeed;
-use forebay_origin::Feed;
-use forebay_origin::FeedEvent;
-use forebay_origin::FeedMemory;
-use futures_util::FutureExt;
-use futures_util::StreamExt;
+use forebay_origin::{ChangeFeed, Feed, FeedEvent, FeedMemory};
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tracing::error;
-use tracing::warn;
+use tracing::{error, warn};
 
-use super::events::EventHandler;
-use super::events::Handled;
+use super::events::{EventHandler, Handled};
 use crate::base::budget;
 use crate::cache::groups::one_line;
 use crate::core::member::level::HORIZONS;

@@ -4,11 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
-use forebay_origin::Feed;
-use forebay_origin::FeedMemory;
-use forebay_origin::Origin;
+use forebay_cluster::state::{StateChange, Subject};
+use forebay_origin::{Feed, FeedMemory, Origin};
 use tracing::warn;
 
 use crate::cache::Cache;

@@ -3,9 +3,7 @@
 
 use std::io;
 
-use tokio::runtime::Builder;
-use tokio::runtime::Handle;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The thread ends when this is dropped, and the connections that it has opened stop working.
 pub struct FeedThread {

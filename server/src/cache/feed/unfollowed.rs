@@ -11,28 +11,19 @@
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
 //! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_origin::Feed;
-use forebay_origin::FeedState;
-use forebay_origin::FeedStatus;
-use forebay_origin::GroupConfig;
-use forebay_origin::Origin;
-use forebay_origin::Unfollowed;
-use tracing::error;
-use tracing::info;
+use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, Origin, Unfollowed};
+use tracing::{error, info};
 
 use super::events::EventHandler;
 use crate::cache::Cache;
 use crate::cache::freshness::sync::suspendable;
 use crate::cache::groups::one_line;
-use crate::cache::groups::unfollowed::agreed;
-use crate::cache::groups::unfollowed::notice;
+use crate::cache::groups::unfollowed::{agreed, notice};
 
 /// The interval at which the feed leader looks at its feeds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

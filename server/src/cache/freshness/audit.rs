@@ -15,29 +15,17 @@ pub(super) mod results;
 mod sampling;
 pub mod verify;
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::membership::groups::Audited;
-use forebay_cluster::membership::groups::AuditedGroups;
+use forebay_cluster::membership::groups::{Audited, AuditedGroups};
 use forebay_cluster::slot_of;
-use forebay_origin::Feed;
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::SecondLook;
-use forebay_origin::Value;
-use forebay_origin::shown_key;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
-use forebay_store::UnixMillis;
+use forebay_origin::{Feed, Origin, Rules, SecondLook, Value, shown_key};
+use forebay_store::{Key, Keyspace, Presence, UnixMillis};
 use tracing::warn;
 
 use super::sweep::drop_entry;
-use super::sync::Scope;
-use super::sync::SyncError;
-use super::sync::sync;
+use super::sync::{Scope, SyncError, sync};
 use crate::cache::Cache;
 
 pub use sampling::sample;

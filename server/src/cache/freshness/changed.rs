@@ -2,15 +2,10 @@
 //! key's entry.
 
 use std::sync::Arc;
-use std::time::Instant;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use forebay_origin::Origin;
-use forebay_origin::Xid;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
+use forebay_origin::{Origin, Xid};
+use forebay_store::{Key, Keyspace, Presence};
 
 use crate::base::guards::Guard;
 use crate::cache::Cache;

@@ -1,7 +1,6 @@
 //! Lets a member catch up with all changes of the cluster's state that are committed by now.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;

@@ -17,25 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_origin::GroupId;
-use forebay_origin::LoadError;
-use forebay_origin::Loaded;
-use forebay_origin::Refresh;
-use forebay_origin::Rules as GroupRules;
-use forebay_origin::Value;
-use forebay_store::Fence;
-use forebay_store::Fill;
-use forebay_store::FillOutcome;
-use forebay_store::FillValue;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
-use forebay_store::ReadOptions;
-use forebay_store::UnixMillis;
+use forebay_origin::{GroupId, LoadError, Loaded, Refresh, Rules as GroupRules, Value};
+use forebay_store::{Fence, Fill, FillOutcome, FillValue, Key, Keyspace, Presence, ReadOptions, UnixMillis};
 use smallvec::SmallVec;
 
-use super::horizon::LEAST_LIMIT;
-use super::horizon::longest_lifetime;
+use super::horizon::{LEAST_LIMIT, longest_lifetime};
 use crate::base::error::CommandError;
 use crate::cache::Cache;
 

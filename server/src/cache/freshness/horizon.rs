@@ -19,28 +19,20 @@ pub(super) mod marks;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::time::{Duration, Instant};
 
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::length;
-use forebay_store::Stamp;
-use forebay_store::UnixMillis;
+use forebay_origin::{Origin, Rules, length};
+use forebay_store::{Stamp, UnixMillis};
 use tracing::warn;
 
 use super::sweep::revalidate_all;
 use super::sync;
-use crate::base::beat;
 use crate::base::guards::Guard;
 use crate::base::peer_topic::PeerTopic;
-use crate::base::stall;
+use crate::base::{beat, stall};
 use crate::cache::Cache;
-use crate::cache::freshness::horizon::marks::Horizon;
-use crate::cache::freshness::horizon::marks::MARKED;
+use crate::cache::freshness::horizon::marks::{Horizon, MARKED};
 use crate::core::member::level::HORIZONS;
 
 /// The request for the ages of the horizons. Earlier releases answer it with nothing.

@@ -10,20 +10,15 @@ mod aged;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::Loaded;
-use forebay_origin::Snapshot;
-use forebay_origin::TargetId;
-use forebay_origin::Xid;
+use forebay_origin::{Loaded, Snapshot, TargetId, Xid};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::base::guards::Guard;
-use crate::base::guards::Guards;
+use crate::base::guards::{Guard, Guards};
 use aged::Aged;
 
 /// Slots that share one section of the memory, with one lock.

@@ -25,32 +25,21 @@ pub(super) mod index;
 
 use std::convert::Infallible;
 use std::hash::BuildHasher;
-use std::ops::Bound::Excluded;
-use std::ops::Bound::Unbounded;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::slot_of;
-use forebay_origin::MAX_KEYS_OF_TRANSACTION;
-use forebay_origin::Rules;
-use forebay_origin::Xid;
-use forebay_origin::is_wide_part;
-use forebay_origin::roster_of;
+use forebay_cluster::{SLOT_COUNT, slot_of};
+use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, is_wide_part, roster_of};
 use forebay_resp::Reply;
 use forebay_store::Key;
 
 use crate::base::error::CommandError;
 use crate::cache::Cache;
 use crate::cache::freshness::memory::LoadFacts;
-use crate::cache::freshness::parts::index::DROPPED_SHARE;
-use crate::cache::freshness::parts::index::Member;
-use crate::cache::freshness::parts::index::Parts;
-use crate::cache::freshness::parts::index::is_nearly_full;
-use crate::core::turns::FIRST_WORKER;
-use crate::core::turns::Pauses;
+use crate::cache::freshness::parts::index::{DROPPED_SHARE, Member, Parts, is_nearly_full};
+use crate::core::turns::{FIRST_WORKER, Pauses};
 
 /// The time for which a missing key stays in the index. Meanwhile, a replica may still have its entry,
 /// and a request may still use its loaded value.
@@ -173,7 +162,7 @@ pub(crate) fn read(elements: Vec<Bytes>) -> Option<(Listed, Vec<u16>)> {
 
 /// Takes the keys out of the index that have left the store. Never returns.
 pub fn keep_purging(cache: &Cache) -> impl Future<Output = Infallible> {
-// A failed attempt may have used up its notification.
+    // A failed attempt may have used up its notification.
     forebay_tasks::keep_with("parts", || purge(cache), || cache.freshness.parts.has_grown.notify_one())
 }
 

@@ -2,14 +2,11 @@
 //! and clients have read them lately.
 
 use std::collections::HashMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_origin::Origin;
-use forebay_origin::Refresh;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_origin::{Origin, Refresh};
+use forebay_store::{Key, Keyspace};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -6,19 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::Groups;
-use forebay_origin::Rules;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
-use forebay_store::Stamp;
+use forebay_origin::{Groups, Rules};
+use forebay_store::{Key, Keyspace, SlotCursor, Stamp};
 
 use super::horizon::lives_too_long;
 use crate::base::guards::Guard;
 use crate::cache::Cache;
-use crate::core::turns::FIRST_WORKER;
-use crate::core::turns::Pauses;
-use crate::core::turns::TURN;
+use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
 
 /// Entries that are checked before the shard's lock is released.
 const STEP: usize = 256;
@@ -141,7 +135,7 @@ pub(super) fn drop_entry(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'
 
 /// Searches the slots that need revalidation, whenever there are some. Never returns.
 pub fn keep_revalidating(cache: &Cache) -> impl Future<Output = Infallible> {
-// A failed attempt may have used up its notification.
+    // A failed attempt may have used up its notification.
     forebay_tasks::keep_with("revalidation", || revalidate_slots(cache), || cache.groups.has_marks.notify_one())
 }
 

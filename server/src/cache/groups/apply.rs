@@ -4,30 +4,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::membership::Membership;
-use forebay_cluster::membership::ProposeError;
-use forebay_cluster::membership::groups::AppliedGroups;
-use forebay_cluster::membership::groups::ApplyGroups;
-use forebay_cluster::membership::groups::GroupsError;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Refusal;
-use forebay_cluster::state::StateChange;
-use forebay_origin::CheckReport;
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::MAX_GROUPS;
-use forebay_origin::parse_groups;
-use forebay_origin::script_of;
+use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError};
+use forebay_cluster::membership::{Membership, ProposeError};
+use forebay_cluster::state::{Applied, ClusterState, Refusal, StateChange};
+use forebay_origin::{CheckReport, Fault, GroupConfig, MAX_GROUPS, parse_groups, script_of};
 use tracing::info;
 
-use super::MAX_TEXT;
 use super::history::History;
-use super::level;
-use super::service::GroupsService;
-use super::service::refused;
-use super::sets::GroupSets;
-use super::sets::sets_in;
+use super::service::{GroupsService, refused};
+use super::sets::{GroupSets, sets_in};
+use super::{MAX_TEXT, level};
 use crate::cache::groups::file;
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed

@@ -4,16 +4,11 @@
 //! the Raft log invalidates the group, and each node applies the rules first. So every entry of the
 //! group's new generation is stored under the new keying.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Fact;
-use forebay_cluster::state::Subject;
-use forebay_origin::Derived;
-use forebay_origin::DerivedGroups;
-use forebay_origin::Feed;
+use forebay_cluster::state::{ClusterState, Fact, Subject};
+use forebay_origin::{Derived, DerivedGroups, Feed};
 
 /// The most bytes of the rules in words. A fact has at most 1 MiB.
 const MAX_WORDS: usize = 400 << 10;

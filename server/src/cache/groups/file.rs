@@ -4,18 +4,13 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crc::CRC_64_XZ;
-use crc::Crc;
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing;
+use crc::{CRC_64_XZ, Crc};
 use forebay_cluster::membership::Timing;
-use forebay_origin::GroupConfig;
-use forebay_origin::to_toml;
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
+use forebay_origin::{GroupConfig, to_toml};
 use parking_lot::Mutex;
 
-use crate::core::member::settings::GROUPS;
-use crate::core::member::settings::UNSET;
+use crate::core::member::settings::{GROUPS, UNSET};
 
 /// The number of replaced files that the cluster recognizes when a new node brings one.
 const FORMER_FILES: usize = 8;

@@ -1,35 +1,20 @@
 //! Takes over the groups that the cluster has agreed on.
 
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::GroupsText;
-use forebay_origin::Fault;
-use forebay_origin::Feed;
-use forebay_origin::GroupConfig;
-use forebay_origin::Origin;
-use forebay_origin::parse_groups;
+use forebay_cluster::state::{ClusterState, GroupsText};
+use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
-use tracing::error;
-use tracing::info;
-use tracing::warn;
+use tracing::{error, info, warn};
 
-use super::derived;
-use super::differences;
-use super::held;
-use super::tables;
+use super::{derived, differences, held, tables};
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
 use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::cache::groups::AgreedGroups;
-use crate::cache::groups::Sources;
-use crate::cache::groups::file;
-use crate::cache::groups::one_line;
-use crate::cache::groups::unfollowed;
+use crate::cache::groups::{AgreedGroups, Sources, file, one_line, unfollowed};
 use crate::core::member::level::HORIZONS;
 use crate::core::member::settings::GROUPS;
 

@@ -1,27 +1,19 @@
 //! The keys that other members load, and that this node may not know, because its `--origin` or
 //! `--tables` differs. It refuses them, since it would reply nil for rows and OK for lost writes.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing;
-use forebay_origin::Groups;
-use forebay_origin::KeyPattern;
-use forebay_origin::KeyTypes;
-use forebay_origin::shown_key;
+use forebay_cluster::{ClusterState, NodeNumber, Standing};
+use forebay_origin::{Groups, KeyPattern, KeyTypes, shown_key};
 use forebay_store::Key;
 
 use crate::base::error::CommandError;
 use crate::cache::Cache;
-use crate::core::member::settings::KEYS;
-use crate::core::member::settings::ORIGIN;
-use crate::core::member::settings::TABLES;
+use crate::core::member::settings::{KEYS, ORIGIN, TABLES};
 
 #[derive(Default)]
 pub struct ForeignKeys {

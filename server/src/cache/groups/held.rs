@@ -5,20 +5,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
-use forebay_origin::GroupConfig;
-use forebay_origin::shown_key;
-use forebay_resp::bulks;
-use forebay_resp::take_number;
-use forebay_resp::take_reply;
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
+use forebay_origin::{GroupConfig, shown_key};
+use forebay_resp::{bulks, take_number, take_reply};
 use tracing::error;
 
 use super::follow::replace;
-use crate::cache::Cache;
-use crate::cache::CacheDriver;
 use crate::cache::groups::Sources;
+use crate::cache::{Cache, CacheDriver};
 
 /// The held groups, each with one of the keys.
 pub fn agreed(state: &ClusterState) -> BTreeMap<String, String> {

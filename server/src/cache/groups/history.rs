@@ -4,19 +4,13 @@
 //! The node that has applied a version stores the history beside the feeds' checkpoints. If it dies
 //! before that, the next change adds the missing version, without its time.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_origin::GroupConfig;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::sets::GroupSets;
-use super::sets::Sets;
+use super::sets::{GroupSets, Sets};
 
 const MAX_VERSIONS: usize = 20;
 

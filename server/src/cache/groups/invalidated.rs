@@ -13,14 +13,12 @@
 //! old only if that definition has changed since then.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use arc_swap::ArcSwap;
 use forebay_cluster::SLOT_COUNT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 use parking_lot::Mutex;
 
 /// The limit on the remembered names of written keys, in bytes. A search takes seconds at most, so
@@ -156,8 +154,7 @@ impl Default for InvalidatedGroups {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Store, StoreConfig};
 
     use super::*;
 

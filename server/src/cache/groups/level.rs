@@ -3,23 +3,13 @@
 use forebay_cluster::Release;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::membership::groups::GroupsError;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Description;
-use forebay_cluster::state::Member;
-use forebay_cluster::state::StateChange;
-use forebay_origin::GroupConfig;
-use forebay_origin::Reads;
-use forebay_origin::Refresh;
-use forebay_origin::Shape;
-use forebay_origin::WriteStrategy;
+use forebay_cluster::state::{Applied, ClusterState, Description, Member, StateChange};
+use forebay_origin::{GroupConfig, Reads, Refresh, Shape, WriteStrategy};
 
 use super::service::refused;
-use super::sets::GroupSets;
-use super::sets::owners;
+use super::sets::{GroupSets, owners};
 use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::core::member::level::COLLECTIONS;
-use crate::core::member::level::SETS;
+use crate::core::member::level::{COLLECTIONS, SETS};
 
 /// The first release that writes lists, sets and sorted sets to the database.
 const COLLECTION_WRITES_SINCE: Release = Release::new(0, 4);
@@ -102,9 +92,7 @@ fn refuse_older_members(state: &ClusterState, new: &NewSetting<'_>) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use forebay_cluster::ClusterId;
-    use forebay_cluster::Incarnation;
-    use forebay_cluster::NodeId;
+    use forebay_cluster::{ClusterId, Incarnation, NodeId};
 
     use super::*;
     use crate::cache::groups::apply::tests::groups;

@@ -3,32 +3,21 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use forebay_cluster::membership::groups::AppliedGroups;
-use forebay_cluster::membership::groups::ApplyGroups;
-use forebay_cluster::membership::groups::AuditedGroups;
-use forebay_cluster::membership::groups::GroupsError;
-use forebay_cluster::membership::groups::GroupsHandler;
-use forebay_cluster::membership::groups::ListedGroup;
-use forebay_cluster::membership::groups::ListedGroups;
-use forebay_cluster::membership::groups::VerifyGroups;
-use forebay_cluster::membership::groups::WarmGroup;
-use forebay_cluster::membership::groups::Warming;
-use forebay_origin::Derived;
-use forebay_origin::GroupConfig;
-use forebay_origin::length;
-use forebay_origin::parse_groups;
+use forebay_cluster::membership::groups::{
+    AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, VerifyGroups,
+    WarmGroup, Warming,
+};
+use forebay_origin::{Derived, GroupConfig, length, parse_groups};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::follow::AGREED;
 use super::sets::sets_in;
 use super::warm::Warmings;
-use crate::cache::Cache;
-use crate::cache::CacheDriver;
 use crate::cache::freshness::audit::verify::verify;
 use crate::cache::groups::one_line;
-use crate::core::member::level::HORIZONS;
-use crate::core::member::level::require_release;
+use crate::cache::{Cache, CacheDriver};
+use crate::core::member::level::{HORIZONS, require_release};
 
 /// The groups service of one node.
 pub struct GroupsService {

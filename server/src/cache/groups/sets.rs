@@ -4,13 +4,9 @@
 //! of them drops it. The first line of the agreed text is a comment with the sets, so they change
 //! with the groups.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use forebay_origin::Fault;
-use forebay_origin::GroupConfig;
-use forebay_origin::parse_groups;
-use forebay_origin::to_toml;
+use forebay_origin::{Fault, GroupConfig, parse_groups, to_toml};
 
 use super::follow::AGREED;
 

@@ -7,34 +7,18 @@
 //! **Invariant.** *A running node begins to use a table's group only after the feed leader does.* So
 //! the feed's next barrier covers the group.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crc::CRC_64_XZ;
-use crc::Crc;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
-use forebay_origin::Fault;
-use forebay_origin::Feed;
-use forebay_origin::FeedPosition;
-use forebay_origin::FeedState;
-use forebay_origin::Following;
-use forebay_origin::GroupConfig;
-use forebay_origin::Origin;
-use forebay_origin::Reads;
-use forebay_origin::ServedTables;
-use tracing::info;
-use tracing::warn;
+use crc::{CRC_64_XZ, Crc};
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
+use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfig, Origin, Reads, ServedTables};
+use tracing::{info, warn};
 
 use super::follow::replace;
-use crate::cache::Cache;
-use crate::cache::CacheDriver;
 use crate::cache::groups::Sources;
+use crate::cache::{Cache, CacheDriver};
 
 const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 

@@ -2,13 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Fact;
-use forebay_cluster::state::Subject;
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::Unfollowed;
-use forebay_origin::length;
+use forebay_cluster::state::{ClusterState, Fact, Subject};
+use forebay_origin::{Origin, Rules, Unfollowed, length};
 
 /// The feed leader's state of the groups that cache nothing for the sake of `FOREBAY.SYNC`.
 #[derive(Default)]

@@ -7,15 +7,12 @@ mod preload;
 
 use std::convert::Infallible;
 
-use bytes::Buf;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::cache::CacheDriver;
 
-pub use preload::Warmings;
-pub use preload::load_slowly;
-pub use preload::preload;
+pub use preload::{Warmings, load_slowly, preload};
 
 /// The keys of one request. Their owners load them in one query each.
 const KEYS_OF_REQUEST: usize = 100;

@@ -1,17 +1,14 @@
 //! The users in the cluster's state, and their effect on open connections.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use forebay_cluster::ClusterState;
-use forebay_cluster::state::StateChange;
-use forebay_cluster::state::Subject;
+use forebay_cluster::state::{StateChange, Subject};
 use prost::Message;
-use tracing::error;
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::rules;
 use super::rules::RuleContext;
@@ -20,8 +17,7 @@ use crate::node::Node;
 use crate::redis::clients::Client;
 use crate::redis::pubsub::channels::ChannelKind;
 use crate::redis::users::Directory;
-use crate::redis::users::user::DEFAULT;
-use crate::redis::users::user::User;
+use crate::redis::users::user::{DEFAULT, User};
 
 /// The most bytes of all users. They are part of the cluster's state, which every process holds.
 const MAX_BYTES: usize = 512 << 10;

@@ -11,8 +11,7 @@ use super::rules::RuleContext;
 use crate::base::error::CommandError;
 use crate::node::Node;
 use crate::redis::users::Directory;
-use crate::redis::users::user::DEFAULT;
-use crate::redis::users::user::User;
+use crate::redis::users::user::{DEFAULT, User};
 
 /// As many users as ElastiCache allows in a region, and the default user.
 pub(super) const MAX_USERS: usize = 1001;

@@ -8,9 +8,7 @@ use std::sync::Arc;
 use super::edit::MAX_USERS;
 use super::rules;
 use super::rules::RuleContext;
-use crate::redis::users::user::DEFAULT;
-use crate::redis::users::user::User;
-use crate::redis::users::user::hash;
+use crate::redis::users::user::{DEFAULT, User, hash};
 
 /// Leaves room for comments around the largest users that a cluster stores.
 const MAX_FILE: u64 = 4 << 20;

@@ -1,13 +1,7 @@
 //! Reads the rules of `ACL SETUSER`, and writes a user as such rules.
 
 use super::commands;
-use crate::redis::users::user::DEFAULT;
-use crate::redis::users::user::KeyAccess;
-use crate::redis::users::user::PasswordHash;
-use crate::redis::users::user::Passwords;
-use crate::redis::users::user::Selector;
-use crate::redis::users::user::User;
-use crate::redis::users::user::hash;
+use crate::redis::users::user::{DEFAULT, KeyAccess, PasswordHash, Passwords, Selector, User, hash};
 
 /// The longest name of a user in bytes. A forwarded request has its length in one byte.
 const MAX_NAME: usize = u8::MAX as usize;

@@ -11,10 +11,8 @@ use crate::command::call::spec::Flags;
 use crate::command::client::list;
 use crate::command::session::Session;
 use crate::node::Node;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
-use crate::redis::users::log::Denial;
-use crate::redis::users::log::DenialReason;
+use crate::redis::clients::{Client, Order};
+use crate::redis::users::log::{Denial, DenialReason};
 use crate::redis::users::user::User;
 
 /// The name in `ACL LOG` for a login with an unknown user, because that name may be a password.

@@ -1,7 +1,6 @@
 //! The options for the expiry of a key: `EX 10`, `PXAT 1700000000000`, `KEEPTTL`, `PERSIST`.
 
-use forebay_store::UnixMillis;
-use forebay_store::parse_integer;
+use forebay_store::{UnixMillis, parse_integer};
 
 use crate::base::error::CommandError;
 

@@ -1,12 +1,10 @@
 //! A command as the table has numbered it.
 
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Store;
+use forebay_store::{Key, Store};
 use smallvec::SmallVec;
 
-use super::spec::Flags;
-use super::spec::Spec;
+use super::spec::{Flags, Spec};
 
 /// A command or subcommand: its row, its id and its subcommands.
 pub struct Command {

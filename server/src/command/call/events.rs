@@ -4,19 +4,13 @@
 //! or with events that depend on the data, names all of them by [`Call::notify`].
 
 use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 use smallvec::SmallVec;
 
-use super::Call;
-use super::KeyedRequest;
-use super::spec::Categories;
-use super::spec::Flags;
-use super::spec::KeyUse;
-use super::spec::Spec;
+use super::spec::{Categories, Flags, KeyUse, Spec};
+use super::{Call, KeyedRequest};
 use crate::base::error::CommandError;
-use crate::base::events::Classes;
-use crate::base::events::KeyEvent;
+use crate::base::events::{Classes, KeyEvent};
 use crate::command::session::Session;
 use crate::node::Node;
 

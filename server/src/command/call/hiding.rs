@@ -4,20 +4,14 @@
 //! Reads then get the client's value instead of the row. The usual cause is cache-aside code that
 //! was left in an application. Removals and deadlines hide nothing: the next load gets the row.
 
-use forebay_origin::CacheOnlyGroup;
-use forebay_origin::shown_key;
+use forebay_origin::{CacheOnlyGroup, shown_key};
 use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 use tracing::warn;
 
-use super::Call;
-use super::KeyedRequest;
 use super::command::Command;
-use super::spec::Categories;
-use super::spec::Flags;
-use super::spec::KeyUse;
-use super::spec::Spec;
+use super::spec::{Categories, Flags, KeyUse, Spec};
+use super::{Call, KeyedRequest};
 use crate::base::error::CommandError;
 use crate::command::session::Session;
 use crate::node::Node;

@@ -1,15 +1,11 @@
 //! Runs a command inside another one, under the locks that the outer command holds.
 
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Key, Keyspace};
 
-use super::Call;
-use super::KeyedRequest;
 use super::command::Command;
-use super::permission;
-use super::spec::Flags;
-use super::spec::Run;
+use super::spec::{Flags, Run};
+use super::{Call, KeyedRequest, permission};
 use crate::base::error::CommandError;
 
 impl Call<'_> {

@@ -3,19 +3,13 @@
 use forebay_resp::Args;
 
 use super::command::Command;
-use super::spec::ChannelArguments;
-use super::spec::Flags;
-use super::spec::KeyUse;
+use super::spec::{ChannelArguments, Flags, KeyUse};
 use crate::base::error::CommandError;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::core::identity::DebugCommands;
 use crate::node::Node;
-use crate::redis::users::log::Denial;
-use crate::redis::users::log::DenialReason;
-use crate::redis::users::user::KeyAccess;
-use crate::redis::users::user::Selector;
-use crate::redis::users::user::User;
+use crate::redis::users::log::{Denial, DenialReason};
+use crate::redis::users::user::{KeyAccess, Selector, User};
 
 /// The end of the error for a command that `--disable-commands` names.
 pub(crate) const DISABLED: &str = "it is disabled by --disable-commands";

@@ -13,19 +13,13 @@ use forebay_resp::Args;
 use forebay_store::Keyspace;
 use smallvec::SmallVec;
 
-use super::Call;
-use super::Flow;
+use super::{Call, Flow};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::writes::change::WriteSpec;
 
-pub use flags::Categories;
-pub use flags::Flags;
-pub use keys::Begin;
-pub use keys::Find;
-pub use keys::InvalidKeyCount;
-pub use keys::KeySpec;
-pub use keys::KeyUse;
+pub use flags::{Categories, Flags};
+pub use keys::{Begin, Find, InvalidKeyCount, KeySpec, KeyUse};
 
 /// When a missing key is loaded from the origin for this command.
 #[derive(Clone, Copy)]

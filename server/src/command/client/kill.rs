@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use super::list::ClientType;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 use crate::redis::clients::Client;
 use crate::redis::clients::id::ClientId;
 

@@ -10,10 +10,8 @@ use forebay_store::UnixMillis;
 use super::super::table::Table;
 use super::tracking::redirect_of;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
+use crate::command::call::{Call, Flow};
+use crate::redis::clients::{Client, Order};
 use crate::redis::pubsub::channels::ChannelKind;
 
 /// The type of a connection. No client is a replica or a master, because Forebay does not use

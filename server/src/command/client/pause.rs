@@ -1,8 +1,7 @@
 //! CLIENT PAUSE, CLIENT UNPAUSE and CLIENT UNBLOCK.
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 use crate::core::gates::PauseMode;
 use crate::redis::clients::Unblocked;
 

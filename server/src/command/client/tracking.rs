@@ -3,16 +3,11 @@
 use bytes::Bytes;
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
 use crate::command::call::options::OptionParser;
+use crate::command::call::{Call, Errand, Flow};
 use crate::redis::clients::id::ClientId;
 use crate::redis::tracking;
-use crate::redis::tracking::Mode;
-use crate::redis::tracking::ReaderId;
-use crate::redis::tracking::Terms;
-use crate::redis::tracking::Tracks;
+use crate::redis::tracking::{Mode, ReaderId, Terms, Tracks};
 
 /// The options of CLIENT TRACKING.
 #[derive(Default)]

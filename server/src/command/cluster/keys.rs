@@ -2,12 +2,10 @@
 //! a client that asks all nodes would get every key several times.
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_store::Presence;
-use forebay_store::SlotCursor;
+use forebay_store::{Presence, SlotCursor};
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 pub(super) fn count(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let slot = slot(call)?.ok_or(CommandError::text("ERR Invalid slot"))?;

@@ -8,15 +8,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
 use forebay_cluster::state::Incarnation;
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode as Member};
 
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use crate::command::session::{EntryPort, Session};
 use crate::node::Node;
 use crate::redis::clients::Client;
 

@@ -2,10 +2,7 @@
 
 use std::fmt::Write as _;
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{SLOT_COUNT, Standing, Topology, TopologyNode};
 
 use super::layout::Layout;
 use super::ranges::ranges;

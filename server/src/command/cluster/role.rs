@@ -2,10 +2,8 @@
 
 use forebay_cluster::TopologyNode as Member;
 
-use super::layout::Layout;
-use super::layout::Replica;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
+use super::layout::{Layout, Replica};
+use crate::command::session::{EntryPort, Session};
 use crate::node::Node;
 
 /// A host and a port.

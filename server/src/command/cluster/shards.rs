@@ -1,12 +1,9 @@
 //! CLUSTER SHARDS: each master with its slots and its replicas.
 
-use forebay_cluster::Standing;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{Standing, TopologyNode};
 use forebay_resp::Reply;
 
-use super::layout::Layout;
-use super::layout::Replica;
-use super::layout::Replicas;
+use super::layout::{Layout, Replica, Replicas};
 use super::ranges::ranges;
 
 pub(super) fn write(layout: &Layout, reply: &mut Reply) {

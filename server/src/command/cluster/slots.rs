@@ -1,12 +1,9 @@
 //! CLUSTER SLOTS: the nodes of each range of slots, with the owner first.
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{SLOT_COUNT, TopologyNode};
 use forebay_resp::Reply;
 
-use super::layout::Layout;
-use super::layout::Replicas;
-use super::layout::master_of;
+use super::layout::{Layout, Replicas, master_of};
 
 /// Consecutive slots with the same owner and the same replicas.
 struct Range<'t> {

@@ -1,19 +1,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use forebay_cluster::Applied;
-use forebay_cluster::ClusterId;
-use forebay_cluster::ClusterState;
-use forebay_cluster::Description;
-use forebay_cluster::Incarnation;
-use forebay_cluster::NodeId;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::StateChange;
-use forebay_cluster::Topology;
 use forebay_cluster::state::Placement;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_cluster::{
+    Applied, ClusterId, ClusterState, Description, Incarnation, NodeId, NodeNumber, SLOT_COUNT, StateChange, Topology,
+};
+use forebay_resp::{Protocol, Reply};
 
 use super::*;
 

@@ -3,17 +3,9 @@
 
 use std::time::Instant;
 
-use forebay_origin::Groups;
-use forebay_origin::NearMiss;
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::Xid;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
-use forebay_store::ReadOptions;
-use serde_json::Map;
-use serde_json::json;
+use forebay_origin::{Groups, NearMiss, Origin, Rules, Xid};
+use forebay_store::{Key, Keyspace, Presence, ReadOptions};
+use serde_json::{Map, json};
 
 use super::Facts;
 use super::preview::Preview;

@@ -1,8 +1,7 @@
 //! The beginning of a value as JSON, for the console.
 
 use forebay_origin::JsonText;
-use forebay_store::StreamId;
-use forebay_store::ValueRef;
+use forebay_store::{StreamId, ValueRef};
 use serde::Serialize;
 
 /// The most bytes of a string, or of all shown elements together.

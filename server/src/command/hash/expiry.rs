@@ -1,39 +1,17 @@
 //! Commands that set, remove and return the deadlines of hash fields, and HGETDEL.
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::HashMut;
-use forebay_store::Keyspace;
-use forebay_store::LATEST_FIELD_DEADLINE;
-use forebay_store::UnixMillis;
-use forebay_store::parse_integer;
+use forebay_resp::{Args, Reply};
+use forebay_store::{HashMut, Keyspace, LATEST_FIELD_DEADLINE, UnixMillis, parse_integer};
 use smallvec::SmallVec;
 
-use super::ADDED_TO;
-use super::FAST_READ;
-use super::FAST_WRITE;
-use super::PER_FIELD;
-use super::READ_OUT;
-use super::UPDATED;
-use super::field_list::FieldList;
-use super::field_list::GetOptions;
-use super::field_list::SetOptions;
-use super::field_list::parse_conditions;
+use super::field_list::{FieldList, GetOptions, SetOptions, parse_conditions};
 use super::replay::replicate_fields;
-use super::write_value;
+use super::{ADDED_TO, FAST_READ, FAST_WRITE, PER_FIELD, READ_OUT, UPDATED, write_value};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
-use crate::command::argument::expire_options::ExpireTime;
-use crate::command::argument::expire_options::Lifetime;
-use crate::command::argument::expire_options::TimeForm;
+use crate::command::argument::expire_options::{ExpireTime, Lifetime, TimeForm};
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use crate::core::member::level::MOVING_IN;
 
 /// These commands never change a key of a group, because its fields cannot get deadlines.

@@ -7,8 +7,7 @@ use forebay_resp::Args;
 use forebay_store::parse_integer;
 
 use crate::base::error::CommandError;
-use crate::command::argument::expire_options::Lifetime;
-use crate::command::argument::expire_options::TimeForm;
+use crate::command::argument::expire_options::{Lifetime, TimeForm};
 use crate::command::call::spec::Positions;
 use crate::command::key::expire_condition::ExpireCondition;
 

@@ -12,9 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use forebay_store::Keyspace;
-use forebay_store::UnixMillis;
-use forebay_store::ValueRef;
+use forebay_store::{Keyspace, UnixMillis, ValueRef};
 
 use crate::command::call::Call;
 

@@ -9,12 +9,9 @@
 //!
 //! A client can store any bytes by SET, so every function checks the part that it reads.
 
-use super::dense;
-use super::estimate::Observation;
-use super::estimate::Registers;
-use super::sparse;
-use super::sparse::Corrupt;
-use super::sparse::Raised;
+use super::estimate::{Observation, Registers};
+use super::sparse::{Corrupt, Raised};
+use super::{dense, sparse};
 use crate::base::error::CommandError;
 
 pub(super) const HEADER: usize = 16;

@@ -1,8 +1,7 @@
 //! The dense encoding: six bits for each register, from the lowest bit of the first byte on. So
 //! three bytes hold a group of four registers.
 
-use super::estimate::REGISTERS;
-use super::estimate::Registers;
+use super::estimate::{REGISTERS, Registers};
 
 const BITS: usize = 6;
 const MASK: u32 = (1 << BITS) - 1;

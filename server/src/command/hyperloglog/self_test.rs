@@ -2,8 +2,7 @@
 
 use super::counter::Counter;
 use super::estimate;
-use super::estimate::Observation;
-use super::estimate::REGISTERS;
+use super::estimate::{Observation, REGISTERS};
 use crate::base::error::CommandError;
 
 /// The test adds this many elements. It occupies a worker for a few milliseconds.

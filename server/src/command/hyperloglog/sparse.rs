@@ -11,9 +11,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::estimate::Observation;
-use super::estimate::REGISTERS;
-use super::estimate::Registers;
+use super::estimate::{Observation, REGISTERS, Registers};
 
 /// One run of all registers, which are empty.
 pub(super) const EMPTY: [u8; 2] = [0x7f, 0xff];

@@ -110,8 +110,7 @@ fn token_length(text: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use proptest::collection::btree_map;
-    use proptest::collection::vec;
+    use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
     use serde_json::Value;
 

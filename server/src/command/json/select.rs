@@ -1,12 +1,7 @@
 //! Finds the values that a path selects in a document.
 
-use super::path::Filter;
-use super::path::JsonPath;
-use super::path::Operand;
-use super::path::Segment;
-use super::path::Selector;
-use super::text::Child;
-use super::text::Json;
+use super::path::{Filter, JsonPath, Operand, Segment, Selector};
+use super::text::{Child, Json};
 use crate::base::error::CommandError;
 
 /// The deepest level that `..` reaches, because it recurses. valkey-json stores no deeper

@@ -1,12 +1,8 @@
 //! Commands about whole databases.
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Merge, Spec};
+use crate::command::call::{Call, Flow};
 use crate::keyspace::upkeep::flush;
 use crate::keyspace::upkeep::flush::Flushed;
 use crate::redis::tracking;

@@ -6,31 +6,17 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::KeyKind;
-use forebay_origin::shown_key;
-use forebay_rdb::RdbError;
-use forebay_rdb::RdbProblem;
-use forebay_rdb::payload;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::LentEntry;
-use forebay_store::ReadOptions;
-use forebay_store::UnixMillis;
+use forebay_origin::{KeyKind, shown_key};
+use forebay_rdb::{RdbError, RdbProblem, payload};
+use forebay_store::{Key, Keyspace, LentEntry, ReadOptions, UnixMillis};
 
 use crate::base::budget;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
-use crate::command::call::Call;
-use crate::command::call::Flow;
 use crate::command::call::options::OptionParser;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
+use crate::command::call::{Call, Flow};
 use crate::core::member::level::MOVING_IN;
 
 /// A restored value may take this many times `proto-max-bulk-len`, because its payload can be

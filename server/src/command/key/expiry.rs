@@ -1,9 +1,6 @@
 //! Commands that set, remove and return the deadline of a key.
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::NotLoaded;
-use forebay_store::UnixMillis;
+use forebay_store::{Key, Keyspace, NotLoaded, UnixMillis};
 
 use super::expire_condition::ExpireCondition;
 use super::look;
@@ -11,12 +8,7 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::expire_options::TimeForm;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 
 const FAST_READ: Flags = Flags::READONLY.union(Flags::FAST);
 /// Deadlines apply to the cache only. An expired key is removed from the cache, and its row stays

@@ -1,16 +1,10 @@
 //! OBJECT: shows how the cache stores a value.
 
-use forebay_store::EntryRef;
-use forebay_store::Keyspace;
-use forebay_store::ValueRef;
+use forebay_store::{EntryRef, Keyspace, ValueRef};
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
 use crate::command::table::help;
 
 const KEY: &[KeySpec] = &[KeySpec::at(KeyUse::RO, 2)];

@@ -5,19 +5,13 @@
 use std::sync::LazyLock;
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_resp::Reply;
-use forebay_resp::format_double;
-use forebay_store::Keyspace;
-use forebay_store::ObjectType;
+use forebay_resp::{Reply, format_double};
+use forebay_store::{Keyspace, ObjectType};
 
 use crate::base::error::CommandError;
 use crate::base::glob;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Merge, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::elements::Elements;
 
 /// The number of elements that a step visits if the client does not set `COUNT`.

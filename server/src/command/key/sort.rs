@@ -7,23 +7,14 @@
 use std::cmp::Ordering;
 
 use forebay_resp::Args;
-use forebay_store::Keyspace;
-use forebay_store::ValueRef;
+use forebay_store::{Keyspace, ValueRef};
 
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::scores::parse_score;
-use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
-use crate::command::call::permission;
-use crate::command::call::spec::Begin;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
+use crate::command::call::{Call, permission};
 use crate::core::member::level::COLLECTIONS;
 
 const SORTED: KeySpec = KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS));

@@ -1,44 +1,25 @@
 //! FUNCTION: libraries of functions, on which the cluster agrees.
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_rdb::RdbProblem;
-use forebay_rdb::payload;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_script::Library;
-use forebay_script::LuaHost;
-use forebay_script::Stop;
+use forebay_rdb::{RdbProblem, payload};
+use forebay_resp::{Args, Reply};
+use forebay_script::{Library, LuaHost, Stop};
 
 use super::host;
-use super::script::ALL_SHARDS;
-use super::script::ONE_SHARD;
-use super::script::hand_over;
-use super::script::has_flush_options;
-use super::script::kill;
-use super::script::row;
+use super::script::{ALL_SHARDS, ONE_SHARD, hand_over, has_flush_options, kill, row};
 use crate::base::error::CommandError;
 use crate::base::glob;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Errand, Flow};
 use crate::command::key::dump::bad_payload;
 use crate::command::table::help;
-use crate::core::member::level::MESSAGING;
-use crate::core::member::level::MOVING_IN;
+use crate::core::member::level::{MESSAGING, MOVING_IN};
 use crate::node::Node;
 use crate::redis::scripts::libraries::MAX_SOURCES;
-use crate::redis::scripts::memory_limit;
-use crate::redis::scripts::request::LibraryEdit;
-use crate::redis::scripts::request::RestorePolicy;
-use crate::redis::scripts::request::ScriptKind;
-use crate::redis::scripts::request::ScriptTask;
-use crate::redis::scripts::with_vm;
+use crate::redis::scripts::request::{LibraryEdit, RestorePolicy, ScriptKind, ScriptTask};
+use crate::redis::scripts::{memory_limit, with_vm};
 
 /// The longest time that a library may take to register its functions, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);

@@ -2,21 +2,15 @@
 
 use std::sync::Arc;
 
-use forebay_script::Script;
-use forebay_script::Sha;
+use forebay_script::{Script, Sha};
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::table::help;
 use crate::core::member::level::MESSAGING;
-use crate::redis::scripts::cache::ScriptCache;
-use crate::redis::scripts::cache::ScriptOrigin;
-use crate::redis::scripts::request::ScriptKind;
-use crate::redis::scripts::request::ScriptTask;
+use crate::redis::scripts::cache::{ScriptCache, ScriptOrigin};
+use crate::redis::scripts::request::{ScriptKind, ScriptTask};
 
 pub(super) const ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 pub(super) const ONE_SHARD: &[&str] = &["request_policy:all_shards", "response_policy:one_succeeded"];

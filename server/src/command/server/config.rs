@@ -13,21 +13,14 @@ use forebay_resp::Args;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::base::glob;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Positions, Spec};
+use crate::command::call::{Call, Errand, Flow};
 use crate::command::session::EntryPort;
 use crate::command::table::help;
 use crate::core::member::level::MESSAGING;
 use crate::node::Node;
 use kind::Value;
-use parameter::Access;
-use parameter::Effect;
-use parameter::Parameter;
+use parameter::{Access, Effect, Parameter};
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 

@@ -18,11 +18,8 @@ use std::time::Duration;
 use crate::base::error::CommandError;
 use crate::base::guards::Guard;
 use crate::base::size::parse_size;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::table::help;
 use crate::core::settings::Settings;
 

@@ -7,15 +7,10 @@ use forebay_resp::Args;
 
 use crate::base::error::CommandError;
 use crate::base::glob;
-use crate::command::call::Call;
-use crate::command::call::Flow;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
-use crate::command::table::Table;
-use crate::command::table::help;
+use crate::command::call::spec::{Categories, Flags, KeyUse, Spec};
+use crate::command::call::{Call, Flow};
+use crate::command::table::{Table, help};
 use describe::describe;
 
 const ANY_TIME: Flags = Flags::LOADING.union(Flags::STALE).union(Flags::IN_SCRIPTS);

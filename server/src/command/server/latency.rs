@@ -7,16 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::error::CommandError;
 use crate::base::telemetry::latency::LatencyEvent;
-use crate::base::telemetry::per_worker::CommandTotals;
-use crate::base::telemetry::per_worker::upper_bound;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::base::telemetry::per_worker::{CommandTotals, upper_bound};
 use crate::command::call::command::Command;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
-use crate::command::table::Table;
-use crate::command::table::help;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
+use crate::command::table::{Table, help};
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::LOADING).union(Flags::STALE);
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"];

@@ -1,8 +1,7 @@
 //! LOLWUT: draws a forebay, the pool in front of a dam's intake. Every drawing is different.
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 /// The default and the maximum number of columns.
 const COLUMNS: (usize, usize) = (66, 160);

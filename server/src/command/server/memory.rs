@@ -6,13 +6,8 @@ use forebay_store::Keyspace;
 
 use crate::base::error::CommandError;
 use crate::base::memory;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::table::help;
 
 const TIPS: &[&str] = &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];

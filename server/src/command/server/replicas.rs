@@ -1,14 +1,8 @@
 //! Commands about replicas.
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::ReplicaWait;
-use crate::command::call::permission;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Errand, Flow, ReplicaWait, permission};
 
 pub(crate) static TABLE: &[Spec] = &[
     Spec::new(

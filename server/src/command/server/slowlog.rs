@@ -2,11 +2,8 @@
 
 use crate::base::error::CommandError;
 use crate::base::telemetry::slowlog::SlowEntry;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 use crate::command::table::help;
 
 const ADMIN: Flags = Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE);

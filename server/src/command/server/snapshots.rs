@@ -1,13 +1,8 @@
 //! SAVE, BGSAVE and LASTSAVE.
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Errand;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Merge;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Merge, Spec};
+use crate::command::call::{Call, Errand, Flow};
 use crate::core::member::level::MOVING_IN;
 use crate::keyspace::snapshot::save::SaveError;
 

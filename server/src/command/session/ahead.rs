@@ -6,8 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use forebay_cluster::TopologyNode as Member;
-use forebay_cluster::peer::CallError;
-use forebay_cluster::peer::PeerCall;
+use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 

@@ -2,24 +2,13 @@
 //!
 //! All sets of a command are locked until it is done, as in Redis.
 
-use std::collections::BTreeSet;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
-use forebay_store::Encoding;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SetMember;
-use forebay_store::SetRef;
-use forebay_store::ValueRef;
+use forebay_store::{Encoding, Key, Keyspace, SetMember, SetRef, ValueRef};
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::elements::Elements;
 use crate::core::member::level::COLLECTIONS;
 

@@ -6,24 +6,14 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SetRef;
-use forebay_store::SortedSetRef;
-use forebay_store::ValueRef;
+use forebay_store::{Key, Keyspace, SetRef, SortedSetRef, ValueRef};
 
-use super::scored_members::Form;
-use super::scored_members::write_members;
+use super::scored_members::{Form, write_members};
 use crate::base::error::CommandError;
 use crate::command::argument::scores::parse_score;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY.union(Flags::MOVABLE_KEYS);

@@ -5,34 +5,17 @@ mod grid;
 mod query;
 mod search;
 
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Protocol, Reply};
 use forebay_store::Keyspace;
 
-use super::Options;
-use super::READ;
-use super::READ_OUT;
-use super::UPDATED;
-use super::WRITE;
+use super::{Options, READ, READ_OUT, UPDATED, WRITE};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Begin;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Positions;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Positions, Spec};
 use crate::core::member::level::MOVING_IN;
 use grid::Point;
-use query::Dialect;
-use query::destination;
-use query::parse_point;
-use query::parse_unit;
+use query::{Dialect, destination, parse_point, parse_unit};
 use search::search;
 
 const GROW: Flags = WRITE.union(Flags::DENYOOM);

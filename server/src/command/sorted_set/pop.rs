@@ -2,12 +2,9 @@
 
 use std::ops::Range;
 
-use forebay_store::Keyspace;
-use forebay_store::SortedSetMut;
-use forebay_store::SortedSetRef;
+use forebay_store::{Keyspace, SortedSetMut, SortedSetRef};
 
-use super::scored_members::Form;
-use super::scored_members::write_members;
+use super::scored_members::{Form, write_members};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;

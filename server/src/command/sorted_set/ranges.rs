@@ -2,21 +2,13 @@
 
 use std::ops::Range;
 
-use forebay_store::Keyspace;
-use forebay_store::SortedSetRef;
+use forebay_store::{Keyspace, SortedSetRef};
 
-use super::bounds::Bounds;
-use super::bounds::Order;
-use super::scored_members::Form;
-use super::scored_members::write_members;
+use super::bounds::{Bounds, Order};
+use super::scored_members::{Form, write_members};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY;

@@ -1,16 +1,10 @@
 //! Gives pending entries to another consumer: XCLAIM and XAUTOCLAIM.
 
 use forebay_resp::Reply;
-use forebay_store::Delivery;
-use forebay_store::EntryLog;
-use forebay_store::Keyspace;
-use forebay_store::StreamId;
-use forebay_store::StreamMut;
-use forebay_store::UnixMillis;
+use forebay_store::{Delivery, EntryLog, Keyspace, StreamId, StreamMut, UnixMillis};
 
-use super::group;
-use super::id;
 use super::range::write_entries;
+use super::{group, id};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;

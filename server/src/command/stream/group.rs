@@ -1,14 +1,8 @@
 //! XGROUP: creates and removes consumer groups and consumers.
 
-use forebay_store::ConsumerGroup;
-use forebay_store::EntryLog;
-use forebay_store::Keyspace;
-use forebay_store::Stream;
-use forebay_store::StreamMut;
-use forebay_store::UnixMillis;
+use forebay_store::{ConsumerGroup, EntryLog, Keyspace, Stream, StreamMut, UnixMillis};
 
-use super::id;
-use super::replicate;
+use super::{id, replicate};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;

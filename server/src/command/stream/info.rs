@@ -1,17 +1,10 @@
 //! XINFO: describes a stream, its groups and their consumers.
 
 use forebay_resp::Reply;
-use forebay_store::Consumer;
-use forebay_store::ConsumerGroup;
-use forebay_store::Delivery;
-use forebay_store::EntryLog;
-use forebay_store::Keyspace;
-use forebay_store::StreamId;
+use forebay_store::{Consumer, ConsumerGroup, Delivery, EntryLog, Keyspace, StreamId};
 
-use super::group;
-use super::id;
-use super::range::write_entries;
-use super::range::write_entry;
+use super::range::{write_entries, write_entry};
+use super::{group, id};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 

@@ -3,13 +3,10 @@
 use std::ops::RangeInclusive;
 
 use forebay_resp::Reply;
-use forebay_store::ConsumerGroup;
-use forebay_store::Keyspace;
-use forebay_store::StreamId;
+use forebay_store::{ConsumerGroup, Keyspace, StreamId};
 use smallvec::SmallVec;
 
-use super::group;
-use super::id;
+use super::{group, id};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 

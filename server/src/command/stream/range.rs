@@ -1,9 +1,7 @@
 //! Reads entries by their ids: XRANGE, XREVRANGE and XLEN.
 
 use forebay_resp::Reply;
-use forebay_store::Keyspace;
-use forebay_store::StreamEntry;
-use forebay_store::StreamId;
+use forebay_store::{Keyspace, StreamEntry, StreamId};
 use smallvec::SmallVec;
 
 use super::id;

@@ -1,35 +1,20 @@
 //! XREAD and XREADGROUP. With `BLOCK`, they become attempts, as BLPOP does
 //! ([`crate::command::blocking`]).
 
-use std::ops::Bound::Excluded;
-use std::ops::Bound::Unbounded;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
-use forebay_store::Delivery;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Stream;
-use forebay_store::StreamId;
-use forebay_store::StreamMut;
-use forebay_store::UnixMillis;
-use forebay_store::ValueRef;
-use forebay_store::parse_integer;
+use forebay_resp::{Args, Protocol, Reply};
+use forebay_store::{Delivery, Key, Keyspace, Stream, StreamId, StreamMut, UnixMillis, ValueRef, parse_integer};
 use smallvec::SmallVec;
 
-use super::group;
-use super::id;
-use super::range::write_entries;
-use super::range::write_entry;
-use super::replicate;
+use super::range::{write_entries, write_entry};
+use super::{group, id, replicate};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
-use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
-use crate::command::call::parse_timeout;
 use crate::command::call::spec::Flags;
+use crate::command::call::{Call, parse_timeout};
 
 const NEW_WITHOUT_GROUP: CommandError = CommandError::text(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

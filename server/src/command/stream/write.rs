@@ -1,12 +1,6 @@
 //! Adds and removes entries: XADD, XTRIM, XDEL and XSETID.
 
-use forebay_store::EntryLog;
-use forebay_store::Keyspace;
-use forebay_store::StreamId;
-use forebay_store::StreamMut;
-use forebay_store::Trim;
-use forebay_store::TrimTo;
-use forebay_store::UnixMillis;
+use forebay_store::{EntryLog, Keyspace, StreamId, StreamMut, Trim, TrimTo, UnixMillis};
 use smallvec::SmallVec;
 
 use super::id;

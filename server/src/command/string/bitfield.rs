@@ -1,26 +1,15 @@
 //! BITFIELD: uses a string as an array of integers of any width.
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::StringMut;
-use forebay_store::parse_integer;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Key, Keyspace, StringMut, parse_integer};
 use smallvec::SmallVec;
 
-use super::bitmaps::bit_offset;
-use super::bitmaps::checked_bit_offset;
-use super::packed_integer::IntegerType;
-use super::packed_integer::Overflow;
+use super::bitmaps::{bit_offset, checked_bit_offset};
+use super::packed_integer::{IntegerType, Overflow};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::node::Node;
 
 const COMPLEXITY: &str = "O(1) for each operation";

@@ -3,21 +3,14 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_store::Expiry;
-use forebay_store::Keyspace;
-use forebay_store::parse_integer;
+use forebay_store::{Expiry, Keyspace, parse_integer};
 
 use super::bits;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::index_range::IndexRange;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::node::Node;
 
 const READ: &[KeySpec] = &[KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS))];

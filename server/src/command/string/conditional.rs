@@ -1,27 +1,13 @@
 //! Valkey's conditional writes of strings: DELIFEQ and MSETEX.
 
 use forebay_resp::Args;
-use forebay_store::Expiry;
-use forebay_store::Keyspace;
-use forebay_store::parse_integer;
+use forebay_store::{Expiry, Keyspace, parse_integer};
 
-use super::Condition;
-use super::GROW;
-use super::SetOptions;
-use super::WRITE_FAST;
-use super::need_current_value;
-use super::notify_with_deadline;
+use super::{Condition, GROW, SetOptions, WRITE_FAST, need_current_value, notify_with_deadline};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
-use crate::command::call::spec::Begin;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::core::member::level::MOVING_IN;
 
 pub(crate) static TABLE: &[Spec] = &[

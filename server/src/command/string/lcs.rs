@@ -3,21 +3,12 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::StringRef;
-use forebay_store::parse_integer;
+use forebay_resp::{Args, Reply};
+use forebay_store::{Key, Keyspace, StringRef, parse_integer};
 
 use crate::base::error::CommandError;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 
 pub(crate) static TABLE: &[Spec] = &[Spec::new("lcs", -3, Flags::READONLY, Categories::STRING)
     .keys(&[KeySpec::range(KeyUse::RO.union(KeyUse::ACCESS), 1, 1, 1)])

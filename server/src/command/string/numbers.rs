@@ -1,20 +1,13 @@
 //! Commands that use strings as numbers.
 
-use forebay_store::Expiry;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Expiry, Key, Keyspace};
 
 use super::current;
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::argument::long_double::LongDouble;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 
 const COUNT: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::FAST);
 const KEYS: &[KeySpec] = &[KeySpec::one(KeyUse::RW.union(KeyUse::ACCESS).union(KeyUse::UPDATE))];

@@ -2,21 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_store::Expiry;
-use forebay_store::Keyspace;
-use forebay_store::StringRef;
-use forebay_store::StringView;
+use forebay_store::{Expiry, Keyspace, StringRef, StringView};
 
 use super::current;
 use crate::base::error::CommandError;
 use crate::command::argument::index_range::IndexRange;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::node::Node;
 
 const READ: KeyUse = KeyUse::RO.union(KeyUse::ACCESS);

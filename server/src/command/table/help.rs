@@ -3,11 +3,8 @@
 
 use super::Table;
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Categories, Flags, Spec};
+use crate::command::call::{Call, Flow};
 
 /// The row of the command table for the subcommand HELP.
 pub(crate) const fn row(categories: Categories, group: &'static str, since: &'static str) -> Spec {

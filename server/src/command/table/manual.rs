@@ -3,11 +3,7 @@
 
 use super::Table;
 use crate::command::call::command::Command;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
+use crate::command::call::spec::{Find, Flags, KeySpec, Load, Spec};
 
 /// The beginning of the page, up to the lists of [`cluster_facts`].
 const INTRODUCTION: &str = "\

@@ -4,27 +4,17 @@
 
 use forebay_cluster::Release;
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::ReadOptions;
-use forebay_store::parse_integer;
+use forebay_store::{Key, Keyspace, ReadOptions, parse_integer};
 
 use super::packed::WATCHED;
 use crate::base::error::CommandError;
 use crate::base::guards::Guard;
 use crate::command::acl::screen;
 use crate::command::call::Call;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Load;
-use crate::command::call::spec::Spec;
-use crate::command::scripting;
-use crate::command::statistics;
+use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::table::Table;
-use crate::core::member::level::COLLECTIONS;
-use crate::core::member::level::MESSAGING;
+use crate::command::{scripting, statistics};
+use crate::core::member::level::{COLLECTIONS, MESSAGING};
 use crate::keyspace::upkeep::room;
 
 const FOR_CLIENTS: Flags = Flags::INTERNAL.union(Flags::GETS_BUSY);

@@ -7,9 +7,7 @@ use forebay_store::parse_integer;
 use smallvec::SmallVec;
 
 use crate::command::call::command::Command;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeyUse;
-use crate::command::call::spec::Run;
+use crate::command::call::spec::{Flags, KeyUse, Run};
 use crate::command::session::transaction::WatchedKey;
 use crate::command::table::Table;
 

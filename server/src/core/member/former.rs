@@ -5,8 +5,7 @@
 //! forth, and give up. So the former owner forwards requests for a while.
 
 use std::collections::VecDeque;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;

@@ -2,11 +2,9 @@
 
 pub mod watch;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use parking_lot::Mutex;

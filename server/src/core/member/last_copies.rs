@@ -3,16 +3,10 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Member;
-use forebay_cluster::state::StateChange;
-use tracing::debug;
-use tracing::error;
-use tracing::info;
-use tracing::warn;
+use forebay_cluster::state::{ClusterState, Member, StateChange};
+use tracing::{debug, error, info, warn};
 
 use crate::core::Core;
 use crate::core::member::LocalMember;

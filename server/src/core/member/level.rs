@@ -7,11 +7,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::Release;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::Placement;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{Applied, Placement, StateChange};
+use forebay_cluster::{ClusterState, Release};
 
 use super::LocalMember;
 use crate::base::error::CommandError;

@@ -2,18 +2,11 @@
 //! it reports ([`crate::core::reads`]).
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize};
 
-use arc_swap::ArcSwap;
-use arc_swap::Guard;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode;
+use arc_swap::{ArcSwap, Guard};
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode};
 use forebay_store::Key;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

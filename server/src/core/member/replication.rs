@@ -5,18 +5,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::peer;
 use forebay_cluster::state::StateChange;
-use tracing::debug;
-use tracing::warn;
+use forebay_cluster::{ClusterState, NodeNumber, peer};
+use tracing::{debug, warn};
 
 use crate::core::Core;
-use crate::replication::EffectStream;
-use crate::replication::Opener;
-use crate::replication::Replication;
+use crate::replication::{EffectStream, Opener, Replication};
 
 /// How long the owner waits for the state with its proposals, before its pause begins.
 const STATE_WAIT: Duration = Duration::from_millis(20);

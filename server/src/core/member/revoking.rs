@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
 use futures_util::StreamExt;
@@ -15,8 +14,7 @@ use crate::core::member::Cluster;
 use crate::replication::copy_lease::LONGEST;
 use crate::replication::hot::Hot;
 use crate::replication::hot::grants::DueRevocation;
-use crate::replication::hot::message::read_confirmation;
-use crate::replication::hot::message::revocation_message;
+use crate::replication::hot::message::{read_confirmation, revocation_message};
 
 /// The longest time between two checks for leases that have ended.
 const MAX_PAUSE: Duration = Duration::from_millis(500);

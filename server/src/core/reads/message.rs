@@ -1,8 +1,7 @@
 //! A process's report of its reads ([`super`]), and the answer. The report is sent in the same way
 //! as a forwarded request.
 
-use bytes::Buf;
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::state::SlotSet;
 

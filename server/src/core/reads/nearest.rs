@@ -4,11 +4,7 @@
 //! traffic between zones costs money and time. So the first nodes get most slots, and a pipeline
 //! goes to few of them. Each process begins its order at another node, which spreads the load.
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode;
+use forebay_cluster::{NodeNumber, SLOT_COUNT, Standing, Topology, TopologyNode};
 
 /// The choices for one topology.
 pub(super) struct Nearest {

@@ -18,30 +18,19 @@ mod transactions;
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_resp::{Protocol, Reply};
 use forebay_store::Key;
 use smallvec::SmallVec;
 
-use super::Batch;
-use super::Prepared;
+use super::{Batch, Prepared};
 use crate::base::clock::Instant;
 use crate::command::acl::screen;
 use crate::command::call::command::Command;
 use crate::command::session::Session;
-use crate::command::session::ahead::Ahead;
-use crate::command::session::ahead::RequestState;
-use crate::command::session::ahead::Sent;
-use crate::core::member::reads::ReadRoutes;
-use crate::core::member::reads::RemoteReads;
-use crate::engine::FirstRun;
-use crate::engine::Request;
-use crate::engine::Step;
-use crate::engine::Wait;
-use crate::engine::forward;
-use crate::engine::forward::PackedRequests;
-use crate::engine::forward::Target;
-use crate::engine::gates;
+use crate::command::session::ahead::{Ahead, RequestState, Sent};
+use crate::core::member::reads::{ReadRoutes, RemoteReads};
+use crate::engine::forward::{PackedRequests, Target};
+use crate::engine::{FirstRun, Request, Step, Wait, forward, gates};
 use crate::replication::hot::Found;
 
 /// Slots share this many lanes. A read that shares the lane of an unrelated write is only forwarded

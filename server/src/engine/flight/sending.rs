@@ -9,17 +9,13 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Context;
-use std::task::Waker;
+use std::task::{Context, Waker};
 use std::time::Instant;
 
 use forebay_origin::Recipient;
 
-use super::Flights;
-use super::Inner;
-use super::ReadyFlight;
-use super::rounds::Round;
-use super::rounds::UnderWay;
+use super::rounds::{Round, UnderWay};
+use super::{Flights, Inner, ReadyFlight};
 
 thread_local! {
     /// `None` unless this thread gathers its flights.

@@ -2,24 +2,16 @@
 
 use std::sync::Arc;
 
-use bytes::Buf;
-use bytes::Bytes;
-use forebay_resp::Args;
-use forebay_resp::Reply;
-use forebay_resp::take_number;
+use bytes::{Buf, Bytes};
+use forebay_resp::{Args, Reply, take_number};
 
-use super::wire::Findings;
-use super::wire::Question;
+use super::wire::{Findings, Question};
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::Run;
+use crate::command::call::spec::{Flags, Run};
+use crate::command::call::{Call, Flow};
 use crate::command::client::NO_SUCH_CLIENT;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
-use crate::engine::Engine;
-use crate::engine::Step;
+use crate::command::session::{EntryPort, Session};
+use crate::engine::{Engine, Step};
 use crate::redis::clients::Client;
 
 impl Engine {

@@ -1,31 +1,22 @@
 //! Takes questions to frontends. Each frontend has one poll under way at each node, which returns
 //! the node's questions. The next poll brings the answers.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::peer::Answer;
-use forebay_cluster::peer::CallerStream;
+use forebay_cluster::peer::{Answer, CallerStream};
 use forebay_cluster::state::Member;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
-use tokio::sync::Notify;
-use tokio::sync::oneshot;
-use tokio::time::sleep;
-use tokio::time::timeout;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{sleep, timeout};
 
-use super::ANSWER_TIME;
-use super::RETRY_PAUSE;
-use super::wire::Findings;
-use super::wire::ProcessRequest;
-use super::wire::Question;
-use super::wire::Questions;
+use super::wire::{Findings, ProcessRequest, Question, Questions};
+use super::{ANSWER_TIME, RETRY_PAUSE};
 use crate::engine::Engine;
 
 /// Without questions, a poll is answered after this time, so that the call does not time out.

@@ -3,15 +3,12 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::warn;
 
-use super::wire::Findings;
-use super::wire::Question;
-use super::wire::Topic;
+use super::wire::{Findings, Question, Topic};
 use crate::engine::Engine;
 use crate::redis::clients::Client;
 use crate::redis::pubsub::channels::Reach;

@@ -3,19 +3,11 @@
 use bytes::Bytes;
 use forebay_origin::Value;
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::Store;
-use forebay_store::StoreConfig;
+use forebay_store::{Key, Keyspace, Store, StoreConfig};
 
-use crate::command::call::spec::Spec;
 use crate::command::table::Table;
-use crate::writes::fields::ChangedField;
-use crate::writes::fields::apply;
-use crate::writes::fields::changed;
-use crate::writes::fields::contents;
-use crate::writes::fields::named_part;
-use crate::writes::fields::set;
+use crate::writes::change::WriteSpec;
+use crate::writes::fields::{ChangedField, apply, changed, contents, named_part, set};
 use crate::writes::scratch;
 
 fn texts(texts: &[&'static str]) -> Vec<Bytes> {
@@ -35,8 +27,8 @@ fn with_key<R>(value: &Value, use_key: impl FnOnce(&mut Keyspace<'_>, &Key<'_>) 
     use_key(&mut keyspace, &key)
 }
 
-fn spec(name: &str) -> &'static Spec {
-    Table::get().by_name(name.as_bytes()).expect("a command").spec
+fn spec(name: &str) -> WriteSpec {
+    Table::get().by_name(name.as_bytes()).expect("a command").spec.for_origin()
 }
 
 /// The members of the part that is copied for a command, in alphabetical order.

@@ -32,22 +32,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::body::Body;
-use axum::body::to_bytes;
-use axum::extract::RawQuery;
-use axum::extract::State;
-use axum::http::HeaderValue;
-use axum::http::StatusCode;
-use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::body::{Body, to_bytes};
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use forebay_origin::Shape;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Reply};
 
-use super::parsed_reply::Fields;
-use super::parsed_reply::ParsedReply;
+use super::parsed_reply::{Fields, ParsedReply};
 use super::serve::Connection;
 use crate::cache::freshness::horizon;
 use crate::command::acl::screen;

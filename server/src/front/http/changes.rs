@@ -9,33 +9,22 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Body;
-use axum::extract::RawQuery;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use forebay_cluster::peer::Busy;
 use forebay_resp::bulks;
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
-use super::api::MAX_RUNNING;
-use super::api::decoded_parameter;
-use super::api::permit;
-use super::api::text;
+use super::api::{MAX_RUNNING, decoded_parameter, permit, text};
 use super::serve::Connection;
-use crate::engine::ACKNOWLEDGE;
-use crate::engine::Engine;
+use crate::engine::{ACKNOWLEDGE, Engine};
 use crate::node::Node;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
-use crate::redis::pubsub::changes::CHANGED;
-use crate::redis::pubsub::changes::RELOAD;
+use crate::redis::clients::{Client, Order};
+use crate::redis::pubsub::changes::{CHANGED, RELOAD};
 use crate::redis::pubsub::channels::ChannelKind;
-use crate::redis::pubsub::check_releases;
-use crate::redis::pubsub::subscriptions_known;
+use crate::redis::pubsub::{check_releases, subscriptions_known};
 use crate::redis::users::Account;
 
 /// These responses last, so they must leave room for other requests.

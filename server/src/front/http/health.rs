@@ -4,16 +4,13 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::RawQuery;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use forebay_cluster::SLOT_COUNT;
 
-use super::api;
-use super::console;
 use super::serve::Connection;
-use crate::core::member::LocalMember;
-use crate::core::member::Participant;
+use super::{api, console};
+use crate::core::member::{LocalMember, Participant};
 use crate::engine::Engine;
 use crate::node::Node;
 use crate::observe::report::overview;

@@ -1,12 +1,9 @@
 //! Parses the kinds of replies that the commands of the HTTP API return.
 
-use bytes::Buf;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use forebay_origin::JsonText;
-use forebay_resp::Reply;
-use forebay_resp::ReplyHead;
-use serde::ser::Serialize;
-use serde::ser::Serializer;
+use forebay_resp::{Reply, ReplyHead};
+use serde::ser::{Serialize, Serializer};
 
 /// A parsed reply.
 #[derive(Debug, PartialEq, Eq)]

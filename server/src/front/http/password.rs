@@ -3,19 +3,15 @@
 
 use std::sync::Arc;
 
-use axum::extract::Request;
-use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
 use axum::middleware::Next;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-use super::health;
-use super::hosts;
 use super::serve::Connection;
+use super::{health, hosts};
 use crate::command::acl::screen;
 use crate::engine::Engine;
 use crate::node::Node;

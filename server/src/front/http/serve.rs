@@ -7,28 +7,21 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::Router;
+use axum::{Extension, Router};
 use forebay_cluster::Listener;
-use forebay_cluster::peer::Admitted;
-use forebay_cluster::peer::ConnectionLimit;
+use forebay_cluster::peer::{Admitted, ConnectionLimit};
 use forebay_tasks::Supervisor;
 use hyper::server::conn::http1;
-use hyper::service::Service as _;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use hyper_util::rt::TokioTimer;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::debug;
-use tracing::warn;
+use tracing::{debug, warn};
 
-use crate::front::tls::ClientTls;
-use crate::front::tls::HANDSHAKE;
+use crate::front::tls::{ClientTls, HANDSHAKE};
 use crate::redis::users::Account;
 
 /// While a listener has at most this many connections without a running request, a new one stays
@@ -192,9 +185,7 @@ async fn stays_silent(has_request: &AtomicBool, time: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
-    use tokio::io::AsyncWriteExt;
-    use tokio::io::DuplexStream;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
 

@@ -7,16 +7,8 @@
 use std::cell::RefCell;
 use std::ops::Range;
 
-use bytes::Buf;
-use bytes::Bytes;
-use bytes::BytesMut;
-use forebay_resp::Args;
-use forebay_resp::Decoded;
-use forebay_resp::Decoder;
-use forebay_resp::Frame;
-use forebay_resp::Limits;
-use forebay_resp::ProtocolError;
-use forebay_resp::Reply;
+use bytes::{Buf, Bytes, BytesMut};
+use forebay_resp::{Args, Decoded, Decoder, Frame, Limits, ProtocolError, Reply};
 
 /// The initial capacity of the input buffer, in bytes. The buffer grows for larger requests.
 pub(super) const READ_BYTES: usize = 16 * 1024;

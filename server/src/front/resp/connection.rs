@@ -1,53 +1,35 @@
 //! One client connection. It reads the bytes that have arrived, answers all complete requests in
 //! them, and writes all replies at once.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::task::Poll;
 use std::time::Duration;
+use std::{fmt, io};
 
-use bytes::BufMut;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use forebay_cluster::peer::CallError;
-use forebay_resp::Decoder;
-use forebay_resp::Limits;
-use forebay_resp::Mark;
-use forebay_resp::Protocol;
-use forebay_resp::ProtocolError;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
-use tokio::io::AsyncWriteExt;
+use forebay_resp::{Decoder, Limits, Mark, Protocol, ProtocolError};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio_util::io::poll_read_buf;
 use tracing::debug;
 
-use super::buffers::Buffers;
-use super::buffers::READ_BYTES;
+use super::buffers::{Buffers, READ_BYTES};
 use super::joint_prefetch;
 use super::pending::Pending;
-use super::pipeline::Progress;
-use super::pipeline::after_request;
-use super::pipeline::run_batch;
-use super::send::ReadAhead;
-use super::send::Sender;
-use super::send::unless_killed;
+use super::pipeline::{Progress, after_request, run_batch};
+use super::send::{ReadAhead, Sender, unless_killed};
 use super::socket::ClientSocket;
 use crate::cache::freshness::horizon;
 use crate::command::call::Errand;
 use crate::command::server::monitor;
 use crate::command::session::Session;
 use crate::command::session::ahead::Sent;
-use crate::engine::BATCH_REQUESTS;
-use crate::engine::Engine;
-use crate::engine::Step;
-use crate::engine::Wait;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
+use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
+use crate::redis::clients::{Client, Order};
 
 /// The most bytes that a connection reads or writes before other connections of its thread get
 /// their turn. Copying them takes a tenth of a millisecond.

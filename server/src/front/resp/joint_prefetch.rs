@@ -5,15 +5,12 @@
 //! connections read theirs. The first connection that continues prefetches the keys of all of them,
 //! so that their cache misses overlap.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::task::Poll;
 
 use arrayvec::ArrayVec;
-use forebay_store::Key;
-use forebay_store::MAX_PREFETCHED;
-use forebay_store::Store;
+use forebay_store::{Key, MAX_PREFETCHED, Store};
 
 /// The most connections that pause together. Each of them keeps its buffers meanwhile, and a
 /// processor overlaps about this many cache misses.

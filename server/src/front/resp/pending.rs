@@ -6,30 +6,22 @@
 //! - If the client disconnects or is killed, the request ends by itself (`engine/blocking.rs`). It
 //!   is not dropped, because then an element could be lost.
 
-use std::pin::Pin;
-use std::pin::pin;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::task::{Context, Poll, ready};
 
 use bytes::Buf;
-use forebay_resp::Protocol;
-use forebay_resp::Reply;
+use forebay_resp::{Protocol, Reply};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::io::AsyncWrite;
 
-use super::connection::End;
-use super::connection::TURN_BYTES;
-use super::send::poll_write_reply;
-use super::send::until_killed;
+use super::connection::{End, TURN_BYTES};
+use super::send::{poll_write_reply, until_killed};
 use super::socket::ClientSocket;
 use crate::base::stall;
 use crate::engine::Engine;
-use crate::redis::clients::Client;
-use crate::redis::clients::Unblocked;
+use crate::redis::clients::{Client, Unblocked};
 
 /// The client, the engine, and the client's socket.
 pub(super) struct Pending<'p, S> {

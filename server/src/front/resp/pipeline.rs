@@ -1,18 +1,11 @@
 //! Runs the requests that a connection has decoded, as many together as possible.
 
-use forebay_resp::Args;
-use forebay_resp::Mark;
-use forebay_resp::Reply;
+use forebay_resp::{Args, Mark, Reply};
 use tracing::debug;
 
 use super::connection::End;
-use crate::command::session::Replies;
-use crate::command::session::Session;
-use crate::engine::BatchKeys;
-use crate::engine::Engine;
-use crate::engine::Requests;
-use crate::engine::Step;
-use crate::engine::Wait;
+use crate::command::session::{Replies, Session};
+use crate::engine::{BatchKeys, Engine, Requests, Step, Wait};
 use crate::redis::clients::Order;
 
 /// Replies are written when they reach this many bytes, even if requests of the batch are still

@@ -19,42 +19,29 @@
 mod linger;
 mod nested;
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::fd::BorrowedFd;
-use std::pin::Pin;
-use std::pin::pin;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::AcqRel;
-use std::sync::atomic::Ordering::Relaxed;
-use std::task::Context;
-use std::task::Wake;
-use std::task::Waker;
+use std::sync::atomic::Ordering::{AcqRel, Relaxed};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use forebay_cluster::peer::arrivals;
-use forebay_cluster::peer::inline;
-use mio::Events;
-use mio::Interest;
-use mio::Registry;
-use mio::Token;
+use forebay_cluster::peer::{arrivals, inline};
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::unix::SourceFd;
+use mio::{Events, Interest, Registry, Token};
 use parking_lot::Mutex;
-use slab::Slab;
-use slab::VacantEntry;
+use slab::{Slab, VacantEntry};
 
 use super::joint_prefetch;
-use super::shared_socket::SharedReadiness;
-use super::shared_socket::SharedSocket;
-use super::socket::Readiness;
-use super::socket::Socket;
+use super::shared_socket::{SharedReadiness, SharedSocket};
+use super::socket::{Readiness, Socket};
 use linger::Linger;
 use nested::NestedRounds;
 

@@ -9,36 +9,26 @@
 
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, BytesMut};
 use forebay_cluster::peer::inline;
 use forebay_resp::Reply;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
-use tokio_util::io::poll_read_buf;
-use tokio_util::io::poll_write_buf;
+use tokio_util::io::{poll_read_buf, poll_write_buf};
 use tracing::debug;
 
 use super::buffers::READ_BYTES;
-use super::connection::End;
-use super::connection::TURN_BYTES;
+use super::connection::{End, TURN_BYTES};
 use crate::base::memory;
 use crate::command::session::Session;
 use crate::core::identity::OnUnsure;
-use crate::engine::Engine;
-use crate::engine::Withheld;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
+use crate::engine::{Engine, Withheld};
+use crate::redis::clients::{Client, Order};
 
 /// The most bytes of replies that are written without waiting for a turn.
 const SMALL_REPLY_BYTES: usize = 64 * 1024;

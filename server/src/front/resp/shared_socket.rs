@@ -6,23 +6,17 @@
 use std::cell::Cell;
 use std::io;
 use std::io::IoSlice;
-use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
 use mio::event::Event;
 use mio::net::TcpStream;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
-use tokio::io::ReadBuf;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::scheduler::Registered;
-use super::socket::Readiness;
-use super::socket::Socket;
+use super::socket::{Readiness, Socket};
 
 /// A non-blocking socket for all tasks of one thread.
 pub(super) struct SharedSocket {

@@ -6,28 +6,20 @@
 
 use std::cell::Cell;
 use std::io;
-use std::io::IoSlice;
-use std::io::Write;
+use std::io::{IoSlice, Write};
 use std::net::Shutdown;
-use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use mio::event::Event;
 use mio::net::TcpStream;
 use rustix::io::Errno;
-use rustix::net::RecvFlags;
-use rustix::net::SendFlags;
-use rustix::net::recv;
-use rustix::net::send;
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::SockRef;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
-use tokio::io::ReadBuf;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 /// macOS refuses a write of more bytes, whereas Linux writes a part of them.

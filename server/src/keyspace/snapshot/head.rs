@@ -11,16 +11,10 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use forebay_cluster::Release;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::state::ClusterId;
-use forebay_cluster::state::Position;
-use forebay_rdb::RdbError;
-use forebay_rdb::RdbItem;
-use forebay_rdb::RdbReader;
-use forebay_rdb::write;
-use prost::encoding::decode_varint;
-use prost::encoding::encode_varint;
+use forebay_cluster::state::{ClusterId, Position};
+use forebay_cluster::{Release, SLOT_COUNT};
+use forebay_rdb::{RdbError, RdbItem, RdbReader, write};
+use prost::encoding::{decode_varint, encode_varint};
 
 use crate::core::member::level::MOVING_IN;
 use crate::keyspace::snapshot::FileHead;

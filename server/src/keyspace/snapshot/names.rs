@@ -4,10 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use bytes::Buf;
-use bytes::Bytes;
-use prost::encoding::decode_varint;
-use prost::encoding::encode_varint;
+use bytes::{Buf, Bytes};
+use prost::encoding::{decode_varint, encode_varint};
 
 /// The AUX field with the names, each behind its length as a varint. The most used comes first.
 pub(super) const FIELD: &[u8] = b"forebay-names";

@@ -4,24 +4,17 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::Membership;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Member;
-use forebay_cluster::state::SnapshotMark;
-use forebay_cluster::state::StateChange;
-use tracing::debug;
-use tracing::warn;
+use forebay_cluster::state::{ClusterState, Member, SnapshotMark, StateChange};
+use tracing::{debug, warn};
 
 use crate::cache::groups::held;
 use crate::core::member::level::MOVING_IN;
 use crate::core::member::replication::report_positions;
-use crate::keyspace::snapshot::Snapshots;
-use crate::keyspace::snapshot::load;
-use crate::keyspace::snapshot::schedule;
+use crate::keyspace::snapshot::{Snapshots, load, schedule};
 
 /// The pause after a failed proposal, and between two looks at members that are away.
 const PAUSE: Duration = Duration::from_millis(500);

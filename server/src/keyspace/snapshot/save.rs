@@ -7,23 +7,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::files;
 use forebay_cluster::state::Position;
+use forebay_cluster::{SLOT_COUNT, files};
 use forebay_origin::Groups;
-use forebay_rdb::Checksum;
-use forebay_rdb::RdbVersion;
-use forebay_rdb::write;
-use forebay_store::SavedEntry;
-use forebay_store::StoreSnapshot;
+use forebay_rdb::{Checksum, RdbVersion, write};
+use forebay_store::{SavedEntry, StoreSnapshot};
 
-use super::belongs_to_the_database;
 use super::head::FOREIGN;
-use super::names;
 use super::names::Names;
+use super::{belongs_to_the_database, names};
 use crate::base::memory;
-use crate::keyspace::snapshot::FileHead;
-use crate::keyspace::snapshot::Snapshots;
+use crate::keyspace::snapshot::{FileHead, Snapshots};
 use crate::redis::scripts;
 use crate::replication::Duty;
 

@@ -3,22 +3,14 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::state::SnapshotMark;
-use forebay_cluster::state::Standing;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{SnapshotMark, Standing, StateChange};
 use forebay_tasks::Tasks;
-use tracing::debug;
-use tracing::error;
-use tracing::info;
+use tracing::{debug, error, info};
 
-use super::save::SaveError;
-use super::save::SaveTerms;
-use super::save::Saved;
-use super::save::save;
+use super::save::{SaveError, SaveTerms, Saved, save};
 use crate::core::member::level::MOVING_IN;
 use crate::keyspace::snapshot::Snapshots;
 

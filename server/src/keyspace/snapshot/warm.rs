@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use forebay_cluster::slot_of;
 use tokio::sync::watch;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::cache::CacheDriver;
 use crate::cache::groups::warm::load_slowly;

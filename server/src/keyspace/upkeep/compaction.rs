@@ -7,23 +7,17 @@
 //! the page, one compaction must know all of its blocks.
 
 use std::convert::Infallible;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use std::time::Duration;
 
-use forebay_store::Compaction;
-use forebay_store::UnixMillis;
+use forebay_store::{Compaction, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::base::memory;
 use crate::base::memory::Resident;
-use crate::core::turns::FIRST_WORKER;
-use crate::core::turns::Pauses;
-use crate::core::turns::TURN;
+use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
 use crate::keyspace::upkeep::Upkeep;
 
 /// The state and the statistics of a node's compactions.

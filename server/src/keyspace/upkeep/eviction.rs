@@ -18,27 +18,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
-use forebay_store::EvictStep;
-use forebay_store::EvictionObserver;
-use forebay_store::EvictionScope;
-use forebay_store::UnixMillis;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
+use forebay_store::{EvictStep, EvictionObserver, EvictionScope, UnixMillis};
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use crate::base::budget;
 use crate::base::events::Classes;
 use crate::base::log_limit::LogLimit;
-use crate::base::memory;
-use crate::base::stall;
-use crate::core::turns::FIRST_WORKER;
-use crate::core::turns::Pauses;
-use crate::core::turns::TURN;
+use crate::base::{budget, memory, stall};
+use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
 use crate::keyspace::upkeep::Upkeep;
-use crate::replication::Replication;
-use crate::replication::Shortage;
+use crate::replication::{Replication, Shortage};
 
 /// The state of a node's evictions.
 #[derive(Default)]

@@ -4,13 +4,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use forebay_store::ExpiryShare;
-use forebay_store::Garbage;
-use forebay_store::UnixMillis;
+use forebay_store::{ExpiryShare, Garbage, UnixMillis};
 
 use crate::base::clock::Instant;
-use crate::core::turns::Pauses;
-use crate::core::turns::TURN;
+use crate::core::turns::{Pauses, TURN};
 use crate::keyspace::upkeep::Upkeep;
 
 /// Entries that are visited between two checks of the clock.

@@ -7,13 +7,9 @@ use forebay_origin::UsageCounts;
 use forebay_store::StoreCounters;
 
 use crate::base::memory;
-use crate::base::telemetry::history::LoadPoint;
-use crate::base::telemetry::history::STEP;
-use crate::base::telemetry::history::STEP_MILLIS;
+use crate::base::telemetry::history::{LoadPoint, STEP, STEP_MILLIS};
 use crate::base::telemetry::per_worker::CommandTotals;
-use crate::cache::freshness::meter::samples::AGES;
-use crate::cache::freshness::meter::samples::Place;
-use crate::cache::freshness::meter::samples::Verdict;
+use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 use crate::keyspace::upkeep::Upkeep;
 
 /// The node's counters at one moment.

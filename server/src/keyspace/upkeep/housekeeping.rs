@@ -5,30 +5,19 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc;
-use std::sync::mpsc::Receiver;
-use std::sync::mpsc::TryRecvError;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use forebay_tasks::Tasks;
 use tracing::warn;
 
-use crate::base::budget;
-use crate::base::memory;
-use crate::base::stall;
-use crate::keyspace::upkeep::Upkeep;
-use crate::keyspace::upkeep::eviction;
-use crate::keyspace::upkeep::expiry;
-use crate::keyspace::upkeep::history;
-use crate::keyspace::upkeep::resident;
+use crate::base::{budget, memory, stall};
+use crate::keyspace::upkeep::{Upkeep, eviction, expiry, history, resident};
 use crate::redis::clients::Order;
-use crate::redis::pubsub;
-use crate::redis::tracking;
 use crate::redis::tracking::listen;
+use crate::redis::{pubsub, tracking};
 
 /// Time between two checks of memory and connections.
 const INTERVAL: Duration = Duration::from_millis(100);

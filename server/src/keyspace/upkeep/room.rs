@@ -4,8 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_store::UnixMillis;
 
-use super::eviction;
-use super::resident;
+use super::{eviction, resident};
 use crate::base::memory;
 use crate::keyspace::upkeep::Upkeep;
 

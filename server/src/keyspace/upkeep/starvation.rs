@@ -2,8 +2,7 @@
 //! quota. To the other nodes, that looks like a failure of the network.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 

@@ -3,15 +3,10 @@
 use std::cmp::Reverse;
 
 use forebay_cluster::NodeNumber;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::Answers;
-use super::Question;
-use super::SilentMember;
-use super::ask_all;
-use crate::base::telemetry::commits::AppliedCommit;
-use crate::base::telemetry::commits::KEPT_COMMITS;
+use super::{Answers, Question, SilentMember, ask_all};
+use crate::base::telemetry::commits::{AppliedCommit, KEPT_COMMITS};
 use crate::node::Node;
 
 #[derive(Default, Serialize, Deserialize)]

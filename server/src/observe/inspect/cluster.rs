@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
 use forebay_cluster::topology::address;
+use forebay_cluster::{ClusterState, NodeNumber, SLOT_COUNT, Topology};
 use serde::Serialize;
 
 use crate::node::Node;

@@ -7,18 +7,12 @@ use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
 use forebay_journal::dead_letters;
-use forebay_origin::Fault;
-use forebay_origin::FeedState;
-use forebay_origin::Origin;
-use forebay_origin::TargetRole;
-use serde::Deserialize;
-use serde::Serialize;
+use forebay_origin::{Fault, FeedState, Origin, TargetRole};
+use serde::{Deserialize, Serialize};
 
-use super::Silence;
-use super::SilentMember;
+use super::{Silence, SilentMember};
 use crate::cache::groups::unfollowed;
-use crate::core::member::Participant;
-use crate::core::member::settings;
+use crate::core::member::{Participant, settings};
 use crate::node::Node;
 
 /// The most findings of one node. When its database fails, thousands of groups may fail, too.

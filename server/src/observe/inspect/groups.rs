@@ -2,17 +2,10 @@
 
 use std::collections::HashMap;
 
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::UsageCounts;
-use serde::Deserialize;
-use serde::Serialize;
+use forebay_origin::{Origin, Rules, UsageCounts};
+use serde::{Deserialize, Serialize};
 
-use super::Answers;
-use super::Question;
-use super::SilentMember;
-use super::ask_all;
-use super::ask_any;
+use super::{Answers, Question, SilentMember, ask_all, ask_any};
 use crate::cache::groups::warnings;
 use crate::keyspace::census;
 use crate::keyspace::census::CachedEntries;

@@ -6,18 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use forebay_cluster::NodeNumber;
 use forebay_origin::UsageCounts;
 use forebay_store::UnixMillis;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::Answers;
-use super::Question;
-use super::SilentMember;
-use super::ask_all;
-use super::findings;
 use super::findings::Finding;
+use super::{Answers, Question, SilentMember, ask_all, findings};
 use crate::base::memory;
-use crate::base::telemetry::history::LoadPoint;
-use crate::base::telemetry::history::STEP_MILLIS;
+use crate::base::telemetry::history::{LoadPoint, STEP_MILLIS};
 use crate::node::Node;
 
 /// The index of the age of one second in [`crate::cache::freshness::meter::samples::AGES`].

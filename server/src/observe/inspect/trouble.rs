@@ -9,13 +9,9 @@ use forebay_journal::dead_letters;
 use forebay_journal::dead_letters::LetterSummary;
 use forebay_origin::JsonText;
 use forebay_store::UnixMillis;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::Answers;
-use super::Question;
-use super::SilentMember;
-use super::ask_all;
+use super::{Answers, Question, SilentMember, ask_all};
 use crate::keyspace::census;
 use crate::keyspace::census::LargeKey;
 use crate::node::Node;

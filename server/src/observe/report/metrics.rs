@@ -6,34 +6,20 @@ mod families;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::BATCH_SIZE_BOUNDS;
-use forebay_origin::BreakerState;
-use forebay_origin::Feed;
-use forebay_origin::FeedState;
-use forebay_origin::FeedStatus;
-use forebay_origin::GroupStatus;
-use forebay_origin::OriginStatus;
-use forebay_origin::TargetRole;
-use forebay_origin::TargetStatus;
-use prometheus::Encoder;
-use prometheus::TextEncoder;
-use prometheus::proto::Histogram;
-use prometheus::proto::LabelPair;
+use forebay_origin::{
+    BATCH_SIZE_BOUNDS, BreakerState, Feed, FeedState, FeedStatus, GroupStatus, OriginStatus, TargetRole, TargetStatus,
+};
+use prometheus::proto::{Histogram, LabelPair};
+use prometheus::{Encoder, TextEncoder};
 
-use crate::base::memory;
-use crate::base::process;
-use crate::base::telemetry::per_worker::BUCKETS;
-use crate::base::telemetry::per_worker::CommandTotals;
-use crate::cache::freshness::meter::samples::AGES;
-use crate::cache::freshness::meter::samples::Place;
-use crate::cache::freshness::meter::samples::Verdict;
+use crate::base::telemetry::per_worker::{BUCKETS, CommandTotals};
+use crate::base::{memory, process};
+use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 use crate::command::table::Table;
 use crate::core::member::LocalMember;
 use crate::node::Node;
 use crate::replication::hot::Hot;
-use families::Families;
-use families::histogram;
-use families::labels_of;
+use families::{Families, histogram, labels_of};
 
 /// The content type of the result of [`render`].
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;

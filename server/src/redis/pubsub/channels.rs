@@ -10,28 +10,21 @@ pub mod monitors;
 pub(super) mod sources;
 pub(super) mod wire;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::base::events::Classes;
 use crate::core::output_limits::OutputLimits;
-use crate::redis::clients::Client;
-use crate::redis::clients::Order;
+use crate::redis::clients::{Client, Order};
 use crate::redis::mailbox;
-use listeners::Backlog;
-use listeners::RemoteListener;
+use listeners::{Backlog, RemoteListener};
 use monitors::Monitors;
 use sources::Source;
 

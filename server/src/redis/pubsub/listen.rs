@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::Standing;
 use forebay_cluster::state::Member;
+use forebay_cluster::{ClusterState, Standing};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
@@ -18,10 +17,7 @@ use crate::redis::pubsub::PubSub;
 use crate::redis::pubsub::channels::listeners::SILENCE;
 use crate::redis::pubsub::channels::sources::Source;
 use crate::redis::pubsub::channels::wire;
-use crate::redis::pubsub::channels::wire::Ask;
-use crate::redis::pubsub::channels::wire::InterestUpdate;
-use crate::redis::pubsub::channels::wire::ListenerRequest;
-use crate::redis::pubsub::channels::wire::SourceAnswer;
+use crate::redis::pubsub::channels::wire::{Ask, InterestUpdate, ListenerRequest, SourceAnswer};
 
 /// The longest wait for an answer. It includes the transfer of a large message.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,14 +1,12 @@
 //! The scripts that `EVALSHA` can name.
 
-use std::collections::HashMap;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use foldhash::fast::RandomState;
-use forebay_script::Script;
-use forebay_script::Sha;
+use forebay_script::{Script, Sha};
 
 /// The most bytes of the scripts of each [`ScriptOrigin`]. All scripts of BullMQ take about one
 /// MiB.

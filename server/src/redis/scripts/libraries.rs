@@ -4,13 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use forebay_script::Library;
-use forebay_script::LibraryFunction;
+use forebay_script::{Library, LibraryFunction};
 use smallvec::SmallVec;
 
 use crate::base::error::CommandError;
-use crate::redis::scripts::request::LibraryEdit;
-use crate::redis::scripts::request::RestorePolicy;
+use crate::redis::scripts::request::{LibraryEdit, RestorePolicy};
 
 /// The most bytes of all sources. They are part of the cluster's state, which every process holds.
 pub const MAX_SOURCES: usize = 512 << 10;

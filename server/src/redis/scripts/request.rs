@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use forebay_script::Library;
-use forebay_script::Script;
-use forebay_script::Sha;
+use forebay_script::{Library, Script, Sha};
 
 /// The results of a request's earlier runs.
 #[derive(Default)]

@@ -2,16 +2,12 @@
 
 use std::time::Instant;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
-use super::drain::DRAIN_LIMIT;
-use super::drain::await_removals;
+use super::drain::{DRAIN_LIMIT, await_removals};
 use super::notify;
-use crate::redis::tracking::Tracking;
-use crate::redis::tracking::message;
-use crate::redis::tracking::message::Drained;
-use crate::redis::tracking::message::SubscriptionRequest;
+use crate::redis::tracking::message::{Drained, SubscriptionRequest};
+use crate::redis::tracking::{Tracking, message};
 
 /// Answers a message of a listening node.
 pub async fn answer_listener(tracking: &Tracking, request: Bytes) -> BytesMut {

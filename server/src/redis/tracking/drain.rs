@@ -8,17 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Standing;
+use forebay_cluster::{SLOT_COUNT, Standing};
 use futures_util::future::try_join_all;
 
 use super::notify::deliver;
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
-use crate::redis::tracking::Tracking;
-use crate::redis::tracking::message;
-use crate::redis::tracking::message::Drained;
-use crate::redis::tracking::message::SubscriptionRequest;
+use crate::redis::tracking::message::{Drained, SubscriptionRequest};
+use crate::redis::tracking::{Tracking, message};
 
 /// The longest wait for all owners. After it, the client empties its cache.
 pub(super) const DRAIN_LIMIT: Duration = Duration::from_millis(500);

@@ -1,7 +1,6 @@
 //! Listens to changes of keys that other nodes own ([`crate::redis::tracking::subscriptions`]).
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,15 +15,10 @@ use tracing::debug;
 
 use super::notify;
 use crate::core::member::Cluster;
-use crate::redis::tracking::ReaderId;
-use crate::redis::tracking::Tracking;
-use crate::redis::tracking::Writer;
-use crate::redis::tracking::message;
-use crate::redis::tracking::message::ChangedKeys;
-use crate::redis::tracking::message::SubscriptionRequest;
-use crate::redis::tracking::message::TrackedChange;
+use crate::redis::tracking::message::{ChangedKeys, SubscriptionRequest, TrackedChange};
 use crate::redis::tracking::subscribers::SIGN_OF_LIFE;
 use crate::redis::tracking::subscriptions::Token;
+use crate::redis::tracking::{ReaderId, Tracking, Writer, message};
 
 /// The longest wait for an owner's answer. Without changes, an owner answers after
 /// [`SIGN_OF_LIFE`]. If no answer comes in time, this node invalidates the owner's keys. So clients

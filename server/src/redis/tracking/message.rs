@@ -2,10 +2,7 @@
 //! track keys that another node owns. The listening node asks this owner for the changes of the
 //! keys. The messages are sent in the same way as forwarded requests.
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::base::peer_topic::PeerTopic;
 use crate::redis::clients::id::ClientId;

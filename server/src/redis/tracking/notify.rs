@@ -1,26 +1,20 @@
 //! Notifies clients and other nodes of changed keys.
 
 use std::cell::RefCell;
-use std::sync::Arc;
-use std::sync::Weak;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
-use forebay_store::Key;
-use forebay_store::KeyWatcher;
+use forebay_cluster::{SLOT_COUNT, Topology};
+use forebay_store::{Key, KeyWatcher};
 
 use crate::base::budget;
 use crate::base::events::Classes;
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
-use crate::redis::tracking::ReaderId;
-use crate::redis::tracking::Tracking;
-use crate::redis::tracking::WRITER;
-use crate::redis::tracking::Writer;
 use crate::redis::tracking::table::Readers;
 use crate::redis::tracking::terms::Terms;
+use crate::redis::tracking::{ReaderId, Tracking, WRITER, Writer};
 
 thread_local! {
     /// Connections with messages of the present [`Burst`]. `None` outside of one.

@@ -7,23 +7,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use parking_lot::RwLock;
 
-use super::ReaderId;
-use super::Writer;
-use super::message;
-use super::message::ChangedKeys;
-use super::message::TrackedChange;
-use super::message::put_change;
+use super::message::{ChangedKeys, TrackedChange, put_change};
+use super::{ReaderId, Writer, message};
 use crate::base::budget;
 use crate::redis::pull_queue::PullQueue;
 

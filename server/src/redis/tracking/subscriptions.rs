@@ -6,14 +6,12 @@
 //! owner's changes, one request after another.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The longest time that CLIENT TRACKING waits for all owners to answer. As long as an owner has
 /// not given this node a token, clients get an invalidation at once for each key that they read

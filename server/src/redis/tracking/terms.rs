@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 
-use super::ReaderId;
-use super::Writer;
+use super::{ReaderId, Writer};
 use crate::redis::clients::id::ClientId;
 
 /// The options of CLIENT TRACKING ON that other tasks read when they send invalidations to the

@@ -1,7 +1,6 @@
 //! One user: its passwords, and the selectors that allow commands on keys and channels.
 
-use sha2::Digest;
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 
 use crate::base::glob;
 

@@ -3,8 +3,7 @@
 use forebay_cluster::state::Position;
 use forebay_store::UnixMillis;
 
-use super::Kind;
-use super::MalformedRecord;
+use super::{Kind, MalformedRecord};
 
 pub(super) struct FieldReader<'r> {
     rest: &'r [u8],

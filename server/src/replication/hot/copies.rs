@@ -3,26 +3,18 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
+use forebay_resp::{Args, Protocol};
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 
-use super::MAX_BYTES;
-use super::MAX_COPIES_OF_KEY;
-use super::MAX_KEYS;
-use super::MAX_REPLY;
+use super::{MAX_BYTES, MAX_COPIES_OF_KEY, MAX_KEYS, MAX_REPLY};
 use crate::base::budget;
-use crate::replication::copy_lease::CopyLease;
-use crate::replication::copy_lease::LONGEST;
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 
 /// The number of revocation times that are remembered. Each key has an index that follows from its
 /// hash. Keys with the same index share one time, the latest.

@@ -3,26 +3,17 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::Ordering::Release;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
-use super::MAX_KEYS;
-use super::PAUSE;
-use super::SHORTEST;
 use super::sketch::Sketch;
+use super::{MAX_KEYS, PAUSE, SHORTEST};
 use crate::replication::copy_lease::LONGEST;
 
 /// A node that has forwarded a read to this node, and could cache the reply.

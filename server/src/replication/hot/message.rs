@@ -1,10 +1,7 @@
 //! The message by which an owner revokes key leases ([`super`]), and its answer. The message is
 //! sent in the same way as a forwarded request.
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::CachedReplies;
 use super::grants::DueRevocation;
@@ -47,15 +44,12 @@ mod tests {
     use std::time::Instant;
 
     use forebay_cluster::NodeNumber;
-    use forebay_resp::Args;
-    use forebay_resp::Protocol;
+    use forebay_resp::{Args, Protocol};
     use proptest::prelude::*;
 
-    use super::super::Found;
-    use super::super::Wanted;
+    use super::super::{Found, Wanted};
     use super::*;
-    use crate::replication::copy_lease::CopyLease;
-    use crate::replication::copy_lease::LONGEST;
+    use crate::replication::copy_lease::{CopyLease, LONGEST};
 
     fn due(db: u16, name: &[u8]) -> DueRevocation {
         DueRevocation { holder: NodeNumber(1), number: 1, hash: 0, db, name: name.into() }

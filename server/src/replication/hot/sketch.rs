@@ -6,9 +6,8 @@
 //! update": Estan and Varghese, 2002), so the many rare keys hardly raise the counters of the few
 //! hot ones. The sketch takes the same memory for any number of keys.
 
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 const ROWS: u32 = 4;
 
@@ -73,9 +72,8 @@ impl Sketch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::RngExt;
-    use rand::SeedableRng;
     use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn hot_keys_are_distinguished_from_the_rest() {

@@ -2,25 +2,16 @@
 //! between them. No read may return an older value than a client had seen before the read began.
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
-use forebay_resp::Args;
-use forebay_resp::Protocol;
-use rand::RngExt;
-use rand::SeedableRng;
+use forebay_resp::{Args, Protocol};
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
-use super::Asker;
-use super::CachedReplies;
-use super::Found;
-use super::Grants;
-use super::Revocation;
-use super::Wanted;
 use super::grants::DueRevocation;
-use crate::replication::copy_lease::CopyLease;
-use crate::replication::copy_lease::LONGEST;
+use super::{Asker, CachedReplies, Found, Grants, Revocation, Wanted};
+use crate::replication::copy_lease::{CopyLease, LONGEST};
 
 const KEY: (u16, u16, &[u8]) = (7, 0, b"key");
 const HOLDERS: usize = 3;

@@ -1,10 +1,8 @@
 //! The owner's part of read leases ([`super`]): it grants them, suspends slots and resumes them.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Instant;
 
 use forebay_cluster::SLOT_COUNT;
@@ -12,15 +10,12 @@ use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::ReadLease;
-use super::Suspensions;
+use super::{ReadLease, Suspensions};
 use crate::base::guards::Guard;
-use crate::replication::Host;
-use crate::replication::Replication;
 use crate::replication::copy_lease::LONGEST;
-use crate::replication::effect::LeaseTerms;
-use crate::replication::effect::Record;
+use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;
+use crate::replication::{Host, Replication};
 
 /// The read leases that this node has granted.
 pub(in crate::replication) struct GrantedLeases {

@@ -1,26 +1,18 @@
 //! The replica's part of a read lease ([`super`]): it asks for slots, renews the lease, and follows
 //! the owner's records.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::Timing;
 use forebay_cluster::state::SlotSet;
 
-use super::LeaseTime;
-use super::RENEWAL;
-use super::ReadableSlots;
-use super::ReplicaReads;
+use super::{LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
 use crate::base::beat;
 use crate::base::guards::Guard;
-use crate::replication::Host;
-use crate::replication::Replication;
-use crate::replication::copy_lease::CopyLease;
-use crate::replication::copy_lease::LONGEST;
-use crate::replication::effect::LeaseTerms;
-use crate::replication::effect::Record;
-use crate::replication::effect::ReplicaReply;
+use crate::replication::copy_lease::{CopyLease, LONGEST};
+use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
 use crate::replication::slot_log::ReplicaState;
+use crate::replication::{Host, Replication};
 
 /// After this many renewals without a read, the lease is left to end, so that idle nodes stay idle.
 const IDLE_RENEWALS: u32 = 10;

@@ -4,39 +4,21 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use bytes::Bytes;
-use forebay_cluster::NodeId;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::slot_of;
-use forebay_cluster::state::ClusterId;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Description;
-use forebay_cluster::state::Incarnation;
-use forebay_cluster::state::Placement;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{ClusterId, ClusterState, Description, Incarnation, Placement, StateChange};
+use forebay_cluster::{NodeId, NodeNumber, slot_of};
 use forebay_resp::Args;
-use forebay_store::Expiry;
-use forebay_store::Garbage;
-use forebay_store::Keyspace;
-use forebay_store::Store;
-use forebay_store::StoreConfig;
-use forebay_store::UnixMillis;
+use forebay_store::{Expiry, Garbage, Keyspace, Store, StoreConfig, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::base::changes::RunChanges;
-use crate::replication::Duty;
-use crate::replication::EffectStream;
-use crate::replication::Host;
-use crate::replication::Recorded;
-use crate::replication::Replication;
-use crate::replication::Shortage;
 use crate::replication::read_leases::ReplicaReads;
+use crate::replication::{Duty, EffectStream, Host, Recorded, Replication, Shortage};
 
 /// The time that all clocks show at first.
 pub(super) const START: UnixMillis = 1_000_000_000_000;

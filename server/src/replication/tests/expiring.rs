@@ -1,7 +1,6 @@
 //! Changes of large values that expire soon.
 
-use forebay_store::ExpiryShare;
-use forebay_store::Garbage;
+use forebay_store::{ExpiryShare, Garbage};
 
 use super::*;
 

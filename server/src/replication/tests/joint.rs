@@ -1,8 +1,7 @@
 //! A command changes keys of several slots, and its owner dies: the replicas have all changes of
 //! the command or none.
 
-use forebay_cluster::state::Placement;
-use forebay_cluster::state::StateChange;
+use forebay_cluster::state::{Placement, StateChange};
 
 use super::*;
 

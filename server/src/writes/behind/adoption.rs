@@ -9,25 +9,16 @@
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::files;
-use forebay_cluster::state::ClusterId;
-use forebay_cluster::state::SlotSet;
-use forebay_journal::record::KeyRecord;
-use forebay_journal::record::Version;
-use futures_util::StreamExt;
-use futures_util::stream;
-use tracing::info;
-use tracing::warn;
+use forebay_cluster::state::{ClusterId, SlotSet};
+use forebay_cluster::{SLOT_COUNT, files};
+use forebay_journal::record::{KeyRecord, Version};
+use futures_util::{StreamExt, stream};
+use tracing::{info, warn};
 
-use super::pending::TOGETHER;
-use super::pending::append;
-use super::pending::visit_pending;
+use super::pending::{TOGETHER, append, visit_pending};
 use super::store_key;
 use crate::writes::Writes;
-use crate::writes::behind::state::Behind;
-use crate::writes::behind::state::LeftOver;
-use crate::writes::behind::state::record;
+use crate::writes::behind::state::{Behind, LeftOver, record};
 
 /// The file with the id of the journal's cluster has this suffix. It has the id twice, so that
 /// damage cannot pass for another cluster.

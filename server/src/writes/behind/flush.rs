@@ -2,45 +2,24 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_journal::dead_letters;
 use forebay_journal::dead_letters::Letter;
-use forebay_journal::record::Changes;
-use forebay_journal::record::KeyRecord;
-use forebay_journal::record::Version;
-use forebay_origin::GroupId;
-use forebay_origin::NewValue;
-use forebay_origin::Obstacle;
-use forebay_origin::Origin;
-use forebay_origin::Shape;
-use forebay_origin::Value;
-use forebay_origin::WriteChange;
-use forebay_origin::WriteError;
-use forebay_origin::WriteStrategy;
-use forebay_origin::Written;
-use forebay_origin::shown_key;
-use forebay_store::Expiry;
-use forebay_store::FillOutcome;
-use forebay_store::KEPT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::UnixMillis;
-use tracing::error;
-use tracing::warn;
+use forebay_journal::record::{Changes, KeyRecord, Version};
+use forebay_origin::{
+    GroupId, NewValue, Obstacle, Origin, Shape, Value, WriteChange, WriteError, WriteStrategy, Written, shown_key,
+};
+use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace, UnixMillis};
+use tracing::{error, warn};
 
-use super::LINGER;
-use super::REMEMBERED;
 use super::pending::may_flush;
-use super::store_key;
+use super::{LINGER, REMEMBERED, store_key};
 use crate::cache::freshness::fill;
 use crate::writes::Writes;
-use crate::writes::behind::schedule::Due;
-use crate::writes::behind::schedule::Setbacks;
-use crate::writes::behind::state::Logs;
-use crate::writes::behind::state::record;
+use crate::writes::behind::schedule::{Due, Setbacks};
+use crate::writes::behind::state::{Logs, record};
 
 /// The pause after a failure. It doubles with each further failure, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);

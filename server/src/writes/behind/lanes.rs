@@ -5,12 +5,10 @@
 //! batch was too slow, or that are large. Its batches shrink until a slow key is alone. So a
 //! failing group holds up no other group, and a key with a problem holds up no healthy key.
 
-use std::collections::HashMap;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::GroupId;
@@ -19,13 +17,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
-use super::flush::former_owner_has_ended_by;
-use super::flush::pause;
-use super::flush::round;
+use super::flush::{former_owner_has_ended_by, pause, round};
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
-use crate::writes::behind::schedule::Due;
-use crate::writes::behind::schedule::Setbacks;
+use crate::writes::behind::schedule::{Due, Setbacks};
 
 /// The most keys that are written together.
 const MAX_TOGETHER: usize = 2000;

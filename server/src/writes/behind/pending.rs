@@ -3,11 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use forebay_journal::record::KeyRecord;
-use forebay_journal::record::Version;
-use forebay_store::KEPT;
-use forebay_store::Keyspace;
-use forebay_store::SlotCursor;
+use forebay_journal::record::{KeyRecord, Version};
+use forebay_store::{KEPT, Keyspace, SlotCursor};
 
 use super::store_key;
 use crate::writes::Writes;

@@ -5,23 +5,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_journal::record::Changes;
-use forebay_journal::record::KeyRecord;
+use forebay_journal::record::{Changes, KeyRecord};
 use forebay_journal::sources::Sources;
 use forebay_origin::NewValue;
-use forebay_store::Expiry;
-use forebay_store::KEPT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
-use super::LINGER;
-use super::flush;
-use super::owner_since;
-use super::store_key;
-use crate::writes::Writes;
+use super::{LINGER, flush, owner_since, store_key};
 use crate::writes::behind::state::record;
-use crate::writes::scratch;
+use crate::writes::{Writes, scratch};
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
 const TAKEN: i64 = 1;

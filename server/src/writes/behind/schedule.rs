@@ -1,11 +1,8 @@
 //! Plans when each pending key is written to the database. A key is *pending* while it has
 //! write-behind changes that the database does not have yet.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
-use std::collections::HashSet;
-use std::time::Duration;
-use std::time::Instant;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_store::Keyspace;
@@ -297,8 +294,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use forebay_store::Store;
-    use forebay_store::StoreConfig;
+    use forebay_store::{Store, StoreConfig};
     use proptest::prelude::*;
 
     use super::*;

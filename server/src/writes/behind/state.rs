@@ -2,27 +2,20 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use forebay_cluster::state::ClusterState;
-use forebay_journal::Journal;
-use forebay_journal::Live;
 use forebay_journal::cutoffs::Cutoffs;
-use forebay_journal::dead_letters;
-use forebay_journal::record::KeyRecord;
-use forebay_journal::record::Version;
+use forebay_journal::record::{KeyRecord, Version};
 use forebay_journal::sources::Sources;
-use forebay_store::KEPT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_journal::{Journal, Live, dead_letters};
+use forebay_store::{KEPT, Key, Keyspace};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -4,29 +4,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_journal::record::Changes;
-use forebay_journal::record::KeyRecord;
-use forebay_journal::record::Version;
-use forebay_store::Expiry;
-use forebay_store::FillOutcome;
-use forebay_store::KEPT;
-use forebay_store::Key;
-use forebay_store::Keyspace;
+use forebay_journal::record::{Changes, KeyRecord, Version};
+use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 use smallvec::SmallVec;
 
-use super::LINGER;
-use super::owner_since;
-use super::put_absent;
-use super::replay;
+use super::{LINGER, owner_since, put_absent, replay};
 use crate::base::error::CommandError;
 use crate::replication::Recorded;
-use crate::writes::Writes;
 use crate::writes::behind::state::record;
-use crate::writes::scratch;
-use crate::writes::store::After;
-use crate::writes::store::OriginWrite;
-use crate::writes::store::Settled;
+use crate::writes::store::{After, OriginWrite, Settled};
 use crate::writes::turns::Turn;
+use crate::writes::{Writes, scratch};
 
 /// Puts a change into the journal, and then into the cache. The function holds the key's turn until
 /// it returns, so that writes of one key run one after the other.

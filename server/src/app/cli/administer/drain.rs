@@ -2,17 +2,13 @@
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::NodeNumber;
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Standing;
+use forebay_cluster::state::{Applied, ClusterState, Standing};
 
-use super::AdministerError;
-use super::held;
+use super::{AdministerError, held};
 
 /// The pause between two requests for the cluster's state.
 pub(super) const POLL: Duration = Duration::from_millis(250);
@@ -149,11 +145,8 @@ fn keeps_slots(state: &ClusterState, number: NodeNumber) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use forebay_cluster::ClusterId;
-    use forebay_cluster::Description;
-    use forebay_cluster::Incarnation;
-    use forebay_cluster::NodeId;
     use forebay_cluster::state::StateChange;
+    use forebay_cluster::{ClusterId, Description, Incarnation, NodeId};
 
     #[test]
     fn a_state_older_than_the_drain_does_not_count_as_undrained() {

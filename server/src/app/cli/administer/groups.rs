@@ -10,16 +10,12 @@ use std::path::Path;
 
 use forebay_cluster::membership::admin::Admin;
 use forebay_cluster::membership::groups::ListedGroups;
-use forebay_origin::TextFileError;
-use forebay_origin::nearest;
-use forebay_origin::read_text_file;
+use forebay_origin::{TextFileError, nearest, read_text_file};
 
 use super::AdministerError;
-use crate::app::config::Config;
-use crate::app::config::GroupsAction;
-use crate::cache::groups::MAX_TEXT;
-use crate::cache::groups::held;
+use crate::app::config::{Config, GroupsAction};
 use crate::cache::groups::sets::owners;
+use crate::cache::groups::{MAX_TEXT, held};
 
 /// Runs an action of `forebay groups` and prints the result.
 ///

@@ -3,19 +3,14 @@
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::state::Applied;
-use forebay_cluster::state::ClusterState;
-use forebay_cluster::state::Placement;
+use forebay_cluster::state::{Applied, ClusterState, Placement};
 
 use super::AdministerError;
-use super::drain::POLL;
-use super::drain::SILENCE;
-use super::drain::cluster_state;
+use super::drain::{POLL, SILENCE, cluster_state};
 
 /// Changes the placement, and returns when no slot has to move any more.
 pub(super) async fn place(admin: &Admin, placement: Placement) -> Result<(), AdministerError> {

@@ -1,10 +1,8 @@
 //! The progress of a command, on standard error.
 
 use std::io;
-use std::io::IsTerminal;
-use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
 
 /// Without a terminal, a line is printed at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);

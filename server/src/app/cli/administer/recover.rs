@@ -2,18 +2,14 @@
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::membership::Status;
 use forebay_cluster::membership::admin::Admin;
 
-use super::AdministerError;
-use super::connect;
-use super::drain::POLL;
-use super::drain::cluster_state;
-use super::settled_status;
+use super::drain::{POLL, cluster_state};
+use super::{AdministerError, connect, settled_status};
 use crate::app::config::Config;
 
 /// How long the node may take to move its entries and to form the cluster.

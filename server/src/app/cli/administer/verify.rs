@@ -2,14 +2,11 @@
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::membership::groups::Audited;
-use forebay_cluster::membership::groups::AuditedGroups;
-use forebay_cluster::membership::groups::VerifyGroups;
+use forebay_cluster::membership::groups::{Audited, AuditedGroups, VerifyGroups};
 
 use super::AdministerError;
 use super::progress::ProgressLine;

@@ -5,8 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::membership::groups::WarmGroup;
-use forebay_cluster::membership::groups::Warming;
+use forebay_cluster::membership::groups::{WarmGroup, Warming};
 
 use super::AdministerError;
 use super::progress::ProgressLine;

@@ -4,10 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use forebay_resp::ReplyHead;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// The open port of a node.

@@ -3,8 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use forebay_origin::EmbeddedDatabase;
-use forebay_origin::EmbeddedError;
+use forebay_origin::{EmbeddedDatabase, EmbeddedError};
 use lz4_flex::frame::FrameDecoder;
 
 static CITIES: &[u8] = include_bytes!("cities.tsv.lz4");

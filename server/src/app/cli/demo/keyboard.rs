@@ -1,8 +1,7 @@
 //! The demo's input: single keys from a terminal, or lines of one letter from a pipe.
 
 use std::io;
-use std::io::IsTerminal;
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 
 use libc::STDIN_FILENO;
 use tokio::sync::mpsc;

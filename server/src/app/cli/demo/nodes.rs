@@ -5,28 +5,19 @@
 //! node.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::slot_of;
 use forebay_cluster::topology::address;
+use forebay_cluster::{SLOT_COUNT, slot_of};
 use forebay_origin::Fault;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use tokio::runtime::Handle;
 
 use super::client::Endpoint;
-use crate::app::config::ClusterConfig;
-use crate::app::config::ClusterRole;
-use crate::app::config::Config;
-use crate::app::config::IdentityConfig;
-use crate::app::config::ListenerConfig;
-use crate::app::config::is_default_port;
-use crate::app::start::app::App;
-use crate::app::start::app::Ports;
+use crate::app::config::{ClusterConfig, ClusterRole, Config, IdentityConfig, ListenerConfig, is_default_port};
+use crate::app::start::app::{App, Ports};
 use crate::app::start::error::StartError;
 use crate::node::Node;
 use crate::observe::report::figures::Figures;

@@ -5,18 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::DemoError;
 use super::client::Client;
-use super::nodes::NODES;
-use super::nodes::Nodes;
+use super::nodes::{NODES, Nodes};
 use super::screen::Screen;
-use super::traffic;
-use super::traffic::Application;
-use super::traffic::BIRTH;
-use super::traffic::HERD;
+use super::traffic::{Application, BIRTH, HERD};
+use super::{DemoError, traffic};
 
 /// The rank of the city that scenes change, and the keys that show its population.
 const RANK: &str = "1";

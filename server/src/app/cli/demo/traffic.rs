@@ -7,11 +7,9 @@ use std::time::Duration;
 use forebay_origin::EmbeddedDatabase;
 use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use super::client::Client;
-use super::client::Endpoint;
+use super::client::{Client, Endpoint};
 
 /// The number of clients in a stampede.
 pub(super) const HERD: usize = 100;

@@ -1,8 +1,5 @@
 use crate::app::config::table::settings;
-use crate::app::config::tests::config;
-use crate::app::config::tests::faults;
-use crate::app::config::tests::file;
-use crate::app::config::tests::path;
+use crate::app::config::tests::{config, faults, file, path};
 
 const SECRET: &str = "0123456789abcdef";
 

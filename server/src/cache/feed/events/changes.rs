@@ -6,23 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use forebay_origin::Affected;
-use forebay_origin::AffectedKeys;
-use forebay_origin::Feed;
-use forebay_origin::FeedChange;
-use forebay_origin::Lookup;
-use forebay_origin::Seen;
-use forebay_origin::Xid;
-use forebay_origin::is_plain_part;
-use forebay_resp::bulks;
-use forebay_resp::take_number;
+use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Lookup, Seen, Xid, is_plain_part};
+use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 
-use super::EventHandler;
-use super::until_done;
+use super::{EventHandler, until_done};
 use crate::base::guards::Guard;
 use crate::base::telemetry::commits::AppliedCommit;
 use crate::cache::freshness::parts;

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_cluster::ClusterState;
-use forebay_cluster::slot_of;
+use forebay_cluster::{ClusterState, slot_of};
 
 use super::EventHandler;
 use super::changes::request;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_origin::FeedChange;
-use forebay_origin::GroupUsage;
+use forebay_origin::{FeedChange, GroupUsage};
 
 use super::EventHandler;
 use crate::base::telemetry::commits::AppliedCommit;

@@ -9,16 +9,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::roster;
 use parking_lot::Mutex;
 
-use super::EventHandler;
 use super::changes::Commit;
-use super::until_done;
+use super::{EventHandler, until_done};
 use crate::cache::freshness::parts::Listed;
 use crate::core::member::level::ROSTERS;
 use crate::redis::pubsub::changes as announce;

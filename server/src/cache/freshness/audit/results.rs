@@ -1,8 +1,7 @@
 //! The results of this node's [audits](crate::cache::freshness::audit).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_cluster::membership::groups::Audited;
 use parking_lot::Mutex;

@@ -3,19 +3,16 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
-use forebay_origin::Groups;
-use forebay_origin::Rules;
+use forebay_origin::{Groups, Rules};
 use forebay_store::SlotCursor;
 use rand::seq::SliceRandom;
 use tracing::info;
 
-use super::Audit;
-use super::feed_of;
+use super::{Audit, feed_of};
 use crate::cache::Cache;
 
 const KEYS_OF_ROUND: usize = 8;

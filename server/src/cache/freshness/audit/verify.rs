@@ -1,13 +1,11 @@
 //! Audits all entries of some slots, for `forebay groups verify`. The command asks for one range of slots after
 //! another, so the work ends when it is interrupted.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::membership::groups::AuditedGroups;
-use forebay_cluster::membership::groups::VerifyGroups;
+use forebay_cluster::membership::groups::{AuditedGroups, VerifyGroups};
 use forebay_store::SlotCursor;
 
 use super::Audit;

@@ -1,10 +1,8 @@
 //! The moments up to which all commits have taken effect. [`crate::cache::freshness::horizon`] explains them.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::time::{Duration, Instant};
 
 use forebay_origin::Feed;
 use forebay_store::UnixMillis;

@@ -1,9 +1,7 @@
 //! Data that is remembered for keys, within limits of time, number and bytes.
 
-use std::collections::HashMap;
-use std::collections::VecDeque;
-use std::time::Duration;
-use std::time::Instant;
+use std::collections::{HashMap, VecDeque};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_platform::RandomState;

@@ -4,23 +4,14 @@
 
 use std::time::Duration;
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use forebay_origin::Xid;
 
-use super::report::AppliedChange;
-use super::report::EntryReport;
-use super::report::KeyReport;
-use super::report::KeyRole;
+use super::report::{AppliedChange, EntryReport, KeyReport, KeyRole};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
-use crate::cache::freshness::meter::samples::AGES;
-use crate::cache::freshness::meter::samples::MeterTotals;
-use crate::cache::freshness::meter::samples::Place;
-use crate::cache::freshness::meter::samples::Verdict;
 use crate::cache::freshness::meter::samples::sampler::SampledChange;
+use crate::cache::freshness::meter::samples::{AGES, MeterTotals, Place, Verdict};
 use crate::replication::hot::CopiesAge;
 
 const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();

@@ -1,12 +1,9 @@
 //! A node's report on a key: the entry that the node would serve, and the load that it came from.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use forebay_origin::Xid;
-use forebay_store::DigestLimits;
-use forebay_store::Keyspace;
-use forebay_store::Presence;
+use forebay_store::{DigestLimits, Keyspace, Presence};
 
 use crate::cache::Cache;
 use crate::core::roles::Role;

@@ -6,33 +6,21 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Standing as MemberStanding;
-use forebay_cluster::Topology;
-use forebay_cluster::TopologyNode as Member;
+use forebay_cluster::{NodeNumber, Standing as MemberStanding, Topology, TopologyNode as Member};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
-use super::message::question;
-use super::message::reports;
+use super::message::{question, reports};
 use super::report::KeyReport;
-use super::verdict::TimedReport;
-use super::verdict::judge_differing_replica;
-use super::verdict::judge_leased_replies;
-use super::verdict::judge_owner;
-use super::verdict::judge_replica;
+use super::verdict::{TimedReport, judge_differing_replica, judge_leased_replies, judge_owner, judge_replica};
 use crate::cache::Cache;
-use crate::cache::freshness::meter::samples::AGES;
-use crate::cache::freshness::meter::samples::Place;
-use crate::cache::freshness::meter::samples::Verdict;
-use crate::cache::freshness::meter::samples::sampler::PERIOD;
-use crate::cache::freshness::meter::samples::sampler::SampledChange;
+use crate::cache::freshness::meter::samples::sampler::{PERIOD, SampledChange};
+use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 
 /// The interval at which the meter looks for samples that are due. So a check can be late by this
 /// much.

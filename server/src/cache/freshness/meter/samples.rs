@@ -6,16 +6,12 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_origin::AffectedKeys;
-use forebay_origin::FeedChange;
-use forebay_origin::Xid;
+use forebay_origin::{AffectedKeys, FeedChange, Xid};
 use parking_lot::Mutex;
 
-use sampler::SampledChange;
-use sampler::Sampler;
+use sampler::{SampledChange, Sampler};
 
 /// The ages at which a change is checked, with their names. The age counts from its commit.
 pub const AGES: [(Duration, &str); 4] = [

@@ -1,11 +1,8 @@
 //! Decides from the replies of the nodes whether a value is fresh.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::report::EntryReport;
-use super::report::KeyReport;
-use super::report::KeyRole;
+use super::report::{EntryReport, KeyReport, KeyRole};
 use crate::cache::freshness::meter::samples::Verdict;
 
 /// A replica's entry that differs from the owner's is stale only if it was loaded more than this
@@ -178,8 +175,7 @@ mod tests {
             judge_differing_replica(Some(&at_replica(entry)), Some(&owner))
         };
         assert_eq!([of(Some(900)), of(Some(995)), of(Some(1_001)), of(None)], {
-            use Verdict::Stale;
-            use Verdict::Unknown;
+            use Verdict::{Stale, Unknown};
             [Stale, Unknown, Unknown, Unknown]
         });
         let old = at_replica(Some(EntryReport { filled_at: Some(0), ..held(None, 2) }));

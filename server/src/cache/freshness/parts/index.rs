@@ -1,14 +1,12 @@
 //! The index of cached keys by their parts. [`crate::cache::freshness::parts`] explains it.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Instant;
 
 use foldhash::quality::RandomState;
-use forebay_origin::Rules;
-use forebay_origin::roster_of;
+use forebay_origin::{Rules, roster_of};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

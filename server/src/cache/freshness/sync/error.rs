@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use forebay_origin::length;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The reason why a commit may not have taken effect. The text is the error for the client. The
 /// feed leader sends the value to other nodes as JSON, so the names must stay.

@@ -3,18 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::BarrierError;
-use forebay_origin::Feed;
-use forebay_origin::WriteStrategy;
+use forebay_origin::{BarrierError, Feed, WriteStrategy};
 use futures_util::future::join;
 
-use super::RETRY_PAUSE;
-use super::SYNC_SINCE;
-use super::Scope;
-use super::SyncError;
+use super::{RETRY_PAUSE, SYNC_SINCE, Scope, SyncError};
 use crate::cache::Cache;
-use crate::core::member::level::SETS;
-use crate::core::member::level::require_release;
+use crate::core::member::level::{SETS, require_release};
 
 /// Waits for the barriers of the feeds. The caller sets a time limit.
 ///

@@ -1,28 +1,21 @@
 //! Loads the keys that a group's `preload` names: each owner its own keys after a start, an
 //! invalidation of the group or a move of slots, or one node all keys for `forebay groups warm`.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::SLOT_COUNT;
 use forebay_cluster::membership::groups::Warming;
-use forebay_cluster::slot_of;
-use forebay_origin::Fault;
-use forebay_origin::Rules;
+use forebay_cluster::{SLOT_COUNT, slot_of};
+use forebay_origin::{Fault, Rules};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tracing::info;
-use tracing::warn;
+use tracing::{info, warn};
 
-use super::KEYS_OF_REQUEST;
-use super::load;
+use super::{KEYS_OF_REQUEST, load};
 use crate::base::memory;
-use crate::cache::Cache;
-use crate::cache::CacheDriver;
+use crate::cache::{Cache, CacheDriver};
 
 /// The pause after each request, which limits a node to 2,000 keys a second.
 const PAUSE: Duration = Duration::from_millis(50);

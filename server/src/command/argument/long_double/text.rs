@@ -1,8 +1,7 @@
 //! Parses numbers: decimals (`-1.5e3`), hexadecimals (`0x1.8p1`) and infinities.
 
-use super::LongDouble;
-use super::Magnitude;
 use super::natural::Natural;
+use super::{LongDouble, Magnitude};
 
 /// The longest text that is parsed (Redis' limit). It also limits the time that parsing takes.
 const LONGEST_TEXT: usize = 5 * 1024 - 1;

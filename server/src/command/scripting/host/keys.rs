@@ -1,19 +1,15 @@
 //! The keys of a script's commands. The engine has prepared only the declared ones.
 
 use bytes::Bytes;
-use forebay_origin::Reads;
-use forebay_origin::shown_key;
+use forebay_origin::{Reads, shown_key};
 use forebay_resp::Args;
-use forebay_store::Key;
-use forebay_store::Presence;
+use forebay_store::{Key, Presence};
 
 use super::ScriptHost;
 use crate::base::error::CommandError;
-use crate::cache::freshness::parts;
-use crate::cache::freshness::sweep;
+use crate::cache::freshness::{parts, sweep};
 use crate::command::call::command::Command;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::{Flags, KeyUse};
 use crate::redis::tracking;
 
 /// The most undeclared keys that are loaded for one request. The script starts again for each of

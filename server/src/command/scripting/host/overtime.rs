@@ -5,10 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use forebay_resp::Args;
-use forebay_script::Sha;
-use forebay_script::Stop;
-use tracing::info;
-use tracing::warn;
+use forebay_script::{Sha, Stop};
+use tracing::{info, warn};
 
 use crate::base::clock::Instant;
 use crate::base::stall;

@@ -1,12 +1,10 @@
 //! Parameters whose values have a syntax of their own. Each check returns the value as `CONFIG GET`
 //! shows it.
 
-use super::kind::Kind;
-use super::kind::Refusal;
+use super::kind::{Kind, Refusal};
 use crate::base::events::Classes;
 use crate::base::size::parse_size;
-use crate::core::output_limits::CLASSES;
-use crate::core::output_limits::Class;
+use crate::core::output_limits::{CLASSES, Class};
 
 /// `seconds changes …`: when Redis saves snapshots.
 pub(super) fn save_points(text: &str) -> Result<String, Refusal> {

@@ -1,12 +1,7 @@
 //! The limits up to which small collections have compact encodings.
 
-use super::parameter::Effect;
-use super::parameter::Parameter;
-use super::parameters::INT;
-use super::parameters::LONG;
-use super::parameters::LONG_SIZE;
-use super::parameters::integer;
-use super::parameters::size;
+use super::parameter::{Effect, Parameter};
+use super::parameters::{INT, LONG, LONG_SIZE, integer, size};
 
 pub(super) static ENCODINGS: &[Parameter] = &[
     Parameter::new(

@@ -1,14 +1,9 @@
 //! A parameter of `CONFIG`: its name, the values that it accepts, and their effect.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize};
 
-use super::kind::Kind;
-use super::kind::Refusal;
-use super::kind::Value;
+use super::kind::{Kind, Refusal, Value};
 use crate::command::session::EntryPort;
 use crate::core::settings::Settings;
 use crate::node::Node;

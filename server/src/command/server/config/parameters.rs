@@ -18,13 +18,9 @@ use forebay_store::EvictionPolicy;
 
 use super::checks;
 use super::encodings::ENCODINGS;
-use super::kind::Kind;
-use super::kind::Value;
-use super::parameter::Access;
-use super::parameter::Effect;
-use super::parameter::Parameter;
-use crate::base::budget;
-use crate::base::memory;
+use super::kind::{Kind, Value};
+use super::parameter::{Access, Effect, Parameter};
+use crate::base::{budget, memory};
 use crate::cache::freshness::meter::samples::MOST_SAMPLES;
 use crate::command::session::EntryPort;
 use crate::core::identity::DebugCommands;

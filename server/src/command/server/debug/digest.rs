@@ -1,14 +1,11 @@
 //! DEBUG DIGEST and DEBUG DIGEST-VALUE: signatures of the stored data. Equal data has equal
 //! signatures, even if it was written in another order.
 
-use forebay_store::EntryRef;
-use forebay_store::ValueRef;
-use sha2::Digest;
-use sha2::Sha256;
+use forebay_store::{EntryRef, ValueRef};
+use sha2::{Digest, Sha256};
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 /// The number of bytes in a signature. Redis' signatures, made by SHA-1, have the same length.
 const LENGTH: usize = 20;

@@ -1,11 +1,9 @@
 //! Subcommands of DEBUG that show how a value is stored.
 
-use forebay_store::Encoding;
-use forebay_store::EntryRef;
+use forebay_store::{Encoding, EntryRef};
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 /// As in Redis, `lru` has only the lowest 24 bits of the last use's Unix time in seconds.
 const LRU_CLOCK_MASK: i64 = (1 << 24) - 1;

@@ -1,11 +1,9 @@
 //! DEBUG POPULATE: creates string keys.
 
-use forebay_store::Expiry;
-use forebay_store::Presence;
+use forebay_store::{Expiry, Presence};
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 pub(super) fn populate(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let count = positive(call, 2)?;

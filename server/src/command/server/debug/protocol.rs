@@ -3,8 +3,7 @@
 use forebay_resp::Protocol;
 
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
+use crate::command::call::{Call, Flow};
 
 /// The sample value of Redis. It is not meant to be π.
 #[expect(clippy::approx_constant)]

@@ -1,8 +1,7 @@
 //! Facts about the process and its connections.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use super::Report;
 use crate::base::process;

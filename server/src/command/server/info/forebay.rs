@@ -3,16 +3,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::BreakerState;
-use forebay_origin::FeedState;
-use forebay_origin::OriginStatus;
-use forebay_origin::TargetRole;
+use forebay_origin::{BreakerState, FeedState, OriginStatus, TargetRole};
 
 use super::Report;
 use crate::cache::freshness::Freshness;
-use crate::cache::freshness::meter::samples::AGES;
-use crate::cache::freshness::meter::samples::Place;
-use crate::cache::freshness::meter::samples::Verdict;
+use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 use crate::replication::hot::Hot;
 
 pub(super) fn forebay(report: &mut Report<'_>) {

@@ -2,8 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::Report;
-use super::ratio;
+use super::{Report, ratio};
 use crate::command::table::Table;
 use crate::redis::pubsub::channels::ChannelKind;
 use crate::redis::users::log::DenialReason;

@@ -2,9 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::Human;
-use super::Report;
-use super::ratio;
+use super::{Human, Report, ratio};
 use crate::base::memory;
 use crate::node::Node;
 

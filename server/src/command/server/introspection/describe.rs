@@ -3,12 +3,7 @@
 use forebay_resp::Reply;
 
 use crate::command::call::command::Command;
-use crate::command::call::spec::Begin;
-use crate::command::call::spec::Categories;
-use crate::command::call::spec::Find;
-use crate::command::call::spec::Flags;
-use crate::command::call::spec::KeySpec;
-use crate::command::call::spec::KeyUse;
+use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse};
 
 /// Redis' names of the flags, in Redis' order.
 const FLAGS: &[(Flags, &str)] = &[

@@ -2,18 +2,13 @@
 
 use forebay_resp::Reply;
 
-use super::describe::number;
-use super::describe::statuses;
-use super::describe::text;
+use super::describe::{number, statuses, text};
 use crate::base::error::CommandError;
-use crate::command::call::Call;
-use crate::command::call::Flow;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
+use crate::command::call::{Call, Flow};
 use crate::command::table::Table;
-use crate::command::table::syntax::Argument;
-use crate::command::table::syntax::Kind;
-use crate::command::table::syntax::arguments;
+use crate::command::table::syntax::{Argument, Kind, arguments};
 
 pub(super) fn docs(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     let table = Table::get();

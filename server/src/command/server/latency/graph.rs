@@ -1,7 +1,6 @@
 //! LATENCY GRAPH: draws each spike as a column of characters, with its age below.
 
-use crate::base::telemetry::latency::LatencyEvent;
-use crate::base::telemetry::latency::LatencySample;
+use crate::base::telemetry::latency::{LatencyEvent, LatencySample};
 
 /// The most columns of a drawing. If an event has more spikes, the drawing shows the latest ones.
 const COLUMNS: usize = 80;

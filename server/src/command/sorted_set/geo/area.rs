@@ -8,10 +8,7 @@ use std::ops::Range;
 
 use arrayvec::ArrayVec;
 
-use super::grid::Cell;
-use super::grid::EARTH_RADIUS;
-use super::grid::MAX_DEPTH;
-use super::grid::Point;
+use super::grid::{Cell, EARTH_RADIUS, MAX_DEPTH, Point};
 
 /// Half of the equator in the Mercator projection, in meters.
 const HALF_EQUATOR: f64 = 20_037_726.37;

@@ -3,11 +3,9 @@
 use forebay_resp::Args;
 use forebay_store::SortedSetRef;
 
-use super::AFTER_MEMBER;
-use super::AFTER_POINT;
-use super::area::Area;
-use super::area::Outline;
+use super::area::{Area, Outline};
 use super::grid::Point;
+use super::{AFTER_MEMBER, AFTER_POINT};
 use crate::base::error::CommandError;
 use crate::command::argument::scores::parse_score;
 use crate::command::call::Call;

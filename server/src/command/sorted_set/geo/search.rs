@@ -1,18 +1,12 @@
 //! Finds the members in an area, and returns or stores them.
 
 use forebay_resp::Reply;
-use forebay_store::Key;
-use forebay_store::Keyspace;
-use forebay_store::SortedSetRef;
+use forebay_store::{Key, Keyspace, SortedSetRef};
 
 use super::area::Area;
 use super::grid::Point;
-use super::query::Dialect;
-use super::query::Order;
-use super::query::Query;
-use super::query::StoredScore;
-use super::write_distance;
-use super::write_point;
+use super::query::{Dialect, Order, Query, StoredScore};
+use super::{write_distance, write_point};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 

@@ -4,18 +4,14 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::state::SUPPORTED_MEMBERS;
-use forebay_cluster::state::Standing;
+use forebay_cluster::state::{SUPPORTED_MEMBERS, Standing};
+use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
 use crate::core::Core;
-use crate::core::member::LocalMember;
-use crate::core::member::settings;
+use crate::core::member::{LocalMember, settings};
 
 /// The warning for a cluster of two members.
 pub const PAIR: &str = "the cluster has two members, and only one of them votes. If the leader is killed, the cluster \

@@ -1,23 +1,17 @@
 //! Adds transactions to the bundles of a pipeline, each as one request.
 
-use forebay_cluster::TopologyNode as Member;
-use forebay_cluster::slot_of;
-use forebay_resp::Args;
-use forebay_resp::Reply;
+use forebay_cluster::{TopologyNode as Member, slot_of};
+use forebay_resp::{Args, Reply};
 
-use super::Batch;
-use super::Plan;
+use super::{Batch, Plan};
 use crate::command::call::Errand;
 use crate::command::call::spec::Flags;
-use crate::command::session::EntryPort;
-use crate::command::session::Session;
-use crate::command::session::ahead::RequestState;
-use crate::command::session::ahead::SentTransaction;
+use crate::command::session::ahead::{RequestState, SentTransaction};
 use crate::command::session::transaction::Transaction;
+use crate::command::session::{EntryPort, Session};
 use crate::command::transaction::packed::QueuedCommand;
-use crate::engine::Step;
-use crate::engine::Wait;
 use crate::engine::forward::Target;
+use crate::engine::{Step, Wait};
 
 /// The place of a transaction that can run as one request.
 enum Placed {

@@ -2,12 +2,10 @@
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use forebay_origin::JsonText;
-use forebay_origin::KeyPattern;
+use forebay_origin::{JsonText, KeyPattern};
 use serde::Serialize;
 
-use super::views::Refusal;
-use super::views::ViewRequest;
+use super::views::{Refusal, ViewRequest};
 use crate::front::http::api;
 use crate::front::http::api::decoded_parameter;
 use crate::front::http::parsed_reply::ParsedReply;

@@ -4,12 +4,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::Path;
-use axum::extract::RawQuery;
-use axum::extract::State;
+use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 
@@ -18,9 +15,7 @@ use crate::command::call::permission;
 use crate::command::table::Table;
 use crate::engine::Engine;
 use crate::front::http::api;
-use crate::front::http::api::JSON;
-use crate::front::http::api::MAX_RUNNING;
-use crate::front::http::api::parameter;
+use crate::front::http::api::{JSON, MAX_RUNNING, parameter};
 use crate::front::http::serve::Connection;
 use crate::observe::inspect::changes::ChangesView;
 use crate::observe::inspect::cluster::ClusterView;

@@ -5,11 +5,9 @@
 //! A worker never sleeps while it holds requests, and a round without events sends them. So a lone
 //! request waits for one system call.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use forebay_cluster::peer::send_gathered;
-use forebay_cluster::peer::send_gathered_replies;
+use forebay_cluster::peer::{send_gathered, send_gathered_replies};
 
 /// The most further rounds that a request waits. More rounds save no further CPU time.
 const ROUNDS: u32 = 4;

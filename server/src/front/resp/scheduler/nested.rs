@@ -5,26 +5,15 @@
 //! overdue, it also polls the clients' tasks, which then reply `BUSY`. All other events and
 //! wake-ups are kept for the next ordinary round.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_cluster::peer::inline;
-use forebay_cluster::peer::send_gathered;
-use mio::Events;
-use mio::Token;
+use forebay_cluster::peer::{inline, send_gathered};
+use mio::{Events, Token};
 
-use super::BLOCK_SIZE;
-use super::EVENTS;
-use super::Entry;
-use super::MAIN;
-use super::POLLS_PER_ROUND;
-use super::Task;
-use super::TaskWaker;
-use super::Tasks;
-use super::WokenTasks;
+use super::{BLOCK_SIZE, EVENTS, Entry, MAIN, POLLS_PER_ROUND, Task, TaskWaker, Tasks, WokenTasks};
 use crate::base::stall;
 use crate::front::resp::joint_prefetch;
 

@@ -1,17 +1,11 @@
-use std::io::Read;
-use std::io::Write;
-use std::net::Ipv4Addr;
-use std::net::Shutdown;
-use std::net::TcpListener;
-use std::sync::Barrier;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, Shutdown, TcpListener};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc;
+use std::sync::{Barrier, mpsc};
 use std::thread::JoinHandle;
 
-use forebay_store::Store;
-use forebay_store::StoreConfig;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
+use forebay_store::{Store, StoreConfig};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
 

@@ -1,23 +1,15 @@
 //! The only worker of a simulated node. Its connections are local tasks of the node's runtime.
 
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_platform::net::Pipe;
-use tokio::sync::Semaphore;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_local;
 
-use super::ClientSocket;
-use super::FIRST_WORKER;
-use super::MAX_WAITING;
-use super::RegisteredClient;
-use super::Worker;
-use super::Workers;
-use super::run_background_work;
+use super::{ClientSocket, FIRST_WORKER, MAX_WAITING, RegisteredClient, Worker, Workers, run_background_work};
 use crate::command::session::EntryPort;
 use crate::engine::Engine;
 

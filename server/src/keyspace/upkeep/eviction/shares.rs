@@ -9,10 +9,8 @@
 //! [`Shortage`](crate::replication::Shortage). This keeps the shares of the owners in proportion to
 //! their slots, even if the members have different limits.
 
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::Topology;
-use forebay_store::EvictionScope;
-use forebay_store::UnixMillis;
+use forebay_cluster::{SLOT_COUNT, Topology};
+use forebay_store::{EvictionScope, UnixMillis};
 
 use crate::core::roles::Role;
 use crate::keyspace::upkeep::Upkeep;

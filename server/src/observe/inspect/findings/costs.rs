@@ -2,14 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use forebay_origin::Fault;
-use forebay_origin::Origin;
-use forebay_origin::Rules;
-use forebay_origin::script_of;
+use forebay_origin::{Fault, Origin, Rules, script_of};
 
-use super::CHECK;
-use super::Findings;
-use super::Level;
+use super::{CHECK, Findings, Level};
 use crate::node::Node;
 
 /// A group with fewer recent invalidations, or with fewer reads meanwhile, costs little.

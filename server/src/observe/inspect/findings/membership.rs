@@ -1,8 +1,6 @@
 //! Findings about lost data, and about members that do not work well together.
 
-use super::Findings;
-use super::Level;
-use super::RECENT;
+use super::{Findings, Level, RECENT};
 use crate::node::Node;
 
 impl Findings {

@@ -4,20 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_cluster::ClusterState;
-use forebay_cluster::NodeNumber;
-use forebay_cluster::Slot;
-use forebay_cluster::Standing;
 use forebay_cluster::membership::RaftRole;
-use forebay_cluster::peer::CallCounts;
-use forebay_cluster::peer::RoundTrips;
-use forebay_cluster::peer::TIMED_EVERY;
-use forebay_cluster::peer::Traffic;
+use forebay_cluster::peer::{CallCounts, RoundTrips, TIMED_EVERY, Traffic};
+use forebay_cluster::{ClusterState, NodeNumber, Slot, Standing};
 use prometheus::proto::LabelPair;
 
-use super::families::Families;
-use super::families::histogram;
-use super::families::labels_of;
+use super::families::{Families, histogram, labels_of};
 use crate::core::member::LocalMember;
 use crate::node::Node;
 
@@ -178,15 +170,8 @@ fn labelled<const N: usize>(label: &str, counts: [(&str, usize); N]) -> [(Vec<La
 mod tests {
     use std::time::Duration;
 
-    use forebay_cluster::Applied;
-    use forebay_cluster::ClusterId;
-    use forebay_cluster::Description;
-    use forebay_cluster::Incarnation;
-    use forebay_cluster::NodeId;
-    use forebay_cluster::SLOT_COUNT;
-    use forebay_cluster::SlotSet;
-    use forebay_cluster::StateChange;
     use forebay_cluster::peer::Failures;
+    use forebay_cluster::{Applied, ClusterId, Description, Incarnation, NodeId, SLOT_COUNT, SlotSet, StateChange};
     use prometheus::TextEncoder;
 
     use super::*;

@@ -3,14 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use prometheus::proto::Bucket;
-use prometheus::proto::Counter;
-use prometheus::proto::Gauge;
-use prometheus::proto::Histogram;
-use prometheus::proto::LabelPair;
-use prometheus::proto::Metric;
-use prometheus::proto::MetricFamily;
-use prometheus::proto::MetricType;
+use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
 /// The metrics that were collected so far. A family is one metric with its values for all labels.
 pub(super) struct Families(pub(super) Vec<MetricFamily>);
@@ -114,8 +107,7 @@ pub(super) fn labels_of(labels: &[(&str, &str)]) -> Vec<LabelPair> {
 
 #[cfg(test)]
 mod tests {
-    use prometheus::Encoder;
-    use prometheus::TextEncoder;
+    use prometheus::{Encoder, TextEncoder};
 
     use super::*;
 

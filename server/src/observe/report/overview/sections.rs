@@ -2,29 +2,17 @@
 
 use std::time::Duration;
 
-use forebay_cluster::NodeNumber;
-use forebay_cluster::SLOT_COUNT;
-use forebay_cluster::TopologyNode as MemberNode;
 use forebay_cluster::topology::address;
-use forebay_origin::BreakerState;
-use forebay_origin::Feed;
-use forebay_origin::FeedState;
-use forebay_origin::FeedStatus;
-use forebay_origin::Group;
-use forebay_origin::GroupStatus;
-use forebay_origin::TargetRole;
-use forebay_origin::TargetStatus;
+use forebay_cluster::{NodeNumber, SLOT_COUNT, TopologyNode as MemberNode};
+use forebay_origin::{BreakerState, Feed, FeedState, FeedStatus, Group, GroupStatus, TargetRole, TargetStatus};
 
-use super::Cell;
-use super::Section;
-use super::in_words;
+use super::{Cell, Section, in_words};
 use crate::base::memory;
 use crate::cache::freshness::meter::samples::AGES;
 use crate::cache::groups::unfollowed;
 use crate::core::member::Participant;
 use crate::node::Node;
-use crate::observe::inspect::cluster::MemberSlots;
-use crate::observe::inspect::cluster::slots_by_member;
+use crate::observe::inspect::cluster::{MemberSlots, slots_by_member};
 use crate::observe::report::figures::Figures;
 
 /// The page shows at most this many groups, so that it stays readable.

@@ -7,16 +7,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tracing::warn;
 
-use super::Audience;
-use super::ChannelKind;
-use super::Channels;
-use super::Reach;
-use super::Registry;
 use super::wire::Publication;
-use crate::base::events::Classes;
-use crate::base::events::HeldMessage;
-use crate::base::events::KeyEvent;
-use crate::base::events::RunEvents;
+use super::{Audience, ChannelKind, Channels, Reach, Registry};
+use crate::base::events::{Classes, HeldMessage, KeyEvent, RunEvents};
 use crate::base::glob;
 use crate::redis::clients::Client;
 

@@ -3,18 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::ChannelKind;
-use super::Channels;
-use super::Registry;
-use super::wire::InterestUpdate;
-use super::wire::Publication;
+use super::wire::{InterestUpdate, Publication};
+use super::{ChannelKind, Channels, Registry};
 use crate::base::budget;
 use crate::redis::pull_queue::PullQueue;
 

@@ -10,10 +10,8 @@ use forebay_cluster::NodeNumber;
 use forebay_cluster::state::Incarnation;
 use parking_lot::Mutex;
 
-use super::ChannelKind;
-use super::Channels;
-use super::wire::Interest;
-use super::wire::InterestUpdate;
+use super::wire::{Interest, InterestUpdate};
+use super::{ChannelKind, Channels};
 
 /// Another member. It stays one source when it joins again, because a process that was declared
 /// down keeps its queues under its new incarnation.

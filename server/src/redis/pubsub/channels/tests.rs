@@ -2,12 +2,8 @@ use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
 
-use super::ChannelKind::Pattern;
-use super::ChannelKind::Plain;
-use super::ChannelKind::Sharded;
-use super::listeners::BACKLOG_TIME;
-use super::listeners::MAX_QUEUED;
-use super::listeners::SILENCE;
+use super::ChannelKind::{Pattern, Plain, Sharded};
+use super::listeners::{BACKLOG_TIME, MAX_QUEUED, SILENCE};
 use super::wire::InterestUpdate;
 use super::*;
 

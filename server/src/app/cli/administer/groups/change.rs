@@ -2,24 +2,17 @@
 
 use std::io;
 use std::io::Write;
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use forebay_cluster::membership::admin::Admin;
-use forebay_cluster::membership::groups::AppliedGroups;
-use forebay_cluster::membership::groups::ApplyGroups;
-use forebay_cluster::membership::groups::ListedGroup;
-use forebay_origin::Fault;
-use forebay_origin::GroupsFile;
-use forebay_origin::read_groups;
+use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, ListedGroup};
+use forebay_origin::{Fault, GroupsFile, read_groups};
 
 use super::read;
 use crate::app::cli::administer::AdministerError;
-use crate::app::config::ChangeOptions;
-use crate::app::config::is_setting;
+use crate::app::config::{ChangeOptions, is_setting};
 use crate::cache::groups::differences;
-use crate::cache::groups::history::History;
-use crate::cache::groups::history::KeptVersion;
+use crate::cache::groups::history::{History, KeptVersion};
 use crate::core::member::level::SETS;
 
 pub(super) async fn apply(admin: &Admin, file: &str, options: &ChangeOptions) -> Result<(), AdministerError> {

@@ -3,21 +3,15 @@
 use std::io;
 use std::io::Write;
 
-use forebay_origin::OriginConfig;
-use forebay_origin::Queries;
-use forebay_origin::SuggestedGroups;
-use forebay_origin::TableSelection;
-use forebay_origin::TablesError;
-use forebay_origin::examine;
-use forebay_origin::script_of;
-use forebay_origin::serve_tables;
-use forebay_origin::suggest_groups;
+use forebay_origin::{
+    OriginConfig, Queries, SuggestedGroups, TableSelection, TablesError, examine, script_of, serve_tables,
+    suggest_groups,
+};
 
 use super::read;
 use crate::app::cli::administer::AdministerError;
 use crate::app::cli::administer::progress::ProgressLine;
-use crate::app::config::Config;
-use crate::app::config::Suggestion;
+use crate::app::config::{Config, Suggestion};
 use crate::app::start::tables;
 
 pub(super) async fn suggest(config: &Config, source: &Suggestion) -> Result<(), AdministerError> {

@@ -1,7 +1,6 @@
 //! Selects the changes to check. In each short period, every change has the same probability.
 
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_origin::Xid;
