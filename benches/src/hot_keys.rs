@@ -31,22 +31,20 @@ const SETUP_PIPELINE: usize = 64;
 const WARM_UP: Duration = Duration::from_secs(2);
 
 /// The heading and the decimals of each result. The ratios compare the last one.
-const COLUMNS: [(&str, usize); 8] = [
+const COLUMNS: [(&str, usize); 6] = [
     ("reads/s", 0),
     ("CPU µs per read", 2),
     ("forwarded, %", 1),
     ("from replicas, %", 1),
-    ("from cached replies, %", 1),
-    ("leases/s", 0),
     ("busiest node's share of the CPU time, %", 0),
     ("reads per CPU second of the busiest", 0),
 ];
 
-/// Measures the reads per CPU second of the busiest node, without and with leases on a hot key.
+/// Measures the reads per CPU second of the busiest node, with one hot key.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     /// The sizes of the clusters.
-    #[arg(long, value_delimiter = ',', default_value = "6", value_parser = count::<usize>())]
+    #[arg(long, value_delimiter = ',', default_value = "1,3,6", value_parser = count::<usize>())]
     nodes: Vec<usize>,
     /// The hot key's share of all reads, from 0 to 1.
     #[arg(long, default_value_t = 0.3, value_parser = share)]
@@ -74,33 +72,31 @@ pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     let mut random = SmallRng::seed_from_u64(0);
     let key = |_| if random.random_bool(*share) { HOT } else { random.random_range(0..HOT) };
     let tape = Tape::getting_each(&Vec::from_iter((0..REQUESTS).map(key)));
-    let rows = options.nodes.iter().flat_map(|&nodes| [false, true].map(|has_leases| (nodes, has_leases, Vec::new())));
-    let mut rows = Vec::from_iter(rows.filter(|(nodes, has_leases, _)| *nodes > 1 || !has_leases));
+    let mut rows = Vec::from_iter(options.nodes.iter().map(|&nodes| (nodes, Vec::new())));
     let progress = Progress::new(options.rounds * rows.len());
     for round in 1..=options.rounds {
-        for (nodes, has_leases, rounds) in &mut rows {
+        for (nodes, rounds) in &mut rows {
             progress.step(format!("round {round}: {nodes} nodes"))?;
-            rounds.push(measure(&start(*nodes, *has_leases, replica_reads)?, &tape, options)?);
+            rounds.push(measure(&start(*nodes, replica_reads)?, &tape, options)?);
         }
     }
     drop(progress);
     println!("{connections} clients, pipeline {pipeline}, hot key's share {share}, replica reads {replica_reads}.\n");
-    println!("| nodes | hot-key leases | {} | ratio to the first row |", COLUMNS.map(|column| column.0).join(" | "));
-    println!("| ---: | --- |{}", " ---: |".repeat(COLUMNS.len() + 1));
-    for (nodes, has_leases, rounds) in &rows {
-        print!("| {nodes} | {} |", if *has_leases { "on" } else { "off" });
+    println!("| nodes | {} | ratio to the first row |", COLUMNS.map(|column| column.0).join(" | "));
+    println!("| ---: |{}", " ---: |".repeat(COLUMNS.len() + 1));
+    for (nodes, rounds) in &rows {
+        print!("| {nodes} |");
         for (at, (_, decimals)) in COLUMNS.into_iter().enumerate() {
             print!(" {:.decimals$} |", median(rounds.iter().map(|round| round[at])));
         }
-        println!(" {} |", cell(Summary::of_ratios(rounds, &rows[0].2, |&[.., reads]| reads)));
+        println!(" {} |", cell(Summary::of_ratios(rounds, &rows[0].1, |&[.., reads]| reads)));
     }
     Ok(())
 }
 
 /// Starts the nodes on one CPU, and moves this thread to another.
-fn start(count: usize, has_leases: bool, replica_reads: &str) -> Result<Nodes, Failure> {
-    let threshold = if has_leases { "500" } else { "0" };
-    let arguments = ["--threads", "1", "--hot-key-reads", threshold, "--replica-reads", replica_reads];
+fn start(count: usize, replica_reads: &str) -> Result<Nodes, Failure> {
+    let arguments = ["--threads", "1", "--replica-reads", replica_reads];
     let (program, placement) = (Program::new(&forebay_binary()?, &arguments), Placement::apart(0));
     processor::pin_this_thread(&placement.load);
     // The nodes inherit the CPU and the scheduling policy of the thread that starts them.
@@ -122,7 +118,7 @@ fn measure(nodes: &Nodes, tape: &Tape, options: &Options) -> Result<[f64; COLUMN
     let mut driver = connect(options.pipeline)?;
     driver.run_and_drain(WARM_UP)?;
 
-    let names = ["forwarded_requests", "replica_reads", "hot_copies_served", "hot_grants"];
+    let names = ["forwarded_requests", "replica_reads"];
     let counts = || names.iter().map(|name| nodes.count(name)).collect::<Result<Vec<_>, _>>();
     let cpu_times = || Vec::from_iter(nodes.processes().into_iter().map(|id| CpuTime::of(id).total.as_secs_f64()));
     let (before, used) = (counts()?, cpu_times());
@@ -130,10 +126,10 @@ fn measure(nodes: &Nodes, tape: &Tape, options: &Options) -> Result<[f64; COLUMN
     let used = Vec::from_iter(cpu_times().into_iter().zip(used).map(|(now, earlier)| now - earlier));
     let after = counts()?;
 
-    let [forwarded, replica, cached, leases] = std::array::from_fn(|at| (after[at] - before[at]) as f64);
+    let [forwarded, replica] = std::array::from_fn(|at| (after[at] - before[at]) as f64);
     let (reads, seconds) = (sample.requests as f64, sample.elapsed.as_secs_f64());
     let (total, busiest) = (used.iter().sum::<f64>(), used.into_iter().fold(0.0, f64::max));
-    let [forwarded, replica, cached] = [forwarded, replica, cached].map(|count| count / reads * 100.0);
+    let [forwarded, replica] = [forwarded, replica].map(|count| count / reads * 100.0);
     let (micros, busiest_share) = (total / reads * 1e6, busiest / total * 100.0);
-    Ok([reads / seconds, micros, forwarded, replica, cached, leases / seconds, busiest_share, reads / busiest])
+    Ok([reads / seconds, micros, forwarded, replica, busiest_share, reads / busiest])
 }

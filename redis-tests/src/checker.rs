@@ -241,13 +241,9 @@ invalidated_by = ["notes(id)"]
 feed = "notify"
 reads = "current"
 "#;
-    let mut options = ClusterOptions::with("--hot-key-reads 50").in_front_of(&database.url(), groups);
+    let mut options = ClusterOptions::default().in_front_of(&database.url(), groups);
     options.has_link_proxies =
         check.faults.iter().any(|fault| matches!(fault, Fault::Cut | Fault::CutAndKill | Fault::Partition));
-    if check.mutation.is_some_and(|mutation| mutation.guard == "take-backs") {
-        // Otherwise replicas answer the reads of hot keys, and no reply is cached.
-        options.args.extend(["--replica-reads", "off"].map(str::to_owned));
-    }
     options.args.extend(["--origin-replica".to_owned(), replica.url()]);
     options
 }

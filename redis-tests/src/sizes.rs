@@ -41,7 +41,7 @@ pub fn memory_scale() -> usize {
 }
 
 /// How long a node is paused or a link is cut. This is longer than all leases: those that let a
-/// node serve its own keys, and those that let it serve cached replies for hot keys.
+/// node serve its own keys, and those that let it answer from replicas.
 pub fn fault() -> Duration {
     Duration::from_secs(number("FOREBAY_FAULT_SECONDS", 8))
 }

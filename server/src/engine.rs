@@ -19,7 +19,6 @@ mod finish;
 pub mod flight;
 mod forward;
 pub mod gates;
-mod hot;
 mod internal;
 mod keys;
 mod lost_slots;
@@ -110,14 +109,7 @@ struct FirstRun {
 }
 
 impl<'r> Request<'r> {
-    /// The key of a command that has exactly one, right after its name.
-    #[inline]
-    fn only_key(&self) -> Option<&'r Key<'r>> {
-        self.keys.ok()?.first().filter(|_| self.command.has_one_key)
-    }
-
-    /// As [`Self::only_key`], but also the key of a command such as DEL, if the request names only
-    /// one.
+    /// The key of a command that has exactly one, or of a request such as DEL that names only one.
     #[inline]
     fn single_key(&self) -> Option<&'r Key<'r>> {
         match self.keys {

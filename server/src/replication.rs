@@ -36,19 +36,15 @@
 //! Under a lease, a replica answers reads in its owner's place ([`read_leases`]).
 //!
 //! Locks are taken in this order: shard, [`SlotLog`], outbox or another part of a [`Peer`]. A
-//! thread that locks several [`SlotLog`]s locks them in ascending order of their slots. The lock of
-//! the hot keys' leases is taken under the shard's or [`SlotLog`]'s, and no other lock is taken
-//! under it.
+//! thread that locks several [`SlotLog`]s locks them in ascending order of their slots.
 
 pub mod ack;
 mod audit;
 mod clock_steps;
 pub mod clocks;
-pub mod copy_lease;
 pub mod effect;
 mod frames;
 mod full_sync;
-pub mod hot;
 mod huge;
 mod joint;
 mod outbox;
@@ -78,7 +74,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::base::guards::Guards;
-use crate::replication::hot::Grants;
 use peer::Peer;
 use read_leases::{GrantedLeases, LeaseTime, ReadableSlots, ReplicaReads};
 use slot_log::SlotLog;
@@ -112,9 +107,6 @@ pub struct Replication {
     last_stream: AtomicU64,
     /// The number of the latest stream that each peer has opened to this node.
     latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
-    /// Notified of every change of this node's keys, because other nodes may have leases on hot
-    /// keys.
-    grants: Arc<Grants>,
     /// True once all nodes can read several changes in one record ([`effect::Effect::Together`]).
     pub(crate) sends_together: AtomicBool,
     /// True once all nodes can read changes of several slots in one record ([`joint`]).
@@ -231,9 +223,9 @@ pub struct EffectStream {
     pub incoming: mpsc::Receiver<Bytes>,
 }
 
-impl Replication {
+impl Default for Replication {
     /// Creates the replication of a node that has no slots yet.
-    pub fn new(grants: Arc<Grants>) -> Replication {
+    fn default() -> Replication {
         Replication {
             slots: (0..SLOT_COUNT).map(|_| Mutex::default()).collect(),
             peers: RwLock::default(),
@@ -245,9 +237,8 @@ impl Replication {
             clock_steps: Default::default(),
             completed: Notify::new(),
             has_request: Notify::new(),
-            last_stream: AtomicU64::new(slot_log::NO_FEED),
+            last_stream: AtomicU64::new(slot_log::NO_STREAM),
             latest_streams: Mutex::default(),
-            grants,
             sends_together: AtomicBool::new(false),
             sends_joint: AtomicBool::new(false),
             sends_thinned: AtomicBool::new(false),
@@ -262,7 +253,9 @@ impl Replication {
             counts: ReplicationCounts::default(),
         }
     }
+}
 
+impl Replication {
     /// Counts a client as a reader of this node's replicas, until the result is dropped.
     pub fn add_reader(&self) -> ReplicaReader {
         ReplicaReader { _counted: Arc::clone(&self.readers) }

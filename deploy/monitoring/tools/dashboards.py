@@ -178,8 +178,8 @@ SINGLEFLIGHT = Dashboard("singleflight", "Singleflight Efficiency", "How many mi
         graph("Results of loads", "ops", "A fenced value was not stored, because its key changed during the load.",
               {"stored": rate("forebay_fills_total"), "fenced": rate("forebay_fenced_fills_total"),
                "failed": rate("forebay_failed_loads_total")}),
-        graph("Hot keys", "reqps", "Requests for other nodes' keys that were answered from cached replies.",
-              {NODE: rate("forebay_hot_copies_served_total", by="instance")}),
+        graph("Reads at replicas", "reqps", "Requests for other nodes' keys that were answered from a replica.",
+              {NODE: rate("forebay_replica_reads_total", by="instance")}),
     ],
 ])
 

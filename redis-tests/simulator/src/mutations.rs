@@ -22,7 +22,7 @@ pub(crate) struct Mutation {
     symptoms: &'static [&'static str],
 }
 
-pub(crate) static MUTATIONS: [Mutation; 20] = [
+pub(crate) static MUTATIONS: [Mutation; 19] = [
     Mutation::new(Guard::Drop, STALE_ROW, keeps_rows),
     Mutation::new(Guard::Changes, STALE_ROW, keeps_rows),
     Mutation::new(Guard::Floor, STALE_ROW, |plan| plan.read_replicas > 0 && has(plan, &[LaggingReplica])),
@@ -32,7 +32,6 @@ pub(crate) static MUTATIONS: [Mutation; 20] = [
     Mutation::new(Guard::Replicas, &["a read of item", "a pending write"], |plan| {
         keeps_rows(plan) && plan.min_acks < plan.copies && has(plan, &[GradualIsolation])
     }),
-    Mutation::new(Guard::Revocations, STALE_READ, |plan| plan.hot_key_reads < 100),
     Mutation::new(Guard::Redelivery, STALE_ROW, keeps_rows),
     Mutation::new(Guard::Gaps, STALE_ROW, |plan| keeps_rows(plan) && has(plan, &[DroppedSlot])),
     Mutation::new(Guard::Lease, STALE_READ, |plan| has(plan, &[Isolation, GradualIsolation])),

@@ -19,7 +19,6 @@ pub(crate) struct Plan {
     /// True if no slot waits for its last copy.
     pub(crate) gives_up_copies: bool,
     pub(crate) replica_reads: &'static str,
-    pub(crate) hot_key_reads: u32,
     pub(crate) has_database: bool,
     pub(crate) read_replicas: usize,
     pub(crate) row_ttl: &'static str,
@@ -56,7 +55,6 @@ impl Plan {
             saves: rand::random_bool(0.25),
             gives_up_copies: false,
             replica_reads: one_of(&["auto", "always", "off"]),
-            hot_key_reads: one_of(&[5, 5, 500]),
             has_database,
             read_replicas: one_of(&[0, 0, 1, 2, 2]),
             row_ttl: one_of(&["1h", "1h", "100ms"]),
@@ -76,11 +74,11 @@ impl Plan {
     }
 
     pub(crate) fn flags(&self) -> String {
-        let Plan { nodes, copies, min_acks, replica_reads, hot_key_reads, .. } = self;
+        let Plan { nodes, copies, min_acks, replica_reads, .. } = self;
         let seeds = String::from_iter(NAMES[..*nodes].iter().map(|name| format!("--join {name}:8001 ")));
         format!(
             "{seeds}--bootstrap-expect {nodes} --copies {copies} --min-acks {min_acks} --replica-reads {replica_reads} \
-             --hot-key-reads {hot_key_reads} --placement {} {} {}",
+             --placement {} {} {}",
             if self.is_together { "together" } else { "spread" },
             if self.saves { "--save 5s" } else { "" },
             if self.gives_up_copies { "--last-copy-wait 0s" } else { "" }

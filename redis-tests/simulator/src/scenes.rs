@@ -32,7 +32,7 @@ pub(crate) enum Scene {
     ClockBehind,
     /// Loads wait for a slow replica while the feed lags
     SlowReplica,
-    /// An owner shuts down in a hurry while it revokes the leases of hot keys
+    /// An owner shuts down in a hurry while paused replicas have read leases
     Shutdown,
     /// Nodes with pending writes and differing clocks restart, singly and all at once
     Restarts,
@@ -53,7 +53,7 @@ impl Scene {
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
             Scene::ClockLeap => Plan { replica_reads: "always", requests: vec![Request::Register], ..plan },
             Scene::ClockBehind => Plan { row_ttl: "100ms", requests: vec![Request::Register], ..plan },
-            Scene::Shutdown => Plan { hot_key_reads: 5, requests: vec![Request::Register], ..Plan::plain() },
+            Scene::Shutdown => Plan { replica_reads: "always", requests: vec![Request::Register], ..Plan::plain() },
             Scene::Restarts => {
                 let requests = vec![Request::Row, Request::Register, Request::Collection, Request::WriteBehind];
                 Plan { requests, ..plan }
@@ -147,19 +147,10 @@ async fn slow_replica(world: &'static World, faults: &mut Faults) {
 
 async fn shutdown(world: &'static World, faults: &mut Faults) {
     let [owner, one, other] = cast(world);
-    let node = owner.node().expect("the cluster is whole");
-    let grants = &node.member().expect("a member").hot.grants;
-    let (given, end) = (grants.given(), now() + 2 * SECOND);
-    while grants.given() == given {
-        assert!(now() < end, "no key becomes hot");
-        sleep(TICK).await;
-    }
-    // The holders confirm no revocation, and the node waits for no client.
+    sleep(SECOND).await;
+    // The holders confirm no suspension, and the node waits for no client.
     for holder in [one, other] {
         faults.strike(Fault::Pause, holder, SECOND / 4);
-    }
-    for slot in 0..SLOT_COUNT {
-        grants.changed_slot(slot, None);
     }
     owner.hurries.set(true);
     faults.strike(Fault::Terminate, owner, SECOND);

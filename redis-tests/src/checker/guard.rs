@@ -22,7 +22,6 @@ pub const MUTATIONS: &[Mutation] = &[
     Mutation { guard: "loads", faults: &[Fault::ReplicaOutage] },
     Mutation { guard: "floor", faults: &[Fault::RestartWithLaggingReplica] },
     Mutation { guard: "copies", faults: &[Fault::CutAndKill] },
-    Mutation { guard: "take-backs", faults: &[Fault::NoFault] },
     Mutation { guard: "retell", faults: &[Fault::Cut] },
     Mutation { guard: "gaps", faults: &[Fault::DropSlot, Fault::CutListener] },
     Mutation { guard: "lease", faults: &[Fault::Pause] },

@@ -52,7 +52,7 @@ pub struct RegisterReport {
 /// # Panics
 /// When the cluster does not recover from a fault.
 pub fn check(check: &RegisterCheck) -> RegisterReport {
-    let options = ClusterOptions::with("--min-acks 2 --replica-reads always --hot-key-reads 20");
+    let options = ClusterOptions::with("--min-acks 2 --replica-reads always");
     let mut cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..options });
     cluster.add_frontend(&[0, 1, 2]);
     let mut faults = NodeFaults::new(&mut cluster, None, check.seed);

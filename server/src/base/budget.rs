@@ -28,9 +28,6 @@ pub const PENDING_WRITES: Budget = Budget(16);
 /// Each queue of changes or messages, and the table of tracked keys.
 pub const QUEUE: Budget = Budget(16);
 
-/// The cached replies of other nodes' hot keys.
-pub const HOT_REPLIES: Budget = Budget(32);
-
 /// Sets the limit, or 0 for none.
 pub fn set_maxmemory(bytes: u64) {
     MAXMEMORY.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);

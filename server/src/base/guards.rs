@@ -26,9 +26,6 @@ pub enum Guard {
     /// All replicas that can be promoted have removed a key before its change is confirmed, and
     /// before a newer value is served.
     Replicas,
-    /// Other nodes cache replies for a hot key under leases. These leases are revoked before a
-    /// change of the key is confirmed, and before a newer value is served.
-    Revocations,
     /// A change that could not be reported is reported again.
     Redelivery,
     /// If changes of the database may have been missed, all keys are invalidated that were loaded
@@ -84,13 +81,12 @@ pub enum Guard {
 
 impl Guard {
     /// All guards.
-    pub const ALL: [Guard; 30] = [
+    pub const ALL: [Guard; 29] = [
         Guard::Drop,
         Guard::Changes,
         Guard::Floor,
         Guard::Loads,
         Guard::Replicas,
-        Guard::Revocations,
         Guard::Redelivery,
         Guard::Gaps,
         Guard::Lease,
@@ -125,7 +121,6 @@ impl Guard {
             Guard::Floor => "floor",
             Guard::Loads => "loads",
             Guard::Replicas => "copies",
-            Guard::Revocations => "take-backs",
             Guard::Redelivery => "retell",
             Guard::Gaps => "gaps",
             Guard::Lease => "lease",

@@ -3,6 +3,7 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerTopic {
+    /// An earlier release revokes leases on hot keys. This process never has any.
     Revocation = 0x80,
     Tracking = 0x81,
     Meter = 0x82,

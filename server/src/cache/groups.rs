@@ -28,13 +28,6 @@
 //!
 //! Nearly all requests use slots without a mark, so this costs them nothing.
 //!
-//! For a *hot* key, which other nodes read often, this node grants them leases: for up to 400 ms,
-//! they may answer reads of the key from a cached reply ([`crate::replication::hot`]). When a slot is marked,
-//! this node revokes the leases of the slot's keys. It does not wait for the answers, so another
-//! node may still send the old reply until its lease ends. But this node's own replies for the key
-//! wait until the leases have ended. So no client gets the old value after another client has seen
-//! the new one.
-//!
 //! A value that a client has written is not dropped when its group gets another definition. A
 //! loaded entry keeps its ttl when the group's ttl changes. A group can also be invalidated because
 //! its rows have changed ([`crate::cache::freshness`]). Then the values that clients had written

@@ -205,7 +205,7 @@ fn reached(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         return Err(CommandError::text("CLUSTERDOWN the node has not reached this epoch"));
     }
     // As for any read without keys, the reply waits until other nodes have no older copies. The
-    // invalidation of a group has revoked the leases of its hot keys, and suspended all slots.
+    // invalidation of a group has suspended all slots.
     call.reply.simple("OK");
     Ok(Flow::Continue)
 }

@@ -25,7 +25,6 @@ use crate::redis::scripts::request::ScriptRequest;
 use crate::redis::tracking::{Mode, Tracks};
 use crate::redis::users::Account;
 use crate::redis::users::user::DEFAULT;
-use crate::replication::hot::{Asker, Revocation};
 use crate::replication::read_leases::Suspensions;
 use crate::replication::{Recorded, Replication};
 use ahead::Ahead;
@@ -109,11 +108,6 @@ pub(crate) struct RunState {
     pub(crate) changes: Option<Box<RunChanges>>,
     /// The keyspace events of the run under way. `None` between runs, and without notifications.
     pub(crate) events: Option<Box<RunEvents>>,
-    /// The node that has forwarded the next request, if it can cache the reply ([`crate::replication::hot`]).
-    /// Only on the peer port.
-    pub(crate) asker: Option<Asker>,
-    /// How long that node may cache the reply.
-    pub(crate) lease_millis: Option<u32>,
 }
 
 /// Data that a session has written or read. Its replies and WAIT wait until enough replicas have
@@ -238,28 +232,18 @@ impl Session {
         (!replicated.unacknowledged.is_empty()).then(|| std::mem::take(&mut replicated.unacknowledged))
     }
 
-    /// Makes the next replies wait for the end of a revocation.
-    pub(crate) fn wait_for(&mut self, revocation: Arc<Revocation>) {
-        self.replicated.get_or_insert_default().unacknowledged.suspensions.add_revocation(&revocation);
-    }
-
     /// Makes the next replies wait until no other node answers from an older copy of the key.
     #[inline]
     pub(crate) fn await_older_copies(&mut self, member: &LocalMember, key: &Key<'_>) {
-        if member.hot.grants.has_keys_of(key.slot()) || member.replication.may_have_suspensions(key.slot()) {
+        if member.replication.may_have_suspensions(key.slot()) {
             self.find_older_copies(member, key);
         }
     }
 
     #[inline(never)]
     fn find_older_copies(&mut self, member: &LocalMember, key: &Key<'_>) {
-        if let Some(revocation) = member.hot.grants.under_way(key.slot(), key.db(), key.bytes()) {
-            self.wait_for(revocation);
-        }
-        if member.replication.may_have_suspensions(key.slot()) {
-            let suspensions = &mut self.replicated.get_or_insert_default().unacknowledged.suspensions;
-            member.replication.add_suspensions(key.slot(), suspensions);
-        }
+        let suspensions = &mut self.replicated.get_or_insert_default().unacknowledged.suspensions;
+        member.replication.add_suspensions(key.slot(), suspensions);
     }
 
     /// As [`Self::await_older_copies`], for all keys of this node.

@@ -153,7 +153,6 @@ impl Numbering {
             id,
             full_name,
             has_one_key: spec.has_one_key(),
-            is_repeatable: spec.is_repeatable(),
             reads_replicas: spec.reads_replicas(),
             may_hide_rows: spec.may_hide_rows(),
             keeps_caching: container.unwrap_or(spec).flags.contains(Flags::KEEPS_CACHING),
@@ -218,28 +217,18 @@ mod tests {
         }
     }
 
-    /// Other nodes may cache the replies to these commands. Add a new command only if its reply
-    /// stays the same until its key changes.
+    /// A new command joins this list only if its reply depends on nothing but its keys.
     #[test]
-    fn repeatable_commands_are_listed() {
-        const REPEATABLE: &str = "bitcount bitfield_ro bitpos expiretime geodist geohash geopos georadius_ro \
-                                  georadiusbymember_ro geosearch get getbit getrange hexists hexpiretime hget hgetall hkeys hlen hmget \
-                                  hpexpiretime hstrlen hvals json.get json.type lindex llen lpos lrange \
-                                  pexpiretime scard sismember smembers smismember strlen \
-                                  substr type xlen xrange xrevrange zcard zcount zlexcount zmscore zrange zrangebylex zrangebyscore \
-                                  zrank zrevrange zrevrangebylex zrevrangebyscore zrevrank zscore";
-        let mut found: Vec<_> = Table::get().commands().filter(|command| command.is_repeatable).collect();
-        found.sort_by_key(|command| command.full_name);
-        let names: Vec<_> = found.iter().map(|command| command.full_name).collect();
-        assert_eq!(names.join(" "), REPEATABLE);
-    }
-
-    #[test]
-    fn replicas_answer_nearly_the_same_commands_as_cached_replies() {
-        let differing = Table::get().commands().filter(|command| command.reads_replicas != command.is_repeatable);
-        let mut names: Vec<_> = differing.map(|command| (command.full_name, command.reads_replicas)).collect();
+    fn replicas_answer_only_these_commands() {
+        const LISTED: &str = "bitcount bitfield_ro bitpos exists expiretime geodist geohash geopos georadius_ro \
+                              georadiusbymember_ro geosearch get getbit getrange hexists hexpiretime hget hgetall \
+                              hlen hmget hpexpiretime hstrlen json.get json.mget json.type lindex llen lpos lrange \
+                              mget pexpiretime scard sismember smembers smismember strlen substr type xlen xrange \
+                              xrevrange zcard zcount zlexcount zmscore zrange zrangebylex zrangebyscore zrank \
+                              zrevrange zrevrangebylex zrevrangebyscore zrevrank zscore";
+        let mut names = Vec::from_iter(Table::get().commands().filter(|it| it.reads_replicas).map(|it| it.full_name));
         names.sort_unstable();
-        assert_eq!(names, [("exists", true), ("hkeys", false), ("hvals", false), ("json.mget", true), ("mget", true)]);
+        assert_eq!(names.join(" "), LISTED);
     }
 
     /// A node repeats an invalidation when its target is declared down. If it could not, a hanging

@@ -7,7 +7,6 @@ pub mod last_copies;
 pub mod level;
 pub mod reads;
 pub mod replication;
-pub mod revoking;
 pub mod settings;
 
 use std::sync::Arc;
@@ -24,7 +23,6 @@ use tokio::sync::watch;
 use crate::base::error::CommandError;
 use crate::base::thread::RuntimeThread;
 use crate::replication::Replication;
-use crate::replication::hot::Hot;
 use former::FormerSlots;
 
 /// The state that only a process in a cluster has.
@@ -53,7 +51,6 @@ pub enum Participant {
 pub struct LocalMember {
     pub membership: Arc<Membership>,
     pub replication: Arc<Replication>,
-    pub hot: Hot,
     /// The cluster's feature level, as far as this node knows it.
     pub(crate) level: AtomicCell<Release>,
     pub health: health::Health,

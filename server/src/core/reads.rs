@@ -6,9 +6,6 @@
 //! - A process without a replica of a slot prefers one of the slot's nodes ([`nearest`]). It
 //!   reports its reads of the slot to that node, which counts them towards a read lease. When the
 //!   node names the slot as leased, the process sends the reads there.
-//!
-//! The reads of a hot slot still go to its owner, which lets this node cache the replies
-//! ([`crate::replication::hot`]).
 
 mod message;
 mod nearest;
@@ -16,7 +13,6 @@ mod nearest;
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use forebay_cluster::state::SlotSet;
@@ -52,9 +48,6 @@ const FEW_USES_BYTES: usize = 16 << 10;
 /// not spend more on reports than on the reads.
 const LEAST_READS: u32 = 16;
 
-/// A hot slot has this many times the mean reads of a slot, and enough for `--hot-key-reads`.
-const HOT_FACTOR: u64 = 32;
-
 /// The state of the task that reports.
 struct Reporter<'n> {
     core: &'n Core,
@@ -64,8 +57,6 @@ struct Reporter<'n> {
     reports: BTreeMap<NodeNumber, ReadReport>,
     /// The slots whose reads each node has last offered to answer.
     offers: HashMap<NodeNumber, SlotSet>,
-    /// The slots that were hot in the last round.
-    hot: SlotSet,
     /// The last time at which all uses were sent.
     uses_sent_at: Instant,
 }
@@ -73,9 +64,9 @@ struct Reporter<'n> {
 /// Reports this process's reads, for ever.
 pub async fn report(core: Arc<Core>) -> Infallible {
     let Some(cluster) = &core.cluster else { return std::future::pending().await };
-    let (reports, offers, hot) = Default::default();
+    let (reports, offers) = Default::default();
     let mut reporter =
-        Reporter { core: &core, cluster, nearest: Nearest::new(), reports, offers, hot, uses_sent_at: Instant::now() };
+        Reporter { core: &core, cluster, nearest: Nearest::new(), reports, offers, uses_sent_at: Instant::now() };
     let _none_yet = cluster.reads.take(USES);
     loop {
         if reporter.reports.values().all(|report| report.bytes_of_uses() == 0) {
@@ -118,7 +109,7 @@ impl Reporter<'_> {
         }
         let topology = self.core.topology.load_full();
         let mut has_changed = self.nearest.update(&topology, self.core.identity.zone.as_deref());
-        has_changed |= self.add_counts(&counts);
+        self.add_counts(&counts);
         self.add_uses(&topology, &uses);
         let due = self.take_due(is_tight);
         let answers = join_all(due.iter().map(|(number, report)| self.send(&topology, *number, report))).await;
@@ -140,28 +131,13 @@ impl Reporter<'_> {
         self.reports.extract_if(.., |_, it| it.bytes_of_uses() >= least_bytes || it.reads >= LEAST_READS).collect()
     }
 
-    /// Returns true if other slots are hot than before.
-    fn add_counts(&mut self, counts: &[(u16, u16)]) -> bool {
-        let (hot_from, mut hot) = (self.hot_from(counts), SlotSet::new());
+    fn add_counts(&mut self, counts: &[(u16, u16)]) {
         for &(slot, reads) in counts {
-            if u64::from(reads) >= hot_from {
-                hot.insert(slot);
-            } else if let Some(number) = self.nearest.of(slot) {
+            if let Some(number) = self.nearest.of(slot) {
                 // The node has counted the reads that it got itself.
                 let is_offered = self.offers.get(&number).is_some_and(|offer| offer.contains(slot));
                 self.reports.entry(number).or_default().add_reads(slot, reads, !is_offered);
             }
-        }
-        std::mem::replace(&mut self.hot, hot) != self.hot
-    }
-
-    /// The reads in a round that make a slot hot.
-    fn hot_from(&self, counts: &[(u16, u16)]) -> u64 {
-        let mean = counts.iter().map(|(_, reads)| u64::from(*reads)).sum::<u64>() / u64::from(SLOT_COUNT);
-        match self.core.settings.hot_key_reads.load(Relaxed) {
-            // This is also the value of a frontend, which caches no replies.
-            0 => u64::MAX,
-            per_second => (per_second.saturating_mul(INTERVAL.as_millis() as u64) / 1000).max(HOT_FACTOR * mean),
         }
     }
 
@@ -183,7 +159,7 @@ impl Reporter<'_> {
 
     fn routes(&self) -> ReadRoutes {
         let is_offered = |number: &NodeNumber, slot| self.offers.get(number).is_some_and(|offer| offer.contains(slot));
-        let route = |slot| self.nearest.of(slot).filter(|number| is_offered(number, slot) && !self.hot.contains(slot));
+        let route = |slot| self.nearest.of(slot).filter(|number| is_offered(number, slot));
         ReadRoutes { by_slot: (0..SLOT_COUNT).map(route).collect() }
     }
 }

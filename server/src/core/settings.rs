@@ -70,8 +70,7 @@ pub struct Settings {
     pub active_defrag_ignore_bytes: AtomicU64,
     /// The percentage of the memory in use that may be wasted without a compaction.
     pub active_defrag_threshold_lower: AtomicU64,
-    /// A key is hot if other nodes forward at least this many reads of it a second. 0 if no key is
-    /// ever hot.
+    /// Has no effect. Programs of earlier releases may read and set it.
     pub hot_key_reads: AtomicU64,
     /// The reads that this process sends to replicas, including its own.
     pub replica_reads: AtomicCell<ReplicaReads>,

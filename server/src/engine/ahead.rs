@@ -15,7 +15,6 @@ use super::forward;
 use super::forward::ForwardOutcome;
 use crate::command::call::command::Command;
 use crate::command::session::ahead::{Ahead, Bundle, BundleState, RequestState, SentTransaction};
-use crate::replication::copy_lease::CopyLease;
 
 /// The engine's next step for a request.
 pub(super) enum Next {
@@ -28,9 +27,8 @@ pub(super) enum Next {
     /// reply.
     Replied { by: Option<Incarnation>, failed: bool },
     /// Handle this outcome: a reply that was not added to the client's replies yet, or the reason
-    /// why there is none. With a [`CopyLease`], this node may cache the reply. The last field is the
-    /// node that the request was sent to. It is `None` if the reply comes from this node's cache.
-    Ended(ForwardOutcome, Option<CopyLease>, Option<Incarnation>),
+    /// why there is none. The request was sent to this node.
+    Ended(ForwardOutcome, Incarnation),
     /// Nothing is left to do: the command's transaction was sent, and the client has `QUEUED`.
     Queued,
     /// Answer EXEC with the outcome of its transaction at this node.
@@ -42,7 +40,6 @@ pub(super) enum Next {
 pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64, reply: &mut Reply) -> Next {
     let bundle = match ahead.order.pop_front() {
         None | Some(RequestState::Local) => return Next::Run,
-        Some(RequestState::Cached(reply)) => return Next::Ended(ForwardOutcome::Replied(reply), None, None),
         Some(RequestState::Read(length)) => {
             move_reply(&mut ahead.read, length, reply);
             return Next::Replied { by: None, failed: false };
@@ -58,31 +55,27 @@ pub(super) fn next(ahead: &mut Ahead, command: &Command, epoch: impl Fn() -> u64
         Some(RequestState::Exec(sent)) => return next_of_exec(ahead, sent, command, epoch),
         Some(RequestState::Sent(bundle)) => bundle,
     };
-    let Bundle { sent, state } = &mut ahead.bundles[bundle];
-    let by = sent.to;
+    let Bundle { to, state } = &mut ahead.bundles[bundle];
+    let by = *to;
     match state {
         BundleState::Waiting(_) => {
             ahead.order.push_front(RequestState::Sent(bundle));
             Next::Wait
         }
-        BundleState::Failed(error) => Next::Ended(forward::unanswered(error, command, epoch()), None, Some(by)),
+        BundleState::Failed(error) => Next::Ended(forward::unanswered(error, command, epoch()), by),
         BundleState::Answered(answers) => {
             if let Some(failed) = forward::take_plain(answers, reply) {
                 return Next::Replied { by: Some(by), failed };
             }
-            match forward::take_with_lease(answers) {
-                Some((outcome, lasts)) => {
-                    Next::Ended(outcome, lasts.map(|lasts| CopyLease { sent: sent.at, lasts }), Some(by))
-                }
-                // An unreadable answer does not show which requests were run.
-                None => Next::Ended(forward::unanswered(&CallError::Broken, command, epoch()), None, Some(by)),
-            }
+            // An unreadable answer does not show which requests were run.
+            let broken = || forward::unanswered(&CallError::Broken, command, epoch());
+            Next::Ended(forward::take(answers).unwrap_or_else(broken), by)
         }
     }
 }
 
 fn next_of_exec(ahead: &mut Ahead, exec: SentTransaction, command: &Command, epoch: impl Fn() -> u64) -> Next {
-    let Bundle { sent, state } = &mut ahead.bundles[exec.bundle];
+    let Bundle { to, state } = &mut ahead.bundles[exec.bundle];
     let outcome = match state {
         BundleState::Waiting(_) => {
             ahead.order.push_front(RequestState::Exec(exec));
@@ -91,7 +84,7 @@ fn next_of_exec(ahead: &mut Ahead, exec: SentTransaction, command: &Command, epo
         BundleState::Failed(error) => forward::unanswered(error, command, epoch()),
         BundleState::Answered(answers) => forward::take(answers).unwrap_or(ForwardOutcome::Uncertain),
     };
-    Next::Executed(exec, outcome, sent.to)
+    Next::Executed(exec, outcome, *to)
 }
 
 /// Moves the first `length` bytes of `from` to the end of `to`.

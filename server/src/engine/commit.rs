@@ -3,7 +3,7 @@
 //! | Consumer | Gets |
 //! |---|---|
 //! | requests that wait for an element | a wake-up |
-//! | replicas | one record with all changes, which also suspends their reads and revokes the leases of hot keys |
+//! | replicas | one record with all changes, which also suspends their reads |
 //! | subscribers | the keyspace events, and the messages of a script |
 //! | the session | the acknowledgements and suspensions that its reply must wait for |
 //!

@@ -21,10 +21,8 @@ use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::server::monitor;
-use crate::command::session::ahead::Sent;
 use crate::command::session::{EntryPort, Session};
 use crate::redis::waiting::WaitingRequest;
-use crate::replication::copy_lease::CopyLease;
 
 /// Begins as Redis' reply does.
 const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write. Fewer than --min-acks nodes have the key's slot; nothing was changed";
@@ -42,7 +40,7 @@ pub enum Wait {
     /// The reply of the keys' owner, which the request was forwarded to.
     Forward {
         call: PeerCall,
-        sent: Sent,
+        to: Incarnation,
     },
     /// The replies to all requests that were sent ahead; this request is one of them.
     Ahead,
@@ -196,7 +194,7 @@ impl Engine {
                     None => self.run_again(session, args, reply, load_results),
                 }
             }
-            Wait::Forward { call, sent } => self.forwarded(session, args, reply, call.await, sent),
+            Wait::Forward { call, to } => self.forwarded(session, args, reply, call.await, to),
             Wait::Errand(errand) => self.run_errand(session, args, reply, errand, patience).await,
             Wait::Origin => {
                 session.commits.forget();
@@ -240,22 +238,21 @@ impl Engine {
         args: Args<'_>,
         reply: &mut Reply,
         answer: Result<Bytes, CallError>,
-        sent: Sent,
+        to: Incarnation,
     ) -> Step {
         let (command, mut clock) = (self.resolved(args), self.node.clock.instant());
         session.now = self.node.clock.unix_millis();
-        let (outcome, lasts) = match answer {
+        let outcome = match answer {
             Ok(mut answers) => match forward::take_plain(&mut answers, reply) {
                 Some(failed) => {
-                    self.replied(session, command, args, Some(sent.to), &mut clock, failed);
+                    self.replied(session, command, args, Some(to), &mut clock, failed);
                     return Step::Done;
                 }
-                None => forward::take_with_lease(&mut answers).unwrap_or((ForwardOutcome::Uncertain, None)),
+                None => forward::take(&mut answers).unwrap_or(ForwardOutcome::Uncertain),
             },
-            Err(error) => (forward::unanswered(&error, command, self.node.topology.load().epoch()), None),
+            Err(error) => forward::unanswered(&error, command, self.node.topology.load().epoch()),
         };
-        let grant = lasts.map(|lasts| CopyLease { sent: sent.at, lasts });
-        self.conclude(session, command, args, reply, (outcome, grant, Some(sent.to)), &mut clock)
+        self.conclude(session, command, args, reply, (outcome, to), &mut clock)
     }
 
     /// Updates the session and the statistics after the owner's reply has been written.
@@ -315,7 +312,7 @@ impl Engine {
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply,
-        (outcome, grant, by): (ForwardOutcome, Option<CopyLease>, Option<Incarnation>),
+        (outcome, by): (ForwardOutcome, Incarnation),
         clock: &mut Instant,
     ) -> Step {
         match outcome {
@@ -330,11 +327,8 @@ impl Engine {
             }
             ForwardOutcome::Replied(content) => {
                 let failed = content.first() == Some(&b'-');
-                if let Some(grant) = grant {
-                    self.cache_reply(session, command, args, reply.protocol(), &content, grant);
-                }
                 forward::conclude(reply, content);
-                self.replied(session, command, args, by, clock, failed);
+                self.replied(session, command, args, Some(by), clock, failed);
             }
         }
         Step::Done
@@ -366,9 +360,7 @@ impl Engine {
                 self.replied(session, command, args, by, clock, failed);
                 Some(Step::Done)
             }
-            ahead::Next::Ended(outcome, grant, by) => {
-                Some(self.conclude(session, command, args, reply, (outcome, grant, by), clock))
-            }
+            ahead::Next::Ended(outcome, by) => Some(self.conclude(session, command, args, reply, (outcome, by), clock)),
         }
     }
 

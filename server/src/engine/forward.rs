@@ -7,7 +7,6 @@
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use forebay_cluster::peer::{CallError, MAX_CALL, MAX_CONTENT, PeerCall};
@@ -23,10 +22,9 @@ use crate::command::session::Session;
 use crate::node::Node;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do
-/// not count as use of a key. `CAN_CACHE`: the sender can cache replies.
+/// not count as use of a key. Earlier releases ask for leases on hot keys by 4.
 const RESP3: u8 = 1;
 const NO_TOUCH: u8 = 2;
-const CAN_CACHE: u8 = 4;
 /// The client uses `CLIENT TRACKING`. Two numbers follow the header: the token by which the owner
 /// knows the sender ([`crate::redis::tracking`]), and the client's id if it uses NOLOOP, otherwise
 /// 0.
@@ -41,11 +39,9 @@ const NAMES_USER: u8 = 32;
 /// answer. Only a node that has named its read leases gets such a bundle ([`crate::core::reads`]).
 const FOR_REPLICAS: u8 = 64;
 
-/// The length of the header: the flags, the database, and a report, by which the owner counts the
-/// reads of a hot key ([`crate::replication::hot`]). The report has the index of a request, and how often the
-/// sender has answered the same request from a cached reply.
-const REQUESTS_HEADER: usize = 1 + 2 * size_of::<u16>() + size_of::<u32>();
-const SERVED_AT: usize = 1 + size_of::<u16>();
+/// The length of the header: the flags, the database, and bytes that only earlier releases use.
+const REQUESTS_HEADER: usize = 1 + size_of::<u16>() + UNUSED;
+const UNUSED: usize = 6;
 /// The length of the numbers that [`TRACKS`] adds.
 const TRACKS_HEADER: usize = 2 * size_of::<u64>();
 
@@ -59,10 +55,6 @@ pub(super) const SHARE_FROM: usize = 16 << 10;
 /// Replies of at least this many bytes are sent without a copy. Shorter ones are copied, because
 /// each part that is not copied needs a message of its own.
 const NOT_COPIED: usize = 64 << 10;
-
-/// A reply that the forwarding node may cache. The time for which it may do so precedes the reply,
-/// in milliseconds.
-const LEASED: u8 = 2;
 
 /// The largest reply that is forwarded, in bytes.
 const MAX_REPLY: usize = 1 << 30;
@@ -105,8 +97,6 @@ pub(super) struct PackedRequests {
     /// A large request, which is not copied. It is behind `packed`, and no other request follows.
     large: Option<Bytes>,
     requests: u16,
-    /// True if the header already has its one report ([`Self::report_served`]).
-    reports_served: bool,
     /// True if a second run of the requests does no harm.
     can_repeat: bool,
 }
@@ -117,7 +107,7 @@ impl PackedRequests {
         let resp3 = if protocol == Protocol::Resp3 { RESP3 } else { 0 };
         packed.put_u8(resp3 | if session.no_touch { NO_TOUCH } else { 0 });
         packed.put_u16_le(session.db);
-        packed.put_bytes(0, REQUESTS_HEADER - SERVED_AT);
+        packed.put_bytes(0, UNUSED);
         if let Some(tracks) = &session.tracks {
             packed[0] |= TRACKS | if tracks.remembers() { REMEMBERS } else { 0 };
             // Room for the token by which the owner knows this node. [`Self::send`] fills it in,
@@ -130,25 +120,13 @@ impl PackedRequests {
             packed.put_u8(account.name.len() as u8);
             packed.put_slice(account.name.as_bytes());
         }
-        PackedRequests { packed, large: None, requests: 0, reports_served: false, can_repeat: true }
+        PackedRequests { packed, large: None, requests: 0, can_repeat: true }
     }
 
-    /// Lets the target use its replicas, or else let this node cache the replies.
+    /// Lets the target use its replicas.
     pub(super) fn to(mut self, target: Target<'_>) -> PackedRequests {
-        self.packed[0] |= if target.has_replicas { FOR_REPLICAS } else { CAN_CACHE };
+        self.packed[0] |= if target.has_replicas { FOR_REPLICAS } else { 0 };
         self
-    }
-
-    /// Reports how often this node has answered the last added request from a cached reply. Returns
-    /// false if the header already has a report: it has room for only one.
-    pub(super) fn report_served(&mut self, served: u32) -> bool {
-        if served == 0 || std::mem::replace(&mut self.reports_served, true) {
-            return served == 0;
-        }
-        let mut field = &mut self.packed[SERVED_AT..REQUESTS_HEADER];
-        field.put_u16_le(self.requests - 1);
-        field.put_u32_le(served);
-        true
     }
 
     /// Adds a request. If it came as one RESP frame, its bytes are taken as they are.
@@ -219,8 +197,6 @@ fn put_header(packed: &mut BytesMut, kind: u8, number: usize) {
 pub(super) struct ReceivedBundle {
     pub(super) protocol: Protocol,
     pub(super) no_touch: bool,
-    /// True if the sender can cache replies.
-    pub(super) can_cache: bool,
     /// See [`FOR_REPLICAS`].
     pub(super) is_for_replicas: bool,
     pub(super) db: u16,
@@ -228,9 +204,6 @@ pub(super) struct ReceivedBundle {
     pub(super) tracks: Option<(u64, u64, bool)>,
     /// `None` for the default user.
     pub(super) user: Option<Bytes>,
-    /// The header's report: the index of a request, and how often the sender has answered the same
-    /// request from a cached reply.
-    pub(super) served: (u16, u32),
     pub(super) requests: Bytes,
 }
 
@@ -242,8 +215,8 @@ impl ReceivedBundle {
         }
         let flags = content.get_u8();
         let protocol = if flags & RESP3 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-        let (no_touch, can_cache) = (flags & NO_TOUCH != 0, flags & CAN_CACHE != 0);
-        let (db, served) = (content.get_u16_le(), (content.get_u16_le(), content.get_u32_le()));
+        let (no_touch, db) = (flags & NO_TOUCH != 0, content.get_u16_le());
+        content.advance(UNUSED);
         let tracks = match flags & TRACKS != 0 {
             true if content.len() < TRACKS_HEADER => return None,
             true => Some((content.get_u64_le(), content.get_u64_le(), flags & REMEMBERS != 0)),
@@ -255,17 +228,7 @@ impl ReceivedBundle {
             user = Some((length <= content.len()).then(|| content.split_to(length))?);
         }
         let is_for_replicas = flags & FOR_REPLICAS != 0;
-        Some(ReceivedBundle {
-            protocol,
-            no_touch,
-            can_cache,
-            is_for_replicas,
-            db,
-            tracks,
-            user,
-            served,
-            requests: content,
-        })
+        Some(ReceivedBundle { protocol, no_touch, is_for_replicas, db, tracks, user, requests: content })
     }
 }
 
@@ -281,24 +244,14 @@ pub(super) struct PackedAnswers {
 }
 
 impl PackedAnswers {
-    /// Adds a reply. With a lease, the forwarding node may cache it for this time. A reply that
-    /// is too large is replaced by an error.
-    pub(super) fn reply(&mut self, reply: &mut Reply, lease_millis: Option<u32>) {
+    /// Adds a reply. A reply that is too large is replaced by an error.
+    pub(super) fn reply(&mut self, reply: &mut Reply) {
         let length = reply.remaining();
         if length > MAX_REPLY {
             return self.too_large(reply, length);
         }
-        match lease_millis {
-            None => {
-                self.packed.put_u8(REPLY);
-                self.packed.put_u32_le(length as u32);
-            }
-            Some(millis) => {
-                self.packed.put_u8(LEASED);
-                self.packed.put_u32_le((size_of::<u32>() + length) as u32);
-                self.packed.put_u32_le(millis);
-            }
-        }
+        self.packed.put_u8(REPLY);
+        self.packed.put_u32_le(length as u32);
         match reply.chunk() {
             _ if length >= NOT_COPIED => {
                 let before = std::mem::take(&mut self.packed).freeze();
@@ -322,7 +275,7 @@ impl PackedAnswers {
         reply.error(format!(
             "ERR the command was carried out, but its reply of {length} bytes is too large to forward (at most {MAX_REPLY}): ask for less at a time, or use a cluster client, which connects to the key's owner"
         ));
-        self.reply(reply, None);
+        self.reply(reply);
     }
 
     /// True if the answers take so many bytes that the rest of the bundle must not run.
@@ -376,11 +329,6 @@ pub(super) enum ForwardOutcome {
 
 /// Takes the first answer. `None` if it does not have the format of this version.
 pub(super) fn take(answers: &mut Bytes) -> Option<ForwardOutcome> {
-    take_with_lease(answers).map(|(outcome, _)| outcome)
-}
-
-/// As [`take`], with the time for which the reply may be cached.
-pub(super) fn take_with_lease(answers: &mut Bytes) -> Option<(ForwardOutcome, Option<Duration>)> {
     if answers.len() < ANSWER_HEADER {
         return None;
     }
@@ -391,17 +339,13 @@ pub(super) fn take_with_lease(answers: &mut Bytes) -> Option<(ForwardOutcome, Op
     // The last answer takes over the buffer, so that its memory is not shared.
     let mut content = if length == answers.len() { std::mem::take(answers) } else { answers.split_to(length) };
     match kind {
-        REPLY => Some((ForwardOutcome::Replied(content), None)),
-        LEASED if length >= size_of::<u32>() => {
-            let lasts = Duration::from_millis(content.get_u32_le().into());
-            Some((ForwardOutcome::Replied(content), Some(lasts)))
-        }
-        MISPLACED if length == size_of::<u64>() => Some((ForwardOutcome::Again { epoch: content.get_u64_le() }, None)),
+        REPLY => Some(ForwardOutcome::Replied(content)),
+        MISPLACED if length == size_of::<u64>() => Some(ForwardOutcome::Again { epoch: content.get_u64_le() }),
         _ => None,
     }
 }
 
-/// Writes the first answer, if it is a short reply that may not be cached, and returns true if it
+/// Writes the first answer, if it is a short reply, and returns true if it
 /// is an error. `None` for any other answer, which stays in `answers`.
 #[inline]
 pub(super) fn take_plain(answers: &mut Bytes, reply: &mut Reply) -> Option<bool> {
@@ -475,18 +419,14 @@ mod tests {
         let mut answers = PackedAnswers::default();
         let mut reply = Reply::new();
         reply.simple("PONG");
-        answers.reply(&mut reply, None);
-        reply.integer(1);
-        answers.reply(&mut reply, Some(300));
+        answers.reply(&mut reply);
         answers.misplaced(7);
         let mut packed = Bytes::copy_from_slice(answers.as_bytes());
         let (mut plain, mut written) = (packed.clone(), Reply::new());
         assert_eq!(take_plain(&mut plain, &mut written), Some(false));
-        assert_eq!(take_plain(&mut plain, &mut written), None, "it may be cached");
+        assert_eq!(take_plain(&mut plain, &mut written), None, "it is no reply");
         assert_eq!(written.chunk(), b"+PONG\r\n");
         assert_eq!(take(&mut packed), Some(ForwardOutcome::Replied(Bytes::from_static(b"+PONG\r\n"))));
-        let lease = (ForwardOutcome::Replied(Bytes::from_static(b":1\r\n")), Some(Duration::from_millis(300)));
-        assert_eq!(take_with_lease(&mut packed), Some(lease));
         assert_eq!(take(&mut packed), Some(ForwardOutcome::Again { epoch: 7 }));
         assert_eq!(take(&mut packed), None);
     }
@@ -495,20 +435,20 @@ mod tests {
     fn only_the_reply_that_is_too_large_becomes_an_error() {
         let (mut answers, mut reply) = (PackedAnswers::default(), Reply::new());
         reply.simple("PONG");
-        answers.reply(&mut reply, None);
+        answers.reply(&mut reply);
         // The reply refers to this buffer eight times. It neither writes nor copies the buffer, so
         // the test needs little memory.
         let large = Bytes::from(vec![0; MAX_REPLY / 8]);
         (0..8).for_each(|_| reply.raw_shared(large.clone()));
         reply.raw(&[b'x'; 100_000]);
-        answers.reply(&mut reply, Some(300));
+        answers.reply(&mut reply);
         assert!(reply.is_empty() && reply.allocated() < 100_000, "its memory is kept");
         reply.integer(1);
-        answers.reply(&mut reply, None);
+        answers.reply(&mut reply);
         assert!(!answers.is_enough());
         let mut packed = Bytes::copy_from_slice(answers.as_bytes());
         assert_eq!(take(&mut packed), Some(ForwardOutcome::Replied(Bytes::from_static(b"+PONG\r\n"))));
-        let Some((ForwardOutcome::Replied(error), None)) = take_with_lease(&mut packed) else { panic!("no reply") };
+        let Some(ForwardOutcome::Replied(error)) = take(&mut packed) else { panic!("no reply") };
         let size = (MAX_REPLY + 100_000).to_string();
         assert!(error_in(&error).is_err_and(|error| error.to_string().contains(&size)), "{error:?}");
         assert_eq!(take(&mut packed), Some(ForwardOutcome::Replied(Bytes::from_static(b":1\r\n"))));

@@ -83,6 +83,8 @@ pub(super) fn unexpected_reply() -> CommandError {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Buf;
+
     use super::*;
 
     #[test]

@@ -1,5 +1,5 @@
 //! Serves other nodes: the requests that they forward, the changes of slots that this node has a
-//! replica of, and the messages of hot keys, reads at replicas, pub/sub, client tracking, the
+//! replica of, and the messages of reads at replicas, pub/sub, client tracking, the
 //! freshness meter and the console.
 
 use std::cell::Cell;
@@ -28,8 +28,6 @@ use crate::redis::clients::Client;
 use crate::redis::pubsub;
 use crate::redis::tracking::answer::answer_listener;
 use crate::redis::tracking::{Mode, Tracks};
-use crate::replication::hot;
-use crate::replication::hot::Asker;
 
 /// Handles the calls of other nodes.
 pub struct PeerRequests {
@@ -109,15 +107,12 @@ impl PeerRequests {
         let node = engine.node();
         // Such a frontend may serve a client that the present users refuse. It asks again.
         let has_former_users = !is_member && epoch < node.users.changed_at();
-        match (topic, node.member()) {
-            (PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes, _) if has_former_users => {
+        match topic {
+            PeerTopic::PubSub | PeerTopic::Console | PeerTopic::Processes if has_former_users => {
                 return answer.send(&[]);
             }
-            // These two must not wait for another thread.
-            (PeerTopic::Revocation, Some(member)) => {
-                return answer.send(&hot::answer_revocation(&member.hot.copies, &request));
-            }
-            (PeerTopic::Sync, _) if request[..] == horizon::QUESTION => {
+            // This answer must not wait for another thread.
+            PeerTopic::Sync if request[..] == horizon::QUESTION => {
                 return answer.send(&horizon::answer(&node.cache));
             }
             _ => {}
@@ -149,7 +144,6 @@ impl PeerRequests {
         session.db = received.db;
         session.no_touch = received.no_touch;
         session.caller.is_relayed = received.is_for_replicas;
-        session.run.asker = caller.number.filter(|_| received.can_cache).map(|node| Asker { node, served: 0 });
         session.tracks = received.tracks.and_then(|(token, quiet, remembers)| {
             let reader = self.engine.node().tracking.subscribers.reader(token)?;
             let mode = if remembers { Mode::All } else { Mode::Broadcast };
@@ -303,8 +297,6 @@ impl Bundle {
         self.misplaced = self.misplaced.or(self.has_former_users(engine));
         let mut clock = engine.node().clock.instant();
         for (at, request) in requests.iter().enumerate().take(batch.count()) {
-            let served = if self.next == self.received.served.0 { self.received.served.1 } else { 0 };
-            self.session.run.asker = self.session.run.asker.map(|asker| Asker { served, ..asker });
             let step = match self.misplaced {
                 Some(epoch) => Step::Misplaced { epoch },
                 // The answer is full. Because of epoch 0, the sender does not wait for a new
@@ -401,9 +393,7 @@ impl Bundle {
                 self.misplaced = Some(*epoch);
                 self.buffers.answers.misplaced(*epoch);
             }
-            Step::Done | Step::Close | Step::Wait(_) => {
-                self.buffers.answers.reply(&mut self.buffers.reply, self.session.run.lease_millis.take())
-            }
+            Step::Done | Step::Close | Step::Wait(_) => self.buffers.answers.reply(&mut self.buffers.reply),
         }
         self.next = self.next.wrapping_add(1);
         self.received.requests.advance(end);
@@ -424,7 +414,7 @@ mod tests {
     fn a_large_reply_that_is_never_sent_leaves_no_large_buffer() {
         let mut buffers = Box::<Buffers>::default();
         buffers.reply.bulk(&vec![7; 16 * KEPT]);
-        buffers.answers.reply(&mut buffers.reply, None);
+        buffers.answers.reply(&mut buffers.reply);
         buffers.recycle();
         assert!(SPARE.take().is_some_and(|spare| spare.reply.allocated() <= KEPT));
     }

@@ -13,11 +13,9 @@ use crate::command::call::Errand;
 use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::session::Session;
-use crate::command::session::ahead::Sent;
 use crate::core::member::LocalMember;
 use crate::node::Node;
 use crate::replication::clocks;
-use crate::replication::hot::Found;
 
 impl Engine {
     /// Locks the keys of a request. A command that may use undeclared keys locks all slots, but
@@ -146,7 +144,7 @@ impl Engine {
     }
 
     /// Decides where a request runs if another node may own its keys. If one other node owns them,
-    /// forwards the request, or answers it from a cached reply. `None` if the request runs here.
+    /// forwards the request. `None` if the request runs here.
     /// Call it while the keys are locked: then this node's role in their slots cannot change.
     #[inline(never)]
     pub(super) fn route_request(
@@ -202,7 +200,6 @@ impl Engine {
         must_be_replicated && self.node.member().is_some_and(lacks)
     }
 
-    /// Forwards a request, or answers it from a cached reply.
     fn forward(
         &self,
         session: &mut Session,
@@ -215,19 +212,8 @@ impl Engine {
         let mut requests = forward::PackedRequests::of(session, reply.protocol()).to(target);
         requests.add_args(command, args);
         self.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
-        match self.find_cached_reply(session, command, args, reply.protocol()) {
-            // A cached reply is used only if no other request of this client was sent ahead of its
-            // turn.
-            Found::Reply(copied) if session.ahead.is_none() => {
-                forward::conclude(reply, copied);
-                return Ok(Step::Done);
-            }
-            Found::Ended { served } => drop(requests.report_served(served)),
-            Found::Reply(_) | Found::Nothing => {}
-        }
-        let sent = Sent::now_to(target.node);
         let call = requests.send(&self.node, topology, &target.node.peer_address).ok_or(CommandError::Down)?;
-        Ok(Step::Wait(Wait::Forward { call, sent }))
+        Ok(Step::Wait(Wait::Forward { call, to: target.node.incarnation }))
     }
 }
 

@@ -61,11 +61,8 @@ impl Engine {
         let Some(member) = self.node.member() else { return true };
         let held = async {
             let guards = &self.node.guards;
-            if guards.has(Guard::Revocations) {
-                replicated.suspensions.over_for_hot_keys().await;
-            }
             if guards.has(Guard::Suspensions) {
-                replicated.suspensions.over_at_replicas().await;
+                replicated.suspensions.over().await;
             }
             if replicated.by_all
                 && guards.has(Guard::Replicas)

@@ -9,7 +9,7 @@ use forebay_resp::Reply;
 use forebay_store::{Key, Keyspace, ReadOptions};
 
 use super::keys::Keys;
-use super::{Engine, Loads, Request, SleepTime, Step, Wait, hot};
+use super::{Engine, Loads, Request, SleepTime, Step, Wait};
 use crate::base::clock::Instant;
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
@@ -179,9 +179,6 @@ impl Engine {
         self.begin_changes(request, &mut keyspace);
         let ran = self.run_locked(session, request, &mut keyspace, reply, load_results);
         self.commit(session, request, &mut keyspace);
-        if session.run.asker.is_some() && load_results.is_empty() && matches!(ran, Ran::Answered) {
-            hot::offer_lease(&self.node, session, request, &mut keyspace, reply);
-        }
         self.unlock(keyspace, request, session);
         match ran {
             Ran::Answered => {

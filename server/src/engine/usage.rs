@@ -1,11 +1,7 @@
 //! Counts a sample of the requests by key and by group, for the console.
 
-use forebay_resp::Args;
-use forebay_store::Key;
-
 use super::{Engine, Request};
 use crate::base::telemetry::sampling;
-use crate::command::call::command::Command;
 use crate::command::call::spec::Flags;
 use crate::command::session::Session;
 
@@ -17,21 +13,15 @@ impl Engine {
     #[inline(always)]
     pub(super) fn sample_usage(&self, session: &Session, request: &Request<'_>) {
         if let Some(weight) = sampling::weight(session.now) {
-            self.count_usage(session, request.command, request.args, request.keys.unwrap_or_default(), weight);
+            self.count_usage(session, request, weight);
         }
     }
 
     /// Counts the keys of a request that [`sampling`] has chosen.
     #[cold]
     #[inline(never)]
-    pub(super) fn count_usage(
-        &self,
-        session: &Session,
-        command: &Command,
-        args: Args<'_>,
-        keys: &[Key<'_>],
-        weight: u32,
-    ) {
+    fn count_usage(&self, session: &Session, request: &Request<'_>, weight: u32) {
+        let (command, args, keys) = (request.command, request.args, request.keys.unwrap_or_default());
         // Invalidations and the console's own requests are no uses.
         if command.spec.flags.intersects(Flags::INTERNAL | Flags::INVALIDATES) && !command.spec.loads(args) {
             return;

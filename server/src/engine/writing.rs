@@ -241,17 +241,15 @@ impl Engine {
 
     /// Makes the session's reply wait for two conditions. Every replica that can be promoted must
     /// have the write, because otherwise a new owner could serve the old value. And other nodes
-    /// must no longer answer reads of a hot key from replies that they have cached before the
-    /// write.
+    /// must no longer answer reads from an older copy.
     async fn note_replication(&self, session: &mut Session, key: &[u8], settled: Settled) -> Result<(), CommandError> {
-        let Settled { mut recorded, revocations, has_moved, .. } = settled;
+        let Settled { mut recorded, has_moved, .. } = settled;
         if let Some(member) = self.node.member() {
             // The slot may have lost its replicas while the journal or the origin was written.
             let key = self.key(0, key);
             member.replication.await_missing_replicas(key.slot(), &mut recorded);
             session.await_older_copies(member, &key);
         }
-        revocations.into_iter().for_each(|revocation| session.wait_for(revocation));
         if let (Some(member), false) = (self.node.member(), recorded.is_empty()) {
             let replicated = session.replicated.get_or_insert_default();
             replicated.unacknowledged.by_all = true;

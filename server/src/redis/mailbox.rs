@@ -14,11 +14,11 @@ use crate::core::output_limits::Class;
 const MAX_WAITING: usize = 16 * 1024;
 
 /// The channel on which a RESP2 connection gets the invalidations that were redirected to it.
-pub const CHANNEL: &str = "__redis__:invalidate";
+pub(super) const CHANNEL: &str = "__redis__:invalidate";
 
 /// A message for a connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Push {
+pub(crate) enum Push {
     Key {
         key: Bytes,
         /// True if another connection has read the key, and redirects its invalidations to the
@@ -52,7 +52,7 @@ impl Push {
 
 /// The waiting messages of one connection, the oldest first.
 #[derive(Default)]
-pub struct Mailbox {
+pub(super) struct Mailbox {
     pushes: Vec<Push>,
     /// `None` until the first message of a channel arrives.
     messages: Option<Box<Messages>>,
@@ -137,7 +137,7 @@ pub(super) fn write_messages(frames: Vec<Bytes>, reply: &mut Reply) {
 }
 
 /// Writes invalidations to a connection.
-pub fn write_pushes(mut pushes: Vec<Push>, is_subscribed: bool, reply: &mut Reply) {
+pub(super) fn write_pushes(mut pushes: Vec<Push>, is_subscribed: bool, reply: &mut Reply) {
     if reply.protocol() == Protocol::Resp2 {
         // The connection may have changed from RESP3 to RESP2 since these messages arrived. With
         // RESP2, it can receive only redirected invalidations, and only while it is subscribed.

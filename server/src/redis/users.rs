@@ -17,7 +17,7 @@
 //!
 //! | Entry | Check |
 //! |---|---|
-//! | RESP and `/api`, also for cached replies | `Engine::admit`, `Engine::run_again` |
+//! | RESP and `/api` | `Engine::admit`, `Engine::run_again` |
 //! | requests for several nodes, and edits of the users | before each round |
 //! | a pipeline's requests that are forwarded early | `Batch::send_ahead` |
 //! | a pipeline's loads that begin early | `Engine::prefetch`, up to the next login |

@@ -9,7 +9,7 @@ use std::time::{Instant, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-use crate::replication::copy_lease::LONGEST;
+use super::read_leases::LONGEST;
 
 /// The error of a reading by rounding, in milliseconds.
 const ROUNDING: i64 = 2;

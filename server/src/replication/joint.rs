@@ -105,7 +105,6 @@ impl Replication {
         if !log.is_owner() {
             return None;
         }
-        changes.iter().for_each(|change| self.grants.changed(slot, change.key.db(), change.key.bytes()));
         self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
         if log.replicas.is_empty() {

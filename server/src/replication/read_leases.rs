@@ -18,12 +18,10 @@
 //!    suspension.
 //! 2. *The owner shows the change only when the slot's suspensions are over.* The replies to writes
 //!    and to reads of the slot wait for them, and so do messages to subscribers.
-//! 3. *A replica shows the change only when the other replicas' suspensions are over,* and no node
-//!    has a cached reply from before the change ([`crate::replication::hot`]). Until then the owner sends no
-//!    `Resume`. With `--min-acks`, enough replicas must have the change, too.
+//! 3. *A replica shows the change only when the other replicas' suspensions are over.* Until then
+//!    the owner sends no `Resume`. With `--min-acks`, enough replicas must have the change, too.
 //! 4. *A change inherits the suspensions of its command, and of its client's earlier requests.* So
 //!    no client sees a part of a transaction, or the second write of a pipeline without the first.
-//!    The revocations of hot keys count as suspensions here.
 //! 5. *A lease ends at the replica before it ends at the owner.* The replica counts from its
 //!    request, and subtracts the possible difference in the speed of two clocks. The owner counts
 //!    from its answer. The answer follows all earlier suspensions in the stream, so a late renewal is
@@ -60,6 +58,9 @@ pub(super) use holding::LeaseHolder;
 pub use readable::{LeaseTime, ReadableSlots, ReplicaReads};
 pub(super) use suspensions::ReadLease;
 pub use suspensions::Suspensions;
+
+/// The longest read lease. A write waits at most twice as long for a replica that does not answer.
+pub const LONGEST: Duration = Duration::from_millis(400);
 
 /// The time between two renewals. A lease survives two late ones.
 const RENEWAL: Duration = Duration::from_millis(100);

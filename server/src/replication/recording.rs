@@ -141,7 +141,6 @@ impl Replication {
             // A replica with all records has no entry that its owner lacks, except expired ones.
             let is_flushed = log.is_owner() && !(is_empty && log.replicas.iter().all(Replica::has_all));
             if is_flushed {
-                self.grants.changed_slot(slot, db);
                 self.suspend_in(&mut log, slot);
                 log.send_effect(slot, Effect::Flush { db }, |_, _| ());
                 if !log.replicas.is_empty() {
@@ -154,7 +153,6 @@ impl Replication {
     }
 
     fn record_removal(&self, slot: u16, db: u16, key: &[u8]) {
-        self.grants.changed(slot, db, key);
         let mut log = self.log(slot).lock();
         self.suspend_in(&mut log, slot);
         log.send_effect(slot, Effect::Remove { db, key }, |_, _| ());
@@ -178,7 +176,6 @@ impl Replication {
         if !log.is_owner() {
             return;
         }
-        self.grants.changed(key.slot(), key.db(), key.bytes());
         let sequence = log.next_sequence();
         if log.replicas.is_empty() {
             return;
@@ -197,7 +194,6 @@ impl Replication {
         if !log.is_owner() {
             return;
         }
-        changes.iter().for_each(|change| self.grants.changed(slot, change.key.db(), change.key.bytes()));
         self.suspend_in(&mut log, slot);
         let sequence = log.next_sequence();
         if log.replicas.is_empty() {

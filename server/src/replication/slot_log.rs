@@ -123,12 +123,12 @@ pub(super) enum ReplicaState {
 
 impl Default for ReplicaState {
     fn default() -> Self {
-        ReplicaState::Detached { reported: NO_FEED }
+        ReplicaState::Detached { reported: NO_STREAM }
     }
 }
 
 /// The stream number that stands for no stream.
-pub(super) const NO_FEED: u64 = 0;
+pub(super) const NO_STREAM: u64 = 0;
 
 impl Replica {
     /// True if the slot's effects are sent to this replica.

@@ -9,14 +9,12 @@ use forebay_origin::{
     Group, GroupId, NewValue, Rules, Shape, Snapshot, Value, Write, WriteChange, WriteError, WriteStrategy, Written,
 };
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
-use smallvec::SmallVec;
 
 use super::fields;
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
 use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
-use crate::replication::hot::Revocation;
 use crate::writes::Writes;
 use crate::writes::turns::{EntryReceiver, Turn};
 
@@ -58,9 +56,6 @@ pub struct Settled {
     pub rows: u64,
     /// The records that replicas must process.
     pub recorded: Recorded,
-    /// If the key is hot, other nodes may have leases, which allow them to answer reads from cached
-    /// replies. These are the revocations of such leases that are still under way.
-    pub revocations: SmallVec<[Arc<Revocation>; 1]>,
     /// The slot has moved to another node meanwhile. The new owner's cache must remove the key.
     pub has_moved: bool,
 }
@@ -124,9 +119,6 @@ enum Standing {
         fence: Option<Fence>,
         /// The old value, if the new one is made of it ([`After::Changed`]).
         former: Option<OwnedEntry>,
-        /// As [`Settled::revocations`]. Other nodes must drop cached replies with the old value
-        /// before the client gets its reply, even if the new value is not stored.
-        revocations: SmallVec<[Arc<Revocation>; 1]>,
     },
 }
 
@@ -139,15 +131,15 @@ async fn store(
     receiver: Option<&EntryReceiver<'_>>,
 ) -> Settled {
     let rows = written.rows;
-    let (mut recorded, fence, mut former, mut revocations) = match remove_old_value(writes, change, written, receiver) {
+    let (mut recorded, fence, mut former) = match remove_old_value(writes, change, written, receiver) {
         Standing::Moved => {
-            return Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: true };
+            return Settled { rows, recorded: Recorded::default(), has_moved: true };
         }
-        Standing::Owned { recorded, fence, former, revocations } => (recorded, fence, former, revocations),
+        Standing::Owned { recorded, fence, former } => (recorded, fence, former),
     };
     let Some(fence) = fence else {
         free(writes, former);
-        return Settled { rows, recorded, revocations, has_moved: false };
+        return Settled { rows, recorded, has_moved: false };
     };
     if let (Some(member), false) = (writes.core.member(), recorded.is_empty()) {
         let limit = writes.cache.origin.as_ref().map(|origin| origin.load_timeout()).unwrap_or_default();
@@ -158,7 +150,7 @@ async fn store(
                 writes.core.store.lock(key.slot(), writes.core.clock.unix_millis()).end_load(&key, &fence);
             // If the slot has moved, the new owner removes the key. If a replica is slow, the
             // client's reply waits for it.
-            return Settled { rows, recorded, revocations, has_moved: gone == Ok(false) };
+            return Settled { rows, recorded, has_moved: gone == Ok(false) };
         }
     }
     let (key, now) = (key_of(writes, change), writes.core.clock.unix_millis());
@@ -166,7 +158,7 @@ async fn store(
     let mut keyspace = writes.core.store.lock(key.slot(), now);
     let is_untouched = keyspace.end_load(&key, &fence) == FillOutcome::Stored;
     if !writes.core.roles.get(key.slot()).owns() {
-        return Settled { rows, recorded, revocations, has_moved: true };
+        return Settled { rows, recorded, has_moved: true };
     }
     // A value that was loaded meanwhile is as new or newer.
     let is_missing = keyspace.presence(&key) == Presence::Missing;
@@ -174,17 +166,14 @@ async fn store(
         && is_missing
         && rules_to_keep(writes, &key, change, written, keyspace.now())
             .is_some_and(|rules| put(&mut keyspace, &key, change, &mut former, rules.kept_if(room)));
-    if let Some(member) = writes.core.member() {
-        if is_stored {
-            recorded.absorb(&member.replication.record_entry(&mut keyspace, &key));
-        }
-        revocations.extend(member.hot.grants.under_way(key.slot(), key.db(), key.bytes()));
+    if let Some(member) = writes.core.member().filter(|_| is_stored) {
+        recorded.absorb(&member.replication.record_entry(&mut keyspace, &key));
     }
     let mut garbage = std::mem::take(keyspace.garbage());
     drop(keyspace);
     writes.core.reclaimer.take_over(&mut garbage);
     free(writes, former);
-    Settled { rows, recorded, revocations, has_moved: false }
+    Settled { rows, recorded, has_moved: false }
 }
 
 /// Removes the old value from the cache and the replicas, and makes loads under way void.
@@ -217,9 +206,6 @@ fn remove_old_value(
     keyspace.discard(&key);
     let recorded =
         writes.core.member().map(|member| member.replication.record_entry(&mut keyspace, &key)).unwrap_or_default();
-    let grants = writes.core.member().map(|member| &member.hot.grants);
-    let revocations =
-        grants.and_then(|grants| grants.under_way(key.slot(), key.db(), key.bytes())).into_iter().collect();
     // Meanwhile a load may have stored a later commit of another writer, and a client may have seen
     // it. Then the written value is not stored.
     let loaded = writes.cache.freshness.memory.seen_by_entry(key.slot(), key.bytes());
@@ -228,7 +214,7 @@ fn remove_old_value(
         (base, loaded) => base.is_none() && loaded.is_none(),
     };
     let fence = (is_untouched && is_latest).then(|| keyspace.begin_load(&key));
-    Standing::Owned { recorded, fence, former, revocations }
+    Standing::Owned { recorded, fence, former }
 }
 
 /// The rules by which the written value is stored. `None` if it must not be stored: it is not

@@ -178,14 +178,9 @@ impl<'s> Keyspace<'s> {
     }
 
     /// True if a client has read a [missing](Presence::Missing) key through this view, or a change
-    /// was refused as [`NotLoaded`]. [`Self::clear_missed`] resets this.
+    /// was refused as [`NotLoaded`].
     pub fn missed(&self) -> bool {
         self.missed
-    }
-
-    /// Resets [`Self::missed`].
-    pub fn clear_missed(&mut self) {
-        self.missed = false;
     }
 
     /// True if, since the last call of this function, a read has met an entry that is due for a
@@ -228,15 +223,6 @@ impl<'s> Keyspace<'s> {
             Lookup::Absent(_) => Presence::Absent,
             Lookup::Stale(_) | Lookup::Nothing => Presence::Missing,
         }
-    }
-
-    /// The deadline of the key's value, or of the record that the key does not exist at the origin.
-    /// For a hash, this is the deadline of the next field if that is earlier. `None` if there is no
-    /// deadline, no entry, or only a stale value.
-    pub fn known_until(&mut self, key: &Key<'_>) -> Option<UnixMillis> {
-        let (Lookup::Live(place) | Lookup::Absent(place)) = self.lookup(key) else { return None };
-        let entry = self.shard(key).entry(key, place);
-        entry.timed_hash().and_then(|hash| hash.next_deadline()).into_iter().chain(entry.deadline()).min()
     }
 
     /// Records a use of the key, even with [`ReadOptions::no_touch`]. Returns true if the key

@@ -214,6 +214,6 @@ mod tests {
         let room = facts.room_for(&many[1..], |group| group == "b");
         facts.add(many[1..].to_vec(), Vec::from_iter(room)).expect("the counter of a is removed");
         assert_eq!(facts.generations().filter(|(group, _)| ["a", "b"].contains(group)).collect::<Vec<_>>(), [("b", 2)]);
-        assert_eq!(facts.checkpoints, before.checkpoints);
+        assert_eq!(facts.texts, before.texts);
     }
 }

@@ -250,13 +250,10 @@ fn longest_delay(cluster: &Cluster, node: usize, commits: &Mutex<Vec<Instant>>, 
 }
 
 /// After a change, the freshness meter asks all nodes which value they would serve for the key: as
-/// its owner, from a replica, or from the cached reply of a hot key. The test switches off one
-/// protection for hot keys, and then one for owners and replicas. Each time, the meter must find
-/// stale values in the places that have lost their protection.
+/// its owner, or from a replica. Without the guard `drop`, it must find stale values in both places.
 #[test]
-fn the_freshness_meter_samples_owners_replicas_and_hot_copies() {
-    let (database, cluster) =
-        start_with(ClusterOptions::with("--hot-key-reads 20 --replica-reads off --freshness-samples 200"));
+fn the_freshness_meter_samples_owners_and_replicas() {
+    let (database, cluster) = start_with(ClusterOptions::with("--replica-reads always --freshness-samples 200"));
     let name = "thing:7";
     let owner = cluster.owner_of(name);
     let ends = AtomicBool::new(false);
@@ -287,7 +284,7 @@ fn the_freshness_meter_samples_owners_replicas_and_hot_copies() {
         };
         let at = |place: &str, kind: &str| count(&cluster.nodes[0], place, kind);
         change_until("too few samples", &|| {
-            ["owner", "replica", "hot_copy"].iter().all(|place| at(place, "fresh_100ms") > 10)
+            ["owner", "replica"].iter().all(|place| at(place, "fresh_100ms") > 10)
                 && ["owner", "replica"].iter().all(|place| at(place, "fresh_1s") > 0)
         });
         println!("{}", printed(&cluster));
@@ -299,14 +296,13 @@ fn the_freshness_meter_samples_owners_replicas_and_hot_copies() {
                 assert!(share.parse::<f64>().expect("a number") > 0.5, "{age}: {}", printed(&cluster));
             }
         }
-        for (guard, places) in [("take-backs", &["hot_copy"][..]), ("drop", &["owner", "replica"])] {
-            let before: Vec<u64> = places.iter().map(|place| at(place, "stale_100ms")).collect();
-            set_guard(&cluster, guard, "0");
-            change_until(&format!("too few stale values without the guard {guard}"), &|| {
-                places.iter().zip(&before).all(|(place, before)| at(place, "stale_100ms") > before + 5)
-            });
-            set_guard(&cluster, guard, "1");
-        }
+        let (guard, places) = ("drop", ["owner", "replica"]);
+        let before: Vec<u64> = places.iter().map(|place| at(place, "stale_100ms")).collect();
+        set_guard(&cluster, guard, "0");
+        change_until(&format!("too few stale values without the guard {guard}"), &|| {
+            places.iter().zip(&before).all(|(place, before)| at(place, "stale_100ms") > before + 5)
+        });
+
         println!("{}", printed(&cluster));
     });
 }
@@ -327,7 +323,7 @@ fn count(node: &NodeProcess, place: &str, kind: &str) -> u64 {
 }
 
 fn printed(cluster: &Cluster) -> String {
-    let fields = ["owner", "replica", "hot_copy"].map(|place| format!("freshness_{place}"));
+    let fields = ["owner", "replica"].map(|place| format!("freshness_{place}"));
     let fields =
         fields.map(|field| format!("{field}: {}\n", cluster.nodes[0].info("forebay", &field).unwrap_or_default()));
     let alarms = |node: &NodeProcess| {

@@ -13,7 +13,7 @@ use crate::postgres::feeds::sync::{SCHEMA, SYNC, groups};
 #[test]
 fn a_commit_has_taken_effect_everywhere_after_sync() {
     let database = Database::start(SCHEMA);
-    let options = ClusterOptions::with("--hot-key-reads 1").in_front_of(&database.url(), &groups("wal"));
+    let options = ClusterOptions::with("--replica-reads always").in_front_of(&database.url(), &groups("wal"));
     let mut cluster = Cluster::start(options);
     cluster.add_frontend(&[0]);
     let processes = || cluster.nodes.iter().chain(&cluster.frontends);
@@ -48,5 +48,5 @@ fn a_commit_has_taken_effect_everywhere_after_sync() {
             assert_eq!(client.command("GET item:1"), new, "{commit}");
         }
     }
-    assert!(cluster.nodes.iter().any(|node| node.counter("hot_take_backs") > 0), "no key was hot");
+    assert!(cluster.nodes.iter().any(|node| node.counter("replica_reads") > 0), "no replica has answered");
 }

@@ -24,7 +24,7 @@ const NAMES: &str = "a b c d e f g h 0 1";
 
 #[test]
 fn new_owner_has_the_fields_and_their_deadlines() {
-    let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2 --hot-key-reads 20"));
+    let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2 --replica-reads always"));
     cluster.nodes[0].shift_clock(OWNER_CLOCK);
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
@@ -66,18 +66,18 @@ fn change_fields_that_seem_expired_to_replicas(cluster: &Cluster, client: &mut C
     assert_eq!([1, 2].map(expired), [0, 0], "replicas go by the owner's clock");
 }
 
-/// Once the owner has removed a field, no other node may return it from its copy of the reply.
+/// Once the owner has removed a field, no other node may return it from its replica.
 fn hot_key_copy_ends_with_the_field(cluster: &Cluster, key: &str) {
     let [mut owner, mut other] = [0, 1].map(|node| cluster.nodes[node].connect());
     let get = format!("HGET {key} short");
     owner.command(&format!("HSET {key} lasting 1"));
     let was_copied = || {
-        let copies = cluster.nodes[1].counter("hot_copies_served");
+        let copies = cluster.nodes[1].counter("replica_reads");
         owner.command(&format!("HSETEX {key} PX 700 FIELDS 1 short 1"));
         while !owner.command(&get).is_nil() {
             other.command(&get);
         }
-        let was_copied = cluster.nodes[1].counter("hot_copies_served") > copies;
+        let was_copied = cluster.nodes[1].counter("replica_reads") > copies;
         assert!(other.command(&get).is_nil(), "a copy has outlived the field");
         was_copied
     };

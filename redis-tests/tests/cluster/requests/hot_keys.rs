@@ -1,6 +1,5 @@
-//! Hot keys are keys that clients read very often. Nodes that do not own such a key get a short
-//! lease from its owner. During the lease, they return the cached reply. After any client has read
-//! a new value, no client reads an older one.
+//! Hot keys are keys that clients read very often. Replicas answer their reads. After any client
+//! has read a new value, no client reads an older one.
 
 use std::time::{Duration, Instant};
 
@@ -23,12 +22,12 @@ const ENOUGH: u64 = 100;
 /// A fault that is applied to a node.
 type Fault = fn(&mut NodeProcess);
 
-/// Nodes return cached replies of hot keys while clients write these keys, and while the owner
+/// Replicas answer reads of hot keys while clients write these keys, and while the owner
 /// shuts down, is killed, and is paused. The history must stay linearizable.
 #[test]
 fn a_hot_key_is_never_read_stale() {
     let mut cluster =
-        Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20 --replica-reads off"));
+        Cluster::start(ClusterOptions::with("--copies 3 --min-acks 2 --hot-key-reads 20 --replica-reads always"));
     let (keys, writes, rest) = (3, 0.01, Duration::from_micros(500));
     let mut registers = Registers::new(RegisterOptions { keys, writes, rest, ..options("hot") });
     let names = registers.names();
@@ -57,41 +56,37 @@ fn a_hot_key_is_never_read_stale() {
         // New clients at every node, because earlier clients have left nodes that failed.
         registers.add(6, &cluster.addresses());
         registers.await_writes(ENOUGH, TIMEOUT);
-        let sum = |field| cluster.nodes.iter().map(|node| node.counter(field)).sum::<u64>();
-        let [grants, taken_back] = [sum("hot_grants"), sum("hot_take_backs")];
-        let served = |cluster: &Cluster| {
-            others.iter().map(|node| cluster.nodes[*node].counter("hot_copies_served")).sum::<u64>()
-        };
+        let served =
+            |cluster: &Cluster| others.iter().map(|node| cluster.nodes[*node].counter("replica_reads")).sum::<u64>();
         let before = served(&cluster);
         fault(&mut cluster.nodes[owner]);
         registers.await_writes(ENOUGH, TIMEOUT);
         cluster.await_settled();
         registers.await_writes(ENOUGH, TIMEOUT);
         let copied = served(&cluster) - before;
-        println!(
-            "the owner {what}: other nodes answered {copied} reads from cached replies; before the fault, {grants} leases and {taken_back} revocations"
-        );
-        assert!(copied > 1000 && taken_back > 10, "too few reads from cached replies, or too few revocations");
+
+        assert!(copied > 1000, "the owner {what}: replicas have answered only {copied} reads");
     }
     assert_consistent(&cluster, registers);
 }
 
-/// The links to the node with the cached reply are slow, so its revocation takes a while.
+/// The links to one replica are slow, so its suspension takes a while.
 #[test]
 fn a_later_write_is_not_shown_before_the_write_of_a_hot_key() {
-    let options = ClusterOptions::with("--hot-key-reads 20 --replica-reads off");
+    let options = ClusterOptions::with("--replica-reads always");
     let cluster = Cluster::start(ClusterOptions { has_link_proxies: true, ..options });
     let owner = cluster.owner_of("{key}");
     let follows = |node: &usize| cluster.nodes[*node].info("cluster", "raft_role").is_some_and(|role| role != "leader");
     let holder = cluster.others(owner).into_iter().find(follows).expect("only one node leads");
     let [mut writer, mut at_owner, mut at_holder] = [owner, owner, holder].map(|node| cluster.nodes[node].connect());
+    assert_eq!(writer.command("SET {key} 0"), Reply::ok());
     for (value, writes) in [("1", "SET {key} 1;SET {key}:later 1"), ("2", "MSET {key} 2 {key}:later 2")] {
         let is_cached = || {
-            let before = cluster.nodes[holder].counter("hot_copies_served");
+            let before = cluster.nodes[holder].counter("replica_reads");
             at_holder.command("GET {key}");
-            cluster.nodes[holder].counter("hot_copies_served") > before
+            cluster.nodes[holder].counter("replica_reads") > before
         };
-        assert!(eventually(TIMEOUT, is_cached), "the key does not become hot");
+        assert!(eventually(TIMEOUT, is_cached), "the replica gets no lease");
         cluster.set_links_to(holder, LinkConditions { delay: Duration::from_millis(50), ..LinkConditions::default() });
         let words = |request: &str| encode(&request.split(' ').collect::<Vec<_>>());
         writer.send(&writes.split(';').flat_map(words).collect::<Vec<_>>()).expect("it is connected");
@@ -102,10 +97,10 @@ fn a_later_write_is_not_shown_before_the_write_of_a_hot_key() {
 }
 
 /// In a pipeline, reads after a write see it, and reads before the write do not. The client's node
-/// answers some of the reads from the cached reply, and forwards the others to the owner.
+/// answers some of the reads from its replica, and forwards the others to the owner.
 #[test]
 fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
-    let cluster = Cluster::start(ClusterOptions::with("--hot-key-reads 20 --replica-reads off"));
+    let cluster = Cluster::start(ClusterOptions::with("--replica-reads always"));
     let asked = &cluster.nodes[cluster.others(cluster.owner_of("key"))[0]];
     let mut client = asked.connect();
     let get = encode(&["GET", "key"]);
@@ -113,11 +108,11 @@ fn a_pipeline_sees_its_own_writes_of_a_hot_key() {
         let before = format!("{turn}");
         let set = |value: &str| encode(&["SET", "key", value]);
         assert_eq!(answers(&mut client, &[set(&before)]), ["+OK\r\n"]);
-        let copies = asked.counter("hot_copies_served");
+        let copies = asked.counter("replica_reads");
         let is_copied = || {
             let seen = answers(&mut asked.connect(), &vec![get.clone(); 50]);
             assert!(seen.iter().all(|seen| *seen == bulk(&before)), "{seen:?}");
-            asked.counter("hot_copies_served") > copies
+            asked.counter("replica_reads") > copies
         };
         assert!(eventually(TIMEOUT, is_copied), "the node gets no lease for the key");
         let after = format!("{turn} and after");

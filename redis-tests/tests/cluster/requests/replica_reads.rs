@@ -16,7 +16,7 @@ const KEYS: usize = 60;
 
 #[test]
 fn reads_stay_at_a_node_or_in_its_zone_while_they_outnumber_writes() {
-    let mut cluster = Cluster::prepare(ClusterOptions::with("--hot-key-reads 0"));
+    let mut cluster = Cluster::prepare(ClusterOptions::default());
     for (node, zone) in cluster.nodes.iter_mut().zip(["a", "b", "c"]) {
         node.add_args(&["--zone", zone]);
         node.start();

@@ -12,7 +12,7 @@ use forebay_redis_tests::reply::Reply;
 
 #[test]
 fn change_of_an_undeclared_key_reaches_every_consumer() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--min-acks 3 --hot-key-reads 20"));
+    let mut cluster = Cluster::start(ClusterOptions::with("--min-acks 3"));
     let owner = cluster.owner_of("{a}");
     let other = cluster.others(owner)[0];
     let mut writer = cluster.nodes[other].connect();
@@ -48,17 +48,16 @@ fn change_of_an_undeclared_key_reaches_every_consumer() {
     assert!(eventually(TIMEOUT, is_invalidated), "the tracking client keeps its value");
 
     let mut reader = cluster.nodes[other].connect();
-    for (replica_reads, counter) in [("off", "hot_copies_served"), ("always", "replica_reads")] {
-        assert_eq!(reader.command(&format!("CONFIG SET replica-reads {replica_reads}")), Reply::ok());
-        for turn in 0..5 {
-            assert_eq!(change(&format!("SET {{a}}hot {turn}")), Reply::ok());
-            let copies = cluster.nodes[other].counter(counter);
-            let is_copied = || {
-                read_often(&mut reader, "{a}hot", &turn.to_string());
-                cluster.nodes[other].counter(counter) > copies
-            };
-            assert!(eventually(TIMEOUT, is_copied), "{counter}: the node gets no lease for the key");
-        }
+
+    assert_eq!(reader.command("CONFIG SET replica-reads always"), Reply::ok());
+    for turn in 0..5 {
+        assert_eq!(change(&format!("SET {{a}}hot {turn}")), Reply::ok());
+        let copies = cluster.nodes[other].counter("replica_reads");
+        let is_copied = || {
+            read_often(&mut reader, "{a}hot", &turn.to_string());
+            cluster.nodes[other].counter("replica_reads") > copies
+        };
+        assert!(eventually(TIMEOUT, is_copied), "the node gets no lease for the key");
     }
 
     cluster.nodes[owner].kill();

@@ -63,7 +63,7 @@ pub struct ClusterConfig {
     pub allows_other_origin: bool,
     /// The text of `--tables`, which the members compare.
     pub tables: Option<String>,
-    /// Forwarded reads per second that make a key hot; 0: no key becomes hot.
+    /// Only for `CONFIG GET`.
     pub hot_key_reads: u64,
     /// The node's capacity relative to other nodes (`--weight`), in thousandths.
     pub weight: u32,

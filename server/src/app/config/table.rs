@@ -258,7 +258,7 @@ static SETTINGS: &[Setting] = &[
         "hot-key-reads",
         "COUNT",
         "500",
-        "Forwarded reads per second that make a key hot: other nodes cache its replies for up to 0.4 s; 0 for never",
+        "Has no effect, because replicas answer the reads of hot keys",
     )
     .of_nodes(NO_DATA),
     Setting::new(

@@ -13,7 +13,6 @@
 //! node. Every request that has run is answered, unless its connection must be cut before the reply
 //! is complete. Then the connection is reset, so that the client can tell the two cases apart.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,6 @@ use tracing::{info, warn};
 use crate::app::start::app::App;
 use crate::base::stall;
 use crate::cache::feed::footprint::remove_at_the_end;
-use crate::core::member::revoking::revoke;
 use crate::engine::Engine;
 use crate::front::resp::Threads;
 use crate::keyspace::snapshot::schedule;
@@ -116,12 +114,7 @@ impl App {
         remove_at_the_end(&node.cache).await;
         if let Some(member) = node.member() {
             // Other nodes may take over the slots as soon as they have the report.
-            tokio::select! {
-                biased;
-                () = member.replication.suspend_all(0..SLOT_COUNT) => {}
-                // Its task has ended, and no revocation under way would end without it.
-                never = revoke(Arc::clone(&node.core)) => match never {},
-            }
+            member.replication.suspend_all(0..SLOT_COUNT).await;
             // From here on, this node acknowledges no writes to slots of which it has replicas.
             // Without this report, the slots' owners would still wait for its acknowledgements.
             member.membership.report_end().await;

@@ -26,7 +26,6 @@ use crate::base::thread::RuntimeThread;
 use crate::cache::groups::GroupsService;
 use crate::cache::origins;
 use crate::core::member::replication::StreamOpener;
-use crate::core::member::revoking::revoke;
 use crate::core::member::settings::MemberSettings;
 use crate::core::member::{Cluster, LocalMember, Participant, last_copies, replication};
 use crate::engine::Engine;
@@ -34,8 +33,7 @@ use crate::engine::peers::PeerRequests;
 use crate::engine::replica_host::ReplicationHost;
 use crate::keyspace::snapshot::restore;
 use crate::node::Node;
-use crate::replication::hot::Hot;
-use crate::replication::{Host, Replication};
+use crate::replication::Host;
 
 /// How long the start of a single node waits until the node has formed its cluster. After this
 /// time, the start continues, and the cluster forms in the background.
@@ -105,10 +103,8 @@ pub(crate) async fn join(
     let raft_thread = RuntimeThread::start("raft")?;
     let started = raft_thread.handle().spawn(Membership::start(membership, listeners.raft)).await;
     let membership = Arc::new(started.map_err(std::io::Error::other)??);
-    let hot = Hot::default();
     let member = LocalMember {
-        replication: Arc::new(Replication::new(Arc::clone(&hot.grants))),
-        hot,
+        replication: Arc::default(),
         level: Release::OLDEST.into(),
         health: Default::default(),
         lease: membership.lease(),
@@ -233,7 +229,6 @@ fn start_tasks(node: &Node, is_alone: bool, tasks: &mut Tasks) {
     tasks.keep("origin-comparison", &node.cache, origins::compare);
     tasks.keep("cluster-health", &node.core, crate::core::member::health::watch::watch);
     tasks.keep("read-reports", &node.core, crate::core::reads::report);
-    tasks.keep("hot-keys", &node.core, revoke);
 }
 
 /// Sets this node's identity whenever the node becomes a member. Only then can it call other nodes,

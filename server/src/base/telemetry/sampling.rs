@@ -81,7 +81,7 @@ impl Sampler {
 
 /// The next number of Marsaglia's xorshift generator (2003). The state must not be zero.
 #[inline]
-pub fn xorshift(state: &Cell<u32>) -> u32 {
+fn xorshift(state: &Cell<u32>) -> u32 {
     let mut random = state.get();
     random ^= random << 13;
     random ^= random >> 17;

@@ -234,14 +234,14 @@ impl Memory {
         section.floor(slot).is_before(at).then(|| Arc::clone(snapshot))
     }
 
-    /// The snapshot of the key's entry, and when the entry was stored. `None` if the snapshot is
+    /// The snapshot of the key's entry. `None` if the snapshot is
     /// not known, or if another node may have stored the entry. Unlike [`Self::seen_by_entry`],
     /// this ignores the slot's floor.
-    pub fn load_of_entry(&self, slot: u16, key: &[u8]) -> Option<(Arc<Snapshot>, Instant)> {
+    pub fn load_of_entry(&self, slot: u16, key: &[u8]) -> Option<Arc<Snapshot>> {
         let section = self.section(slot).lock();
         let (snapshot, at) = section.load_of_entry(key)?;
         let is_of_entry = section.since[place(slot)].is_none_or(|since| since <= at);
-        is_of_entry.then(|| (Arc::clone(snapshot), at))
+        is_of_entry.then(|| Arc::clone(snapshot))
     }
 
     /// Remembers that this node wrote the key in that transaction. From now on, a load is stored

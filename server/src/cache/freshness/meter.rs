@@ -4,7 +4,7 @@
 //! One node, the feed leader, receives every change from the database, and selects a sample of them
 //! ([`sampler`]). It checks each sampled key 0.1, 1, 10 and 60 seconds after the change. For this,
 //! it asks every node which entry the node would serve for the key ([`report`]). The key's owner
-//! may serve one, and so may replicas that can be promoted, and nodes with a lease on a hot key.
+//! may serve one, and so may replicas that can be promoted.
 //!
 //! An entry is *fresh* if it was loaded by a snapshot that sees the change. A missing entry is
 //! fresh too, because the next read loads the value ([`verdict`]). If the meter cannot decide, for

@@ -27,7 +27,7 @@ const MOST_DUE: usize = 400;
 
 /// The keys that this node refreshes.
 #[derive(Default)]
-pub struct Refreshes {
+pub(crate) struct Refreshes {
     keys: Mutex<Keys>,
     has_due: Notify,
 }
@@ -44,7 +44,7 @@ struct Keys {
 
 impl Refreshes {
     /// Notes a change of a key, before its entry is removed. Call it under the lock of the key's shard.
-    pub fn changed(&self, origin: Option<&Origin>, keyspace: &mut Keyspace<'_>, key: &Key<'_>, now: Instant) {
+    pub(crate) fn changed(&self, origin: Option<&Origin>, keyspace: &mut Keyspace<'_>, key: &Key<'_>, now: Instant) {
         let Some(groups) = origin.map(Origin::groups) else { return };
         if groups.rules_of(key.bytes()).is_none_or(|rules| rules.group.refresh != Refresh::OnChange) {
             return;
@@ -72,7 +72,7 @@ impl Refreshes {
     }
 
     /// Waits until keys are due, and takes them.
-    pub async fn due(&self) -> Vec<Bytes> {
+    pub(crate) async fn due(&self) -> Vec<Bytes> {
         loop {
             match self.take_due(Instant::now()) {
                 Some(due) if due.is_empty() => tokio::time::sleep(QUIET / 2).await,

@@ -40,11 +40,8 @@ pub fn look_through_keys(cache: &Cache, keyspace: &mut Keyspace<'_>, keys: &[Key
 pub fn mark_for_revalidation(cache: &Cache, keyspace: &mut Keyspace<'_>, slot: u16) {
     if cache.origin.is_some() {
         cache.core.roles.mark_for_revalidation(keyspace, slot);
-        if let Some(member) = cache.core.member() {
-            member.hot.grants.changed_slot(slot, None);
-            if cache.core.guards.has(Guard::Revalidations) {
-                member.replication.suspend(slot);
-            }
+        if let Some(member) = cache.core.member().filter(|_| cache.core.guards.has(Guard::Revalidations)) {
+            member.replication.suspend(slot);
         }
         cache.groups.has_marks.notify_one();
     }

@@ -6,7 +6,7 @@
 //! 1. The feed leader requests a barrier from each feed. The feed sends it after the events of all
 //!    these commits ([`forebay_origin::FeedView::barrier`]).
 //! 2. The feed leader passes the barrier when the earlier events are applied. By then, the owners
-//!    and their replicas have removed the changed keys, and cached replies of hot keys have ended.
+//!    and their replicas have removed the changed keys.
 //!    The fences keep older loads out ([`super`]).
 //! 3. A former feed leader may have died before all members had applied its last invalidation of a
 //!    group. So a barrier also waits until all members have reached the cluster's present epoch.

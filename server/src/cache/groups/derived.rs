@@ -14,12 +14,12 @@ use forebay_origin::{Derived, DerivedGroups, Feed};
 const MAX_WORDS: usize = 400 << 10;
 
 /// The rules of a feed in a state of the cluster, as text.
-pub fn agreed(state: &ClusterState, feed: Feed) -> &str {
+pub(crate) fn agreed(state: &ClusterState, feed: Feed) -> &str {
     state.facts().about(Subject::Rules, feed.as_str()).unwrap_or_default()
 }
 
 /// Reads a result of [`agreed`].
-pub fn read(text: &str) -> DerivedGroups {
+pub(crate) fn read(text: &str) -> DerivedGroups {
     let groups: BTreeMap<String, Derived> = serde_json::from_str(text).unwrap_or_default();
     groups.into_iter().map(|(group, derived)| (group, Arc::new(derived))).collect()
 }

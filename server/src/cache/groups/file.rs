@@ -16,7 +16,7 @@ use crate::core::member::settings::{GROUPS, UNSET};
 const FORMER_FILES: usize = 8;
 
 #[derive(Default)]
-pub struct OwnFile {
+pub(crate) struct OwnFile {
     pub groups: Vec<GroupConfig>,
     /// [`UNSET`] without groups.
     pub hash: String,
@@ -36,7 +36,7 @@ impl OwnFile {
     /// The text to store, if this file should replace the shared one: it has changed since the node's
     /// last start, or no member has the shared one any more. A new node with a replaced file changes
     /// nothing, and neither does a single node without a file.
-    pub fn to_share(&self, state: &ClusterState, here: NodeNumber) -> Option<String> {
+    pub(crate) fn to_share(&self, state: &ClusterState, here: NodeNumber) -> Option<String> {
         let shared = shared(state).map_or(UNSET, |(hash, _)| hash);
         if shared == self.hash || state.groups().is_some() {
             return None;
@@ -64,7 +64,7 @@ impl OwnFile {
 }
 
 /// The hash and the text of the shared file.
-pub fn shared(state: &ClusterState) -> Option<(&str, &str)> {
+pub(super) fn shared(state: &ClusterState) -> Option<(&str, &str)> {
     Some((hashes(state).next()?, state.groups_file()?.split_once('\n')?.1))
 }
 

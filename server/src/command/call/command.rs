@@ -15,8 +15,6 @@ pub struct Command {
     pub full_name: &'static str,
     /// True if there is exactly one key, right after the name, as for most commands.
     pub has_one_key: bool,
-    /// See [`Spec::is_repeatable`].
-    pub is_repeatable: bool,
     /// See [`Spec::reads_replicas`].
     pub reads_replicas: bool,
     /// See [`Spec::may_hide_rows`].

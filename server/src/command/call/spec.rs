@@ -418,16 +418,6 @@ impl Spec {
         !uses.contains(KeyUse::NOT_KEY) && self.arity.unsigned_abs() >= 2
     }
 
-    /// True if the command only reads one key, right after the name, and its reply stays the same
-    /// until that key changes. So the reply must not depend on the time, on chance, or on the
-    /// client's earlier commands. Other nodes may cache such replies ([`crate::replication::hot`]).
-    pub fn is_repeatable(&self) -> bool {
-        self.flags.contains(Flags::READONLY)
-            && !self.flags.contains(Flags::OTHER_KEYS)
-            && self.has_one_key()
-            && !self.tips.contains(&"nondeterministic_output")
-    }
-
     /// True if a replica with the owner's entries gives the owner's reply. A command with several
     /// keys must work across owners, too, or else its errors would depend on the leases.
     pub fn reads_replicas(&self) -> bool {

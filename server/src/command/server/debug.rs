@@ -186,7 +186,6 @@ fn guard(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     if let Some(member) = call.node.member() {
         member.replication.guards.set(guard, is_on);
-        member.hot.grants.listen(member.replication.guards.has(Guard::Revocations));
     }
     call.reply.ok();
     Ok(Flow::Continue)

@@ -28,7 +28,7 @@ fn monitor(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if call.session.run.is_in_exec || call.session.caller.is_internal {
         return Err(CommandError::text("ERR MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    call.node.pubsub.channels.monitors.add(&call.session.client, call.session.reach(&call.node));
+    call.node.pubsub.channels.monitors.add(&call.session.client, call.session.reach(call.node));
     call.reply.ok();
     Ok(Flow::Transcripts)
 }

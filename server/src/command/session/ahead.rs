@@ -2,10 +2,8 @@
 //! requests are sent, and reads the answers ([`crate::engine`]).
 
 use std::collections::VecDeque;
-use std::time::Instant;
 
 use bytes::Bytes;
-use forebay_cluster::TopologyNode as Member;
 use forebay_cluster::peer::{CallError, PeerCall};
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
@@ -28,8 +26,6 @@ pub(crate) enum RequestState {
     Local,
     /// The request was sent, in the bundle with this index.
     Sent(usize),
-    /// The request was answered from a cached reply, and not sent.
-    Cached(Bytes),
     /// A replica of this node has answered the request, with a reply of this length.
     Read(usize),
     /// The MULTI of a transaction that was sent. The session does not begin to queue.
@@ -50,7 +46,7 @@ pub(crate) struct SentTransaction {
 }
 
 pub(crate) struct Bundle {
-    pub(crate) sent: Sent,
+    pub(crate) to: Incarnation,
     pub(crate) state: BundleState,
 }
 
@@ -60,19 +56,6 @@ pub(crate) enum BundleState {
     Failed(CallError),
 }
 
-/// The node that a bundle was sent to, and a time just before it was sent.
-#[derive(Clone, Copy, Debug)]
-pub struct Sent {
-    pub(crate) at: Instant,
-    pub(crate) to: Incarnation,
-}
-
-impl Sent {
-    pub(crate) fn now_to(owner: &Member) -> Sent {
-        Sent { at: Instant::now(), to: owner.incarnation }
-    }
-}
-
 impl Ahead {
     pub(crate) fn is_empty(&self) -> bool {
         self.order.is_empty()
@@ -80,14 +63,14 @@ impl Ahead {
 
     /// True if the request at this index has run, or was sent.
     pub(crate) fn is_sent(&self, at: usize) -> bool {
-        !matches!(self.order.get(at), None | Some(RequestState::Local | RequestState::Cached(_)))
+        !matches!(self.order.get(at), None | Some(RequestState::Local))
     }
 
     /// Adds the next bundle. `call` is `None` if the bundle could not be sent, because this node
     /// has no cluster.
-    pub(crate) fn add_bundle(&mut self, call: Option<PeerCall>, sent: Sent) {
+    pub(crate) fn add_bundle(&mut self, call: Option<PeerCall>, to: Incarnation) {
         let alone = || BundleState::Failed(CallError::Unreachable("this node has no cluster".to_owned()));
-        self.bundles.push(Bundle { sent, state: call.map_or_else(alone, BundleState::Waiting) });
+        self.bundles.push(Bundle { to, state: call.map_or_else(alone, BundleState::Waiting) });
     }
 
     /// True if any bundle is still unanswered.

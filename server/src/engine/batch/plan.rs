@@ -27,11 +27,10 @@ use crate::base::clock::Instant;
 use crate::command::acl::screen;
 use crate::command::call::command::Command;
 use crate::command::session::Session;
-use crate::command::session::ahead::{Ahead, RequestState, Sent};
+use crate::command::session::ahead::{Ahead, RequestState};
 use crate::core::member::reads::{ReadRoutes, RemoteReads};
 use crate::engine::forward::{PackedRequests, Target};
 use crate::engine::{FirstRun, Request, Step, Wait, forward, gates};
-use crate::replication::hot::Found;
 
 /// Slots share this many lanes. A read that shares the lane of an unrelated write is only forwarded
 /// without need.
@@ -44,14 +43,11 @@ const MOST_READ_BYTES: usize = 256 * 1024;
 /// The decisions about a batch's requests so far.
 struct Plan<'p, 's, 'b> {
     batch: &'p Batch<'s, 'b>,
-    /// The index of the first request in the batch.
-    first: usize,
     protocol: Protocol,
     ahead: Box<Ahead>,
     bundles: SmallVec<[(Target<'p>, PackedRequests); 4]>,
     /// `None` if no replica answers the session's reads.
     lanes: Option<Lanes<'p>>,
-    has_transactions: bool,
 }
 
 struct Lanes<'p> {
@@ -99,15 +95,7 @@ impl<'b> Batch<'_, 'b> {
     /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
-        let mut plan = Plan {
-            batch: self,
-            first,
-            protocol,
-            ahead: Box::default(),
-            bundles: SmallVec::new(),
-            lanes,
-            has_transactions: false,
-        };
+        let mut plan = Plan { batch: self, protocol, ahead: Box::default(), bundles: SmallVec::new(), lanes };
         plan.ahead.order.reserve(self.requests.len() - first);
         plan.ahead.read.set_protocol(protocol);
         while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
@@ -116,8 +104,7 @@ impl<'b> Batch<'_, 'b> {
         }
         let Plan { mut ahead, bundles, .. } = plan;
         for (Target { node, .. }, requests) in bundles {
-            let sent = Sent::now_to(node);
-            ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &node.peer_address), sent);
+            ahead.add_bundle(requests.send(&self.engine.node, &self.topology, &node.peer_address), node.incarnation);
         }
         session.ahead = (!ahead.is_empty()).then_some(ahead);
     }
@@ -159,19 +146,9 @@ impl<'p> Plan<'p, '_, '_> {
             }
             target = self.lanes.as_mut()?.leave(batch, &keys[0], session).unwrap_or(target);
         }
-        let found = match batch.engine.find_cached_reply(session, command, args, self.protocol) {
-            Found::Reply(reply) if !self.has_transactions && !self.has_unanswered(at) => {
-                return Some(RequestState::Cached(reply));
-            }
-            found => found,
-        };
         let bundle = self.bundle_to(target, session);
-        let requests = &mut self.bundles[bundle].1;
-        requests.add_args(command, args);
+        self.bundles[bundle].1.add_args(command, args);
         batch.engine.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
-        if let Found::Ended { served } = found {
-            let _reported_or_lost = requests.report_served(served);
-        }
         Some(RequestState::Sent(bundle))
     }
 
@@ -202,16 +179,6 @@ impl<'p> Plan<'p, '_, '_> {
             self.bundles.push((target, PackedRequests::of(session, self.protocol).to(target)));
             self.bundles.len() - 1
         })
-    }
-
-    /// True if an earlier request was sent that request `at` must not overtake. Then a cached reply
-    /// must not be used: it might lack the earlier request's write, or be older than the value that
-    /// the earlier request returns.
-    fn has_unanswered(&self, at: usize) -> bool {
-        let keys_at = |at: usize| self.batch.keyed(at).map(|(_, keys)| keys).unwrap_or_default();
-        let is_shared =
-            |key: &Key<'_>| self.batch.topology.is_together() || keys_at(at).iter().any(|own| own.slot() == key.slot());
-        (self.first..at).any(|at| self.ahead.is_sent(at - self.first) && keys_at(at).iter().any(is_shared))
     }
 }
 

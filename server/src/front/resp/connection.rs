@@ -11,6 +11,7 @@ use std::{fmt, io};
 
 use bytes::{BufMut, Bytes};
 use forebay_cluster::peer::CallError;
+use forebay_cluster::state::Incarnation;
 use forebay_resp::{Decoder, Limits, Mark, Protocol, ProtocolError};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -27,7 +28,6 @@ use crate::cache::freshness::horizon;
 use crate::command::call::Errand;
 use crate::command::server::monitor;
 use crate::command::session::Session;
-use crate::command::session::ahead::Sent;
 use crate::engine::{BATCH_REQUESTS, Engine, Step, Wait};
 use crate::redis::clients::{Client, Order};
 
@@ -348,9 +348,9 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
                 wait_for_request(&client, &self.engine, answered).await?;
                 Progress::Done
             }
-            Wait::Forward { call, sent } => {
+            Wait::Forward { call, to } => {
                 let answer = wait_for_request(&self.session.client, &self.engine, call).await?;
-                self.forwarded(answer, sent, mark)?
+                self.forwarded(answer, to, mark)?
             }
             other => Progress::Wait(other, mark),
         };
@@ -397,7 +397,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
     }
 
     /// Resumes the next request, which was forwarded, with the owner's answer.
-    fn forwarded(&mut self, answer: Result<Bytes, CallError>, sent: Sent, mark: Mark) -> Result<Progress, End> {
+    fn forwarded(&mut self, answer: Result<Bytes, CallError>, to: Incarnation, mark: Mark) -> Result<Progress, End> {
         let Connection { session, engine, buffers: Some(buffers), .. } = self else {
             return Ok(Progress::Done);
         };
@@ -405,7 +405,7 @@ impl<S: AsyncRead + AsyncWrite + ClientSocket + Unpin> Connection<S> {
         let Some((args, _)) = requests.next(input) else {
             return Ok(Progress::Done);
         };
-        match engine.forwarded(session, args, reply, answer, sent) {
+        match engine.forwarded(session, args, reply, answer, to) {
             Step::Wait(wait) => Ok(Progress::Wait(wait, mark)),
             step => {
                 requests.done(1, input);

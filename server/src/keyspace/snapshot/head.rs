@@ -25,11 +25,11 @@ const POSITIONS: &[u8] = b"forebay-positions";
 const LIBRARIES: &[u8] = b"forebay-libraries";
 
 /// The position of data that no owner of this cluster has written. Every owner's is higher.
-pub const FOREIGN: Position = Position { epoch: 0, sequence: 1 };
+pub(super) const FOREIGN: Position = Position { epoch: 0, sequence: 1 };
 
 /// The reason why a snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
+pub(super) enum Unreadable {
     #[error(transparent)]
     Rdb(#[from] RdbError),
     #[error(transparent)]

@@ -73,7 +73,7 @@ struct Room {
 
 /// The periodic check.
 #[derive(Default)]
-pub struct Check {
+pub(super) struct Check {
     /// The number of checks in a row that have found empty pages.
     with_empty_pages: u32,
     /// The number of checks in a row that have found no compaction under way.
@@ -82,7 +82,7 @@ pub struct Check {
 
 impl Check {
     /// Starts the background work that the resident memory needs.
-    pub fn run(&mut self, upkeep: &Upkeep) {
+    pub(super) fn run(&mut self, upkeep: &Upkeep) {
         let resident = compaction::resident(upkeep);
         let room = Room::of(upkeep, &resident);
         withhold(upkeep, room, &resident);
@@ -103,7 +103,7 @@ impl Check {
 }
 
 /// Notes that a request has evicted `bytes`, and lets it help if too much memory is resident.
-pub fn after_eviction(upkeep: &Upkeep, bytes: u64) {
+pub(super) fn after_eviction(upkeep: &Upkeep, bytes: u64) {
     let evicted = &upkeep.compactions.evicted_since_check;
     if evicted.fetch_add(bytes, Relaxed) + bytes >= CHECKED_EVERY {
         help(upkeep, evicted.swap(0, Relaxed));

@@ -18,7 +18,6 @@ use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 use crate::command::table::Table;
 use crate::core::member::LocalMember;
 use crate::node::Node;
-use crate::replication::hot::Hot;
 use families::{Families, histogram, labels_of};
 
 /// The content type of the result of [`render`].
@@ -40,7 +39,7 @@ pub fn render(node: &Node) -> prometheus::Result<Vec<u8>> {
     snapshots(node, &mut families);
     cluster::collect(node, &mut families);
     if let Some(member) = node.member() {
-        hot(&member.hot, &mut families);
+        hot(&mut families);
         replica_reads(node, member, &mut families);
     }
     if let Some(origin) = &node.cache.origin {
@@ -362,33 +361,15 @@ fn replica_reads(node: &Node, member: &LocalMember, families: &mut Families) {
     families.gauge("forebay_replica_read_slots", help, member.replication.readable.leased().count() as f64);
 }
 
-fn hot(hot: &Hot, families: &mut Families) {
-    let Hot { grants, copies } = hot;
-    families.gauge(
-        "forebay_hot_keys",
-        "Keys of this node for which other nodes have leases.",
-        grants.hot_keys() as f64,
-    );
-    families.counter(
-        "forebay_hot_grants_total",
-        "Leases granted to other nodes. A lease allows a node to cache a reply for up to 400 ms.",
-        grants.given(),
-    );
-    families.counter(
-        "forebay_hot_take_backs_total",
-        "Times that all leases for a key were revoked, for example because the key changed.",
-        grants.taken_back(),
-    );
-    families.gauge(
-        "forebay_hot_copies",
-        "Keys of other nodes for which this node caches replies.",
-        copies.keys() as f64,
-    );
-    families.counter(
-        "forebay_hot_copies_served_total",
-        "Requests for other nodes' keys that were answered from cached replies.",
-        copies.served(),
-    );
+/// Dashboards of earlier releases may use these metrics.
+fn hot(families: &mut Families) {
+    let help = "Always 0, because replicas answer the reads of hot keys.";
+    for name in ["forebay_hot_keys", "forebay_hot_copies"] {
+        families.gauge(name, help, 0.0);
+    }
+    for name in ["forebay_hot_grants_total", "forebay_hot_take_backs_total", "forebay_hot_copies_served_total"] {
+        families.counter(name, help, 0);
+    }
 }
 
 fn groups(groups: &[GroupStatus], families: &mut Families) {

@@ -10,7 +10,7 @@ use crate::redis::tracking::message::{Drained, SubscriptionRequest};
 use crate::redis::tracking::{Tracking, message};
 
 /// Answers a message of a listening node.
-pub async fn answer_listener(tracking: &Tracking, request: Bytes) -> BytesMut {
+pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> BytesMut {
     let subscribers = &tracking.subscribers;
     match SubscriptionRequest::read(request) {
         None => BytesMut::new(),

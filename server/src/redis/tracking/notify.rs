@@ -23,10 +23,10 @@ thread_local! {
 
 /// While this value exists, connections are not woken for invalidations of this thread's changes.
 /// So a connection gets all keys that a command has changed in one message, as in Redis.
-pub struct Burst(());
+pub(crate) struct Burst(());
 
 impl Burst {
-    pub fn begin() -> Burst {
+    pub(crate) fn begin() -> Burst {
         WAITING.set(Some(Vec::new()));
         Burst(())
     }
@@ -120,7 +120,7 @@ pub fn end(tracking: &Tracking, client: &Client) {
 
 /// Switches the store's reports on if a client of this node tracks, or if another node listens
 /// to this one. Otherwise switches them off, and clears the table.
-pub fn decide(tracking: &Tracking) {
+pub(crate) fn decide(tracking: &Tracking) {
     let _one_at_a_time = tracking.switch.lock();
     let is_wanted = tracking.has_clients() || !tracking.subscribers.is_empty();
     tracking.core.store.set_watched(is_wanted);

@@ -10,9 +10,9 @@ use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::LONGEST;
 use super::{ReadLease, Suspensions};
 use crate::base::guards::Guard;
-use crate::replication::copy_lease::LONGEST;
 use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;
 use crate::replication::{Host, Replication};
@@ -73,10 +73,10 @@ impl GrantedLeases {
 
 impl Replication {
     /// Suspends slots that are not [settled](Host::is_settled), and waits until no replica answers
-    /// their reads. Also waits for the revocations under way.
+    /// their reads.
     pub async fn suspend_all(&self, slots: impl Iterator<Item = u16>) {
         if !self.guards.has(Guard::Handovers) {
-            return self.all_suspensions().over_for_hot_keys().await;
+            return;
         }
         slots.for_each(|slot| self.suspend(slot));
         self.all_suspensions().over().await;
@@ -102,9 +102,8 @@ impl Replication {
     /// True if [`Self::add_suspensions`] may find some.
     #[inline]
     pub fn may_have_suspensions(&self, slot: u16) -> bool {
-        // No slot is resumed before its lease is listed, and a key is hot until its revocation ends.
-        let is_any = self.granted.count.load(Acquire) > 0 || self.grants.hot_keys() > 0;
-        is_any && self.granted.is_pending[usize::from(slot)].load(Acquire)
+        // No slot is resumed before its lease is listed.
+        self.granted.count.load(Acquire) > 0 && self.granted.is_pending[usize::from(slot)].load(Acquire)
     }
 
     /// Adds the suspensions that must be over before a client learns the slot's present state.
@@ -125,10 +124,9 @@ impl Replication {
         }
     }
 
-    /// The suspensions of all slots and hot keys that are not over.
+    /// The suspensions of all slots that are not over.
     pub fn all_suspensions(&self) -> Suspensions {
         let mut suspensions = Suspensions::default();
-        self.grants.all_under_way().iter().for_each(|revocation| suspensions.add_revocation(revocation));
         if self.granted.count.load(Acquire) > 0 {
             let _suspending = self.granted.suspending.lock();
             let announced = self.granted.announced.lock().take();
@@ -214,7 +212,7 @@ impl Replication {
         let SlotReaders { readers, pending } = &mut *all;
         let is_guarded = self.guards.has(Guard::Resumes);
         for Reader { lease, is_resumed } in readers.iter_mut().filter(|reader| !reader.is_resumed) {
-            let is_last = !is_guarded || pending.are_only_of(lease) && !self.grants.is_revoking(slot);
+            let is_last = !is_guarded || pending.are_only_of(lease);
             let is_safe = is_settled && is_last && log.is_readable_at(lease.holder(), self.needed_replicas());
             *is_resumed = is_safe && lease.lasts() && lease.push(&Record::Resume { slot }).is_some();
             if !*is_resumed {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use forebay_cluster::membership::Timing;
 use forebay_cluster::state::SlotSet;
 
+use super::LONGEST;
 use super::{LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
 use crate::base::beat;
 use crate::base::guards::Guard;
-use crate::replication::copy_lease::{CopyLease, LONGEST};
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};
 use crate::replication::slot_log::ReplicaState;
 use crate::replication::{Host, Replication};
@@ -142,7 +142,7 @@ impl<'r> LeaseHolder<'r> {
         slots.set_offsets(self.stream, least.saturating_sub(CLOCK_MARGIN)..=greatest.saturating_add(CLOCK_MARGIN));
         let lasts = terms.lasts.min(LONGEST);
         let end = match guards.has(Guard::ReadLease) {
-            true => CopyLease { sent: self.renewed_at, lasts }.end().min(now + host.lease_left().min(LONGEST)),
+            true => (self.renewed_at + lasts - lasts / Timing::DRIFT).min(now + host.lease_left().min(LONGEST)),
             false => now + ENDLESS,
         };
         for slot in self.held.iter() {

@@ -13,7 +13,6 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::replication::effect::Record;
-use crate::replication::hot::Revocation;
 use crate::replication::outbox::Shared;
 use crate::replication::peer::Peer;
 
@@ -22,8 +21,6 @@ use crate::replication::peer::Peer;
 pub struct Suspensions {
     /// Each lease has one at most, because a replica reads its stream in order.
     of_leases: SmallVec<[Suspension; 2]>,
-    /// The suspension of a hot key's cached replies is the revocation of its key leases.
-    revocations: SmallVec<[Arc<Revocation>; 1]>,
 }
 
 #[derive(Clone)]
@@ -61,7 +58,7 @@ impl Suspensions {
     /// True if there is nothing to wait for.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.of_leases.is_empty() && self.revocations.is_empty()
+        self.of_leases.is_empty()
     }
 
     /// Adds further suspensions.
@@ -69,32 +66,11 @@ impl Suspensions {
         for Suspension { lease, ticket } in &others.of_leases {
             self.add(lease, *ticket);
         }
-        others.revocations.iter().for_each(|revocation| self.add_revocation(revocation));
     }
 
-    /// Adds the revocation of a hot key's leases.
-    pub fn add_revocation(&mut self, revocation: &Arc<Revocation>) {
-        if !revocation.is_over() && !self.revocations.iter().any(|known| Arc::ptr_eq(known, revocation)) {
-            self.revocations.push(Arc::clone(revocation));
-        }
-    }
-
-    /// Waits until all are over.
-    pub async fn over(&self) {
-        self.over_for_hot_keys().await;
-        self.over_at_replicas().await;
-    }
-
-    /// Waits until the revocations are over.
-    pub async fn over_for_hot_keys(&self) {
-        for revocation in &self.revocations {
-            revocation.over().await;
-        }
-    }
-
-    /// Waits until the suspensions of read leases are over. That takes at most two leases, because
+    /// Waits until all are over. That takes at most two leases, because
     /// a replica renews its lease only after it has read the answer to its last renewal.
-    pub async fn over_at_replicas(&self) {
+    pub async fn over(&self) {
         for suspension in &self.of_leases {
             loop {
                 let progress = suspension.lease.progress.notified();
@@ -126,7 +102,6 @@ impl Suspensions {
         for Suspension { lease, ticket } in earlier.of_leases.iter().filter(|earlier| !earlier.is_acknowledged()) {
             self.add_for(slot, lease, *ticket);
         }
-        earlier.revocations.iter().for_each(|revocation| self.add_revocation(revocation));
     }
 
     fn add_for(&mut self, slot: u16, lease: &Arc<ReadLease>, ticket: u64) {
@@ -143,12 +118,11 @@ impl Suspensions {
     /// Removes the suspensions that are over.
     pub(super) fn prune(&mut self) {
         self.of_leases.retain(|suspension| suspension.pending_until().is_some());
-        self.revocations.retain(|revocation| !revocation.is_over());
     }
 
     /// True if there are no suspensions but this lease's.
     pub(super) fn are_only_of(&self, lease: &Arc<ReadLease>) -> bool {
-        self.revocations.is_empty() && self.of_leases.iter().all(|suspension| Arc::ptr_eq(&suspension.lease, lease))
+        self.of_leases.iter().all(|suspension| Arc::ptr_eq(&suspension.lease, lease))
     }
 }
 

@@ -42,7 +42,7 @@ pub fn inherit(writes: &Writes, keyspace: &mut Keyspace<'_>, slot: u16) {
 }
 
 /// Puts the journal's records into the store of a node without a cluster, before the first request.
-pub fn put_back(writes: &Writes) {
+pub(super) fn put_back(writes: &Writes) {
     let left = writes.behind.left_over.lock().all();
     if !left.is_empty() {
         info!(keys = left.len(), "the journal has pending writes, which are now written to the database");

@@ -6,7 +6,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use forebay_journal::record::{Changes, KeyRecord, Version};
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
-use smallvec::SmallVec;
 
 use super::{LINGER, owner_since, put_absent, replay};
 use crate::base::error::CommandError;
@@ -129,11 +128,10 @@ fn store(
     let kept = key.in_database(KEPT);
     keyspace.set_string_shared(&kept, encoded, Expiry::None);
     let rows = u64::from(change.existed);
-    let mut settled = Settled { rows, recorded: Recorded::default(), revocations: SmallVec::new(), has_moved: false };
+    let mut settled = Settled { rows, recorded: Recorded::default(), has_moved: false };
     if let Some(member) = writes.core.member() {
         settled.recorded = member.replication.record_entry(&mut keyspace, &key);
         settled.recorded.absorb(&member.replication.record_entry(&mut keyspace, &kept));
-        settled.revocations.extend(member.hot.grants.under_way(key.slot(), key.db(), key.bytes()));
     }
     behind.schedule.lock().add(change.key.clone(), next.weight(&change.key), Instant::now() + LINGER);
     drop(keyspace);

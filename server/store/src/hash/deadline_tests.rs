@@ -164,10 +164,6 @@ fn check(store: &Store, model: &Fields, now: UnixMillis) {
     }
     let key_deadline = keyspace.deadline(&key).flatten();
     assert_eq!(digest, digest_of(model, key_deadline, now));
-    assert_eq!(
-        keyspace.known_until(&key),
-        model.values().filter_map(|(_, deadline)| *deadline).chain(key_deadline).min()
-    );
 }
 
 fn expire_all(store: &Store, now: UnixMillis) {

@@ -9,12 +9,12 @@ use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
 /// The feeds that send marks.
-pub const MARKED: [Feed; 2] = [Feed::Wal, Feed::Notify];
+pub(crate) const MARKED: [Feed; 2] = [Feed::Wal, Feed::Notify];
 
 /// A horizon can be this old although the feed keeps up, because marks come once a second.
 const RESOLUTION: Duration = Duration::from_secs(3);
 
-pub struct Horizons {
+pub(crate) struct Horizons {
     /// For each feed that a group uses.
     pub(crate) feeds: Mutex<[Option<Horizon>; 3]>,
     /// Held while feeds are declared lapsed.
@@ -42,12 +42,12 @@ impl Horizons {
     }
 
     /// True if the feed is so far behind that this node does not rely on it.
-    pub fn has_lapsed(&self, feed: Feed) -> bool {
+    pub(crate) fn has_lapsed(&self, feed: Feed) -> bool {
         self.lapsed[feed as usize].load(Relaxed)
     }
 
     /// The age of the horizon, or zero if the feed keeps up. `None` if the feed has no horizon.
-    pub fn lag(&self, feed: Feed) -> Option<Duration> {
+    pub(crate) fn lag(&self, feed: Feed) -> Option<Duration> {
         let age = self.feeds.lock()[feed as usize]?.age();
         Some(if age > RESOLUTION { age } else { Duration::ZERO })
     }

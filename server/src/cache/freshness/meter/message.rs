@@ -2,17 +2,14 @@
 //! would serve for a sample of the changed keys. The questions and the replies use the same
 //! connections as forwarded requests.
 
-use std::time::Duration;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use forebay_origin::Xid;
 
-use super::report::{AppliedChange, EntryReport, KeyReport, KeyRole};
+use super::report::{EntryReport, KeyReport, KeyRole};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
 use crate::cache::freshness::meter::samples::sampler::SampledChange;
 use crate::cache::freshness::meter::samples::{AGES, MeterTotals, Place, Verdict};
-use crate::replication::hot::CopiesAge;
 
 const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();
 
@@ -23,14 +20,15 @@ const KEY_HEADER: usize = size_of::<u64>() + size_of::<u32>();
 /// fields.
 const REPORT_BYTES: usize = 2 + 7 * size_of::<u64>();
 
+/// The length of two gaps in a report. Only earlier releases fill them, and set the other flags.
+const UNUSED: usize = 2 * size_of::<u64>();
+
 const HAS_ENTRY: u8 = 1;
 const KNOWS_SEES: u8 = 1 << 1;
 const SEES: u8 = 1 << 2;
 const HAS_IDENTITY: u8 = 1 << 3;
 const WAS_FILLED: u8 = 1 << 4;
-const KNOWS_LOAD: u8 = 1 << 5;
 const KNOWS_CHANGE: u8 = 1 << 6;
-const HAS_COPIES: u8 = 1 << 7;
 
 pub(super) fn question<'d>(totals: &MeterTotals, changes: impl Iterator<Item = &'d SampledChange>) -> Bytes {
     let mut message = BytesMut::with_capacity(1 + TOTALS_BYTES + 64);
@@ -76,7 +74,7 @@ fn read(mut question: Bytes) -> Option<(MeterTotals, Vec<(Xid, Bytes)>)> {
 }
 
 fn put(answer: &mut Vec<u8>, report: &KeyReport) {
-    let KeyReport { role, entry, changed, copies } = report;
+    let KeyReport { role, entry, changed } = report;
     let flag = |is: bool, flag: u8| if is { flag } else { 0 };
     let held = entry.unwrap_or_default();
     let flags = flag(entry.is_some(), HAS_ENTRY)
@@ -84,19 +82,14 @@ fn put(answer: &mut Vec<u8>, report: &KeyReport) {
         | flag(held.sees == Some(true), SEES)
         | flag(held.identity.is_some(), HAS_IDENTITY)
         | flag(held.filled_at.is_some(), WAS_FILLED)
-        | flag(held.loaded_ago.is_some(), KNOWS_LOAD)
-        | flag(changed.is_some(), KNOWS_CHANGE)
-        | flag(copies.is_some(), HAS_COPIES);
+        | flag(changed.is_some(), KNOWS_CHANGE);
     answer.put_u8(*role as u8);
     answer.put_u8(flags);
     answer.put_u64_le(held.identity.unwrap_or_default());
     answer.put_i64_le(held.filled_at.unwrap_or_default());
-    answer.put_u64_le(micros(held.loaded_ago.unwrap_or_default()));
-    let (changed, copies) = (changed.unwrap_or_default(), copies.unwrap_or_default());
-    answer.put_u64_le(micros(changed.ago));
-    answer.put_i64_le(changed.at);
-    answer.put_u64_le(micros(copies.asked));
-    answer.put_u64_le(micros(copies.came));
+    answer.put_bytes(0, UNUSED);
+    answer.put_i64_le(changed.unwrap_or_default());
+    answer.put_bytes(0, UNUSED);
 }
 
 /// Parses a reply about this many keys. `None` if it does not have the format of this release.
@@ -113,25 +106,15 @@ fn take(answer: &mut Bytes) -> KeyReport {
     let flags = answer.get_u8();
     let has = |flag: u8| flags & flag != 0;
     let (identity, filled_at) = (answer.get_u64_le(), answer.get_i64_le());
-    let loaded_ago = Duration::from_micros(answer.get_u64_le());
-    let applied = AppliedChange { ago: Duration::from_micros(answer.get_u64_le()), at: answer.get_i64_le() };
-    let [asked, came] = [answer.get_u64_le(), answer.get_u64_le()].map(Duration::from_micros);
+    answer.advance(UNUSED);
+    let applied = answer.get_i64_le();
+    answer.advance(UNUSED);
     let held = EntryReport {
         sees: has(KNOWS_SEES).then(|| has(SEES)),
         identity: has(HAS_IDENTITY).then_some(identity),
         filled_at: has(WAS_FILLED).then_some(filled_at),
-        loaded_ago: has(KNOWS_LOAD).then_some(loaded_ago),
     };
-    KeyReport {
-        role,
-        entry: has(HAS_ENTRY).then_some(held),
-        changed: has(KNOWS_CHANGE).then_some(applied),
-        copies: has(HAS_COPIES).then_some(CopiesAge { asked, came }),
-    }
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+    KeyReport { role, entry: has(HAS_ENTRY).then_some(held), changed: has(KNOWS_CHANGE).then_some(applied) }
 }
 
 #[cfg(test)]
@@ -145,19 +128,11 @@ mod tests {
     prop_compose! {
         fn any_report()(
             role in prop::sample::select(vec![KeyRole::Neither, KeyRole::Owner, KeyRole::Replica]),
-            entry in prop::option::of(any::<(Option<bool>, Option<u64>, Option<i64>, Option<u32>)>()),
-            changed in prop::option::of(any::<(u32, i64)>()),
-            copies in prop::option::of(any::<(u32, u32)>()),
+            entry in prop::option::of(any::<(Option<bool>, Option<u64>, Option<i64>)>()),
+            changed in prop::option::of(any::<i64>()),
         ) -> KeyReport {
-            let micros = |micros: u32| Duration::from_micros(micros.into());
-            KeyReport {
-                role,
-                entry: entry.map(|(sees, identity, filled_at, loaded)| {
-                    EntryReport { sees, identity, filled_at, loaded_ago: loaded.map(micros) }
-                }),
-                changed: changed.map(|(ago, at)| AppliedChange { ago: micros(ago), at }),
-                copies: copies.map(|(asked, came)| CopiesAge { asked: micros(asked), came: micros(came) }),
-            }
+            let entry = entry.map(|(sees, identity, filled_at)| EntryReport { sees, identity, filled_at });
+            KeyReport { role, entry, changed }
         }
     }
 

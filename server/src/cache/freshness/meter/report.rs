@@ -1,13 +1,12 @@
 //! A node's report on a key: the entry that the node would serve, and the load that it came from.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use forebay_origin::Xid;
 use forebay_store::{DigestLimits, Keyspace, Presence};
 
 use crate::cache::Cache;
 use crate::core::roles::Role;
-use crate::replication::hot::CopiesAge;
 
 /// Larger values are not compared between nodes, because the whole value is read under a lock.
 const COMPARED: DigestLimits = DigestLimits { items: 4096, bytes: 256 * 1024 };
@@ -16,19 +15,15 @@ const COMPARED: DigestLimits = DigestLimits { items: 4096, bytes: 256 * 1024 };
 /// them at the same moment. In milliseconds.
 const ENDS_SOON: i64 = 1000;
 
-/// A node's report on a key that a transaction has changed. Durations (`ago`) are measured by the
-/// clock of the node that replies.
+/// A node's report on a key that a transaction has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeyReport {
     pub(super) role: KeyRole,
     /// `None` if the node would serve no entry.
     pub(super) entry: Option<EntryReport>,
-    /// When the owner applied the transaction. `None` on other nodes. Also `None` if the owner does
+    /// When the owner applied the transaction, in Unix milliseconds. `None` on other nodes. Also `None` if the owner does
     /// not remember the transaction, or remembers a later change of the key.
-    pub(super) changed: Option<AppliedChange>,
-    /// The greatest age of this node's cached replies for the key. `None` if it has none. Nodes
-    /// cache replies only for hot keys, while they have a lease from the owner.
-    pub(super) copies: Option<CopiesAge>,
+    pub(super) changed: Option<i64>,
 }
 
 /// A node's role for a key.
@@ -50,33 +45,21 @@ pub(super) struct EntryReport {
     pub(super) identity: Option<u64>,
     /// When the entry was loaded, in milliseconds of Unix time by its owner's clock.
     pub(super) filled_at: Option<i64>,
-    /// How long ago the entry was loaded, by the same clock as [`AppliedChange::ago`].
-    pub(super) loaded_ago: Option<Duration>,
-}
-
-/// When an owner applied a change. It then removed the key's entry, unless the entry already
-/// included the change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct AppliedChange {
-    pub(super) ago: Duration,
-    /// In milliseconds of Unix time.
-    pub(super) at: i64,
 }
 
 impl KeyReport {
     /// Creates this node's report on a key of database 0.
     pub(super) fn of(cache: &Cache, key: &[u8], xid: Xid) -> KeyReport {
         let slot = forebay_cluster::slot_of(key);
-        let copies = cache.core.member().and_then(|member| member.hot.copies.age_of(0, key));
         let mut keyspace = cache.core.store.lock(slot, cache.core.clock.unix_millis());
         let role = match cache.core.roles.get(slot) {
             Role::Owned | Role::Shared if cache.core.has_lease() => KeyRole::Owner,
             Role::Replica => KeyRole::Replica,
-            _ => return KeyReport { copies, ..KeyReport::default() },
+            _ => return KeyReport::default(),
         };
         let entry = held(cache, &mut keyspace, (slot, key), (role, xid));
         let changed = applied(cache, &keyspace, (slot, key), xid).filter(|_| role == KeyRole::Owner);
-        KeyReport { role, entry, changed, copies }
+        KeyReport { role, entry, changed }
     }
 }
 
@@ -105,10 +88,9 @@ fn held(
     // Only the node that loaded the entry knows the snapshot, and only if the entry was not
     // overwritten.
     if let (KeyRole::Owner, Some(_)) = (role, stamp.filled_at)
-        && let Some((snapshot, loaded)) = cache.freshness.memory.load_of_entry(slot, name)
+        && let Some(snapshot) = cache.freshness.memory.load_of_entry(slot, name)
     {
         held.sees = Some(snapshot.sees(xid));
-        held.loaded_ago = Some(loaded.elapsed());
     }
     Some(held)
 }
@@ -120,7 +102,7 @@ fn is_former(cache: &Cache, key: &[u8], filled_by: Option<u16>) -> bool {
     filled_by.is_some_and(|by| origin.groups().rules_of(key).is_none_or(|rules| rules.definition != by))
 }
 
-fn applied(cache: &Cache, keyspace: &Keyspace<'_>, (slot, key): (u16, &[u8]), xid: Xid) -> Option<AppliedChange> {
+fn applied(cache: &Cache, keyspace: &Keyspace<'_>, (slot, key): (u16, &[u8]), xid: Xid) -> Option<i64> {
     let (xids, ago) = cache.freshness.memory.history(slot, key, Instant::now()).changed?;
-    (xids.last() == Some(&xid)).then(|| AppliedChange { ago, at: keyspace.now() - ago.as_millis() as i64 })
+    (xids.last() == Some(&xid)).then(|| keyspace.now() - ago.as_millis() as i64)
 }

@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::message::{question, reports};
 use super::report::KeyReport;
-use super::verdict::{TimedReport, judge_differing_replica, judge_leased_replies, judge_owner, judge_replica};
+use super::verdict::{judge_differing_replica, judge_owner, judge_replica};
 use crate::cache::Cache;
 use crate::cache::freshness::meter::samples::sampler::{PERIOD, SampledChange};
 use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
@@ -56,14 +56,7 @@ struct Sample {
 /// One round of questions: the replies of all members about the keys that are due for a check.
 struct Round {
     topology: Arc<Topology>,
-    replies: Vec<(NodeNumber, Option<MemberReply>)>,
-}
-
-/// One member's reply, with a report on each key.
-struct MemberReply {
-    asked: Instant,
-    answered: Instant,
-    reports: Vec<KeyReport>,
+    replies: Vec<(NodeNumber, Option<Vec<KeyReport>>)>,
 }
 
 /// Takes samples of the changes that this node receives from the database, and checks them. This
@@ -173,24 +166,17 @@ impl Round {
     ) -> Option<Vec<(Place, Option<NodeNumber>, Verdict)>> {
         let slot = forebay_cluster::slot_of(&sample.change.key);
         let owner = self.topology.owner_of(slot).map(|owner| owner.number);
-        let owner_reply = owner.and_then(|owner| self.reply_of(owner, index));
-        let owner_verdict = judge_owner(owner_reply.as_ref().map(|reply| &reply.report), sample.fresh);
+        let owner_report = owner.and_then(|owner| self.reply_of(owner, index));
+        let owner_verdict = judge_owner(owner_report, sample.fresh);
         let mut found = vec![(Place::Owner, owner, owner_verdict)];
-        let owner_report = owner_reply.as_ref().map(|reply| &reply.report);
         for replica in self.topology.replicas(slot) {
-            let reply = self.reply_of(replica.number, index);
-            let report = reply.as_ref().map(|reply| &reply.report);
+            let report = self.reply_of(replica.number, index);
             let verdict = match judge_replica(report, (owner_report, owner_verdict), sample.fresh) {
                 Some(verdict) => verdict,
                 None if is_last => judge_differing_replica(report, owner_report),
                 None => return None,
             };
             found.push((Place::Replica, Some(replica.number), verdict));
-        }
-        for (number, _) in self.replies.iter().filter(|(number, _)| Some(*number) != owner) {
-            let reply = self.reply_of(*number, index);
-            let verdict = reply.and_then(|reply| judge_leased_replies(&reply, owner_reply.as_ref(), owner_verdict));
-            found.extend(verdict.map(|verdict| (Place::HotCopy, Some(*number), verdict)));
         }
         if owner_verdict == Verdict::Fresh {
             sample.fresh = owner_report.and_then(|report| report.entry?.identity);
@@ -202,13 +188,12 @@ impl Round {
     /// False if the owner has not replied, or does not remember the change.
     fn owner_knows(&self, index: usize, sample: &Sample) -> bool {
         let owner = self.topology.owner_of(forebay_cluster::slot_of(&sample.change.key));
-        owner.and_then(|owner| self.reply_of(owner.number, index)).is_some_and(|reply| reply.report.changed.is_some())
+        owner.and_then(|owner| self.reply_of(owner.number, index)).is_some_and(|report| report.changed.is_some())
     }
 
-    fn reply_of(&self, number: NodeNumber, index: usize) -> Option<TimedReport> {
+    fn reply_of(&self, number: NodeNumber, index: usize) -> Option<&KeyReport> {
         let (_, reply) = self.replies.iter().find(|(known, _)| *known == number)?;
-        let MemberReply { asked, answered, reports } = reply.as_ref()?;
-        Some(TimedReport { asked: *asked, answered: *answered, report: *reports.get(index)? })
+        reply.as_ref()?.get(index)
     }
 }
 
@@ -224,8 +209,7 @@ async fn ask(
     member: &Member,
     question: &Bytes,
     samples: &[Sample],
-) -> (NodeNumber, Option<MemberReply>) {
-    let asked = Instant::now();
+) -> (NodeNumber, Option<Vec<KeyReport>>) {
     let reports = match &cache.core.cluster {
         Some(cluster) if topology.number_here() != Some(member.number) => {
             let call = cluster.peers.call(&member.peer_address, topology.epoch(), question, true);
@@ -234,7 +218,7 @@ async fn ask(
         }
         _ => Some(samples.iter().map(|sample| KeyReport::of(cache, &sample.change.key, sample.change.xid)).collect()),
     };
-    (member.number, reports.map(|reports| MemberReply { asked, answered: Instant::now(), reports }))
+    (member.number, reports)
 }
 
 /// A value that the database had replaced, and where it was found.

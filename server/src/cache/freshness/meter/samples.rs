@@ -37,7 +37,7 @@ pub enum Place {
     Owner,
     /// A node with a replica that can be promoted.
     Replica,
-    /// A node with a lease on a hot key of another node.
+    /// Only earlier releases count these.
     HotCopy,
 }
 

@@ -1,4 +1,4 @@
-//! The section `# Forebay`: loads, freshness, writes to the origin, replication, hot keys, groups
+//! The section `# Forebay`: loads, freshness, writes to the origin, replication, groups
 //! and databases.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,7 +8,6 @@ use forebay_origin::{BreakerState, FeedState, OriginStatus, TargetRole};
 use super::Report;
 use crate::cache::freshness::Freshness;
 use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
-use crate::replication::hot::Hot;
 
 pub(super) fn forebay(report: &mut Report<'_>) {
     let counts = &report.node.telemetry.loads;
@@ -48,14 +47,10 @@ pub(super) fn forebay(report: &mut Report<'_>) {
             ("lost_slots", member.health.lost_slots()),
             ("feeds_cut_off", counts.cut_off.load(Relaxed)),
         ]);
-        let Hot { grants, copies } = &member.hot;
-        report.fields([
-            ("hot_keys", grants.hot_keys()),
-            ("hot_grants", grants.given()),
-            ("hot_take_backs", grants.taken_back()),
-            ("hot_copies", copies.keys()),
-            ("hot_copies_served", copies.served()),
-        ]);
+        // Programs of earlier releases may read these fields.
+        report.fields(
+            ["hot_keys", "hot_grants", "hot_take_backs", "hot_copies", "hot_copies_served"].map(|name| (name, 0_u64)),
+        );
     }
     groups(report);
     if let Some(status) = status {

@@ -94,7 +94,7 @@ impl Plan<'_, '_, '_> {
         let queued = QueuedCommand::all_in(&arguments);
         let mut packed = batch.engine.pack(session, transaction, &queued, &batch.topology)?;
         let owner = batch.owner_of(packed.keys())?;
-        (self.lanes, self.has_transactions) = (None, true);
+        self.lanes = None;
         // Until a restarted node has joined, the topology may name its former run as the owner.
         if owner.id == batch.engine.node.identity.node_id {
             return Some(Placed::Here);

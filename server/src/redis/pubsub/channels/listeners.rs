@@ -21,7 +21,7 @@ const MAX_LISTENERS: usize = 4096;
 pub(super) const MAX_QUEUED: usize = 64 << 20;
 
 /// A listener ends if it fetches nothing for this long. That is longer than it waits for an answer.
-pub const SILENCE: Duration = Duration::from_secs(30);
+pub(crate) const SILENCE: Duration = Duration::from_secs(30);
 
 /// Without messages, a fetch is answered after this time.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);

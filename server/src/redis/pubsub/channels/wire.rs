@@ -7,7 +7,7 @@ use super::ChannelKind;
 use crate::base::peer_topic::PeerTopic;
 
 #[derive(prost::Message)]
-pub struct ListenerRequest {
+pub(crate) struct ListenerRequest {
     /// Identifies the listener at the source. 0 until the source has given one.
     #[prost(fixed64, tag = 1)]
     pub token: u64,
@@ -16,7 +16,7 @@ pub struct ListenerRequest {
 }
 
 #[derive(prost::Oneof)]
-pub enum Ask {
+pub(crate) enum Ask {
     /// Asks the source with this incarnation for a token. It returns the same one if it knows that.
     #[prost(fixed64, tag = 2)]
     Token(u64),
@@ -54,7 +54,7 @@ pub struct Interest {
 }
 
 #[derive(prost::Message)]
-pub struct SourceAnswer {
+pub(crate) struct SourceAnswer {
     #[prost(fixed64, tag = 1)]
     pub token: u64,
     #[prost(message, repeated, tag = 2)]
@@ -87,13 +87,13 @@ impl Publication {
     }
 }
 
-pub fn encode(message: &impl prost::Message) -> Vec<u8> {
+pub(crate) fn encode(message: &impl prost::Message) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + message.encoded_len());
     bytes.push(PeerTopic::PubSub as u8);
     message.encode(&mut bytes).expect("a vector grows");
     bytes
 }
 
-pub fn decode<M: prost::Message + Default>(bytes: &Bytes) -> Option<M> {
+pub(crate) fn decode<M: prost::Message + Default>(bytes: &Bytes) -> Option<M> {
     bytes.starts_with(&[PeerTopic::PubSub as u8]).then(|| M::decode(bytes.slice(1..)).ok())?
 }
