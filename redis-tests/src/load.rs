@@ -1,7 +1,8 @@
 //! The load generator. A [`Load`] is many clients that check and record each reply. Their
 //! statistics show the effect of a fault on users.
 //!
-//! A [`probe`] records only latencies, and a [`herd`] sends one request on thousands of connections.
+//! A [`probe`] records only latencies, and a [`herd`] sends one request on thousands of
+//! connections.
 
 pub(crate) mod generator;
 pub mod herd;

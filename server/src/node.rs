@@ -1,5 +1,5 @@
-//! The topics of one node. Commands, the engine and the listeners see them all. A topic itself holds
-//! only the topics that it needs.
+//! The topics of one node. Commands, the engine and the listeners see them all. A topic itself
+//! holds only the topics that it needs.
 
 use std::ops::Deref;
 use std::sync::Arc;

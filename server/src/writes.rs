@@ -41,13 +41,13 @@ mod turns;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use behind::state::Behind;
 use forebay_store::{Key, Keyspace, OwnedEntry};
-use turns::Turns;
 
 use crate::cache::{Cache, UnfinishedWrites};
 use crate::core::Core;
 use crate::keyspace::upkeep::Upkeep;
+use behind::state::Behind;
+use turns::Turns;
 
 /// The state of this node's writes to the origin.
 pub struct Writes {

@@ -74,8 +74,9 @@ impl Arrivals {
     }
 }
 
-/// Ends when each stream is idle or has reached its phase. The task stays runnable, because a wake-up
-/// from the other worker would take longer than the wait, and would cost each write a system call.
+/// Ends when each stream is idle or has reached its phase. The task stays runnable, because a
+/// wake-up from the other worker would take longer than the wait, and would cost each write a
+/// system call.
 fn applied(mut awaited: Vec<(Arc<Inflow>, u64)>, deadline: Instant) -> impl Future<Output = ()> {
     poll_fn(move |context| {
         // The other worker may be waiting for this processor.
@@ -126,7 +127,7 @@ impl Inflow {
 }
 
 impl<S: AsFd> Watched<S> {
-    /// Watches `stream` once `has_stream` is true.
+    /// Watches the socket once `has_stream` is true.
     pub(crate) fn new(stream: S, arrivals: Arc<Arrivals>, has_stream: Arc<AtomicBool>) -> Watched<S> {
         Watched { stream, arrivals, has_stream, inflow: None }
     }

@@ -1,4 +1,5 @@
-//! A connection to another node for one stream: a worker thread's requests, or a replication stream.
+//! A connection to another node for one stream: a worker thread's requests, or a replication
+//! stream.
 
 use std::io;
 use std::rc::Rc;

@@ -89,8 +89,8 @@ impl Peers {
     /// Opens a replication stream to the member `to` at `address`.
     ///
     /// # Errors
-    /// When the node cannot be reached, is another member, or refuses the stream. Also when this node
-    /// has no identity yet ([`Self::introduce`]).
+    /// When the node cannot be reached, is another member, or refuses the stream. Also when this
+    /// node has no identity yet ([`Self::introduce`]).
     pub fn open_stream<'a>(
         &'a self,
         to: NodeNumber,

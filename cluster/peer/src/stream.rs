@@ -10,8 +10,8 @@ use tonic::{Status, Streaming};
 
 use crate::{inline, worker};
 
-/// The most frames that each end of a stream buffers in each direction. Further frames wait at their
-/// sender.
+/// The most frames that each end of a stream buffers in each direction. Further frames wait at
+/// their sender.
 pub(crate) const FRAMES: usize = 8;
 
 /// One end of a replication stream. Dropping either end ends both. So does a frame of more than
@@ -41,8 +41,8 @@ pub(crate) fn outgoing(frames: mpsc::Receiver<Bytes>) -> Outgoing {
     ReceiverStream::new(frames).map(|content| Frame { content })
 }
 
-/// Starts to pass on the frames of a stream that `caller` has opened. The task runs on the thread of
-/// the connection, so that a frame reaches its receiver without waking another thread.
+/// Starts to pass on the frames of a stream that `caller` has opened. The task runs on the thread
+/// of the connection, so that a frame reaches its receiver without waking another thread.
 pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>, caller: Option<NodeNumber>) {
     let receiving = async move {
         if let Err(status) = receive(stream, incoming).await {
@@ -55,8 +55,8 @@ pub(crate) fn start_receiving(stream: Streaming<Frame>, incoming: mpsc::Sender<B
     }
 }
 
-/// Passes incoming frames on until either side ends the stream. A receiver that is an [`inline`] task
-/// may process them on this thread.
+/// Passes incoming frames on until either side ends the stream. A receiver that is an [`inline`]
+/// task may process them on this thread.
 pub(crate) async fn receive(mut stream: Streaming<Frame>, incoming: mpsc::Sender<Bytes>) -> Result<(), Status> {
     let mut closed = std::pin::pin!(incoming.closed());
     loop {

@@ -192,8 +192,8 @@ impl LocalNode {
     }
 
     /// Applies the groups and users of a lost log again, and the facts of a former cluster. This
-    /// comes before the node joins and gets slots. Otherwise pending writes without a group would become
-    /// dead letters, and clients would need no login.
+    /// comes before the node joins and gets slots. Otherwise pending writes without a group would
+    /// become dead letters, and clients would need no login.
     async fn restore(&self, raft_node: &RaftNode) {
         let groups = self.lost_log.as_ref().and_then(|lost| lost.groups.as_ref());
         let groups = groups.map(|groups| StateChange::SetGroups { text: groups.text.clone(), over: Some(0) });

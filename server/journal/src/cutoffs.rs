@@ -2,10 +2,10 @@
 //!
 //! Each slot has a *cutoff*: an epoch of the cluster. A new owner of the slot raises the cutoff to
 //! the epoch of its takeover, once its journal has all pending writes of the slot
-//! (its *claim*). A record with an older version is obsolete: the database already
-//! has it, or the owner that raised the cutoff has it or a newer record of the key. The cluster
-//! agrees on the cutoffs, so they survive a restart of all nodes, and no clock matters. A
-//! cutoff says nothing about records of another cluster (`writes/behind/adoption.rs`).
+//! (its *claim*). A record with an older version is obsolete: the database already has it, or the
+//! owner that raised the cutoff has it or a newer record of the key. The cluster agrees on the
+//! cutoffs, so they survive a restart of all nodes, and no clock matters. A cutoff says nothing
+//! about records of another cluster (`writes/behind/adoption.rs`).
 //!
 //! Each node stores its [`JournalReport`] in the state of the cluster.
 

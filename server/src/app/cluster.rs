@@ -1,5 +1,5 @@
-//! The tasks by which a node or a frontend reacts to new states of its cluster. [`crate::core::member`]
-//! has the state that they work on.
+//! The tasks by which a node or a frontend reacts to new states of its cluster.
+//! [`crate::core::member`] has the state that they work on.
 //!
 //! Raft agrees on a [`ClusterState`](forebay_cluster::ClusterState). [`follow`] applies each new
 //! state to the node. The tasks in [`duties`] do the work that a state assigns to this node: they

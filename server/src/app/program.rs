@@ -20,14 +20,14 @@ use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::{error, info, warn};
 
-use crate::app::cli::administer::AdministerError;
-use crate::app::cli::{administer, check, demo, feed, generate, migrate};
-use crate::app::cluster::survivor::Survivor;
-use crate::app::config::{Config, ConfigError, Invocation, Task, unknown_variables};
-use crate::app::start::app::{App, Ports};
-use crate::app::start::error::StartError;
-use crate::app::start::signals::Signals;
-use crate::app::start::{data_lock, logging, process_list, required_feeds, summary, tables};
+use super::cli::administer::AdministerError;
+use super::cli::{administer, check, demo, feed, generate, migrate};
+use super::cluster::survivor::Survivor;
+use super::config::{Config, ConfigError, Invocation, Task, unknown_variables};
+use super::start::app::{App, Ports};
+use super::start::error::StartError;
+use super::start::signals::Signals;
+use super::start::{data_lock, logging, process_list, required_feeds, summary, tables};
 use crate::node::Node;
 
 /// Threads for loads and housekeeping. Requests have threads of their own.

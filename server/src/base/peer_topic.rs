@@ -1,5 +1,5 @@
-//! The first byte of a request between nodes. Forwarded commands begin with a byte below 0x80. A node
-//! that lacks a topic takes its request for a broken command, and sends an empty answer.
+//! The first byte of a request between nodes. Forwarded commands begin with a byte below 0x80. A
+//! node that lacks a topic takes its request for a broken command, and sends an empty answer.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerTopic {

@@ -21,8 +21,8 @@ use forebay_tasks::Tasks;
 use tokio::runtime::Handle;
 use tracing::info;
 
-use crate::cache::freshness::meter;
-use crate::cache::{CacheDriver, groups};
+use super::freshness::meter;
+use super::{CacheDriver, groups};
 use crate::core::member::LocalMember;
 use events::EventHandler;
 use follower::Follower;

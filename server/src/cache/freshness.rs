@@ -1,11 +1,11 @@
 //! Removes cached values that the database has replaced.
 //!
 //! One node, the *feed leader*, reads the changes that are committed in the database
-//! ([`crate::cache::feed`]). It reports each changed key to the key's owner (`FOREBAY.CHANGED`). The owner
-//! removes the entry, and replies when the replicas have removed it, too. When the owners of all
-//! keys of a transaction have replied, the feed leader confirms the transaction to the database.
-//! From then on, the database need not keep the change for the feed. If a feed leader dies, the
-//! next one gets all unconfirmed changes again.
+//! ([`crate::cache::feed`]). It reports each changed key to the key's owner (`FOREBAY.CHANGED`).
+//! The owner removes the entry, and replies when the replicas have removed it, too. When the owners
+//! of all keys of a transaction have replied, the feed leader confirms the transaction to the
+//! database. From then on, the database need not keep the change for the feed. If a feed leader
+//! dies, the next one gets all unconfirmed changes again.
 //!
 //! # Why no outdated value is stored afterwards
 //!

@@ -100,8 +100,8 @@ pub struct Agreement {
     spared: Mutex<BTreeSet<String>>,
     /// Notified when the groups have changed, or one was spared.
     needs_key_types: Notify,
-    /// The tables' groups that are not used ([`crate::cache::groups::held`]), each with a key that it
-    /// would delete.
+    /// The tables' groups that are not used ([`crate::cache::groups::held`]), each with a key that
+    /// it would delete.
     pub(crate) held: Mutex<BTreeMap<String, String>>,
     /// The same for groups that a snapshot has keys of, until they are held back.
     pub(crate) contested: Mutex<BTreeMap<String, String>>,

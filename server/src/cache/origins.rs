@@ -12,7 +12,7 @@ use forebay_cluster::state::{SETTINGS_SINCE, StateChange};
 use futures_util::future::BoxFuture;
 use tracing::{error, info};
 
-use crate::cache::Cache;
+use super::Cache;
 use crate::core::member::LocalMember;
 use crate::core::member::settings::{ORIGIN, UNSET};
 

@@ -87,8 +87,8 @@ pub enum Flow {
     Scripts,
 }
 
-/// Work that needs other nodes, the disk or time. It ends with the reply or an error, so the request
-/// does not run again.
+/// Work that needs other nodes, the disk or time. It ends with the reply or an error, so the
+/// request does not run again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Errand {
     /// Wait for replicas, then reply with the number of them that hold the connection's writes

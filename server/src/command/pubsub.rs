@@ -1,4 +1,5 @@
-//! Pub/sub commands. [`crate::redis::pubsub`] explains how messages reach the subscribers of other nodes.
+//! Pub/sub commands. [`crate::redis::pubsub`] explains how messages reach the subscribers of other
+//! nodes.
 
 use bytes::{Buf, Bytes};
 use forebay_resp::{Protocol, Reply};

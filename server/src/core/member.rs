@@ -1,5 +1,5 @@
-//! The state of a node or a frontend in its cluster. [`crate::app::cluster`] has the tasks that work on
-//! it.
+//! The state of a node or a frontend in its cluster. [`crate::app::cluster`] applies each new state
+//! to all topics.
 
 mod former;
 pub mod health;
@@ -7,6 +7,7 @@ pub mod last_copies;
 pub mod level;
 pub mod reads;
 pub mod replication;
+pub mod risks;
 pub mod settings;
 
 use std::sync::Arc;

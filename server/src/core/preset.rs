@@ -4,10 +4,10 @@ use forebay_cluster::state::Member;
 use forebay_cluster::{ClusterState, Standing};
 use forebay_store::EvictionPolicy;
 
+use super::Core;
 use super::identity::{OnUnsure, Preset};
-use crate::core::Core;
-use crate::core::member::Cluster;
-use crate::core::member::settings::{ON_UNSURE, PRESET};
+use super::member::Cluster;
+use super::member::settings::{ON_UNSURE, PRESET};
 
 impl Core {
     /// A frontend without its own choice follows the nodes that have the preset.

@@ -19,12 +19,12 @@ use forebay_cluster::state::SlotSet;
 use forebay_cluster::{NodeNumber, SLOT_COUNT, Topology};
 use futures_util::future::join_all;
 
+use super::Core;
+use super::member::Cluster;
+use super::member::level::READ_LEASES;
+use super::member::reads::{ReadRoutes, Uses};
+use super::roles::Role;
 use crate::base::{beat, memory, stall};
-use crate::core::Core;
-use crate::core::member::Cluster;
-use crate::core::member::level::READ_LEASES;
-use crate::core::member::reads::{ReadRoutes, Uses};
-use crate::core::roles::Role;
 use message::ReadReport;
 use nearest::Nearest;
 

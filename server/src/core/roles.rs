@@ -30,8 +30,8 @@ pub enum Role {
 /// was handed over. A role that is read without the lock only hints at where to send a request.
 ///
 /// A slot may also *need revalidation*: it may have entries that were loaded by groups which have
-/// been replaced since ([`crate::cache::groups`]). The invariant holds for this flag, too. The
-/// flag is in the same byte as the role, so an ordinary slot costs requests nothing more.
+/// been replaced since ([`crate::cache::groups`]). The invariant holds for this flag, too. The flag
+/// is in the same byte as the role, so an ordinary slot costs requests nothing more.
 pub struct Roles {
     by_slot: Box<[AtomicU8]>,
     /// For each slot, see [`Self::was_searched`].

@@ -16,7 +16,7 @@ use forebay_cluster::peer::Password;
 use forebay_store::UnixMillis;
 use parking_lot::Mutex;
 
-use crate::core::output_limits::OutputLimits;
+use super::output_limits::OutputLimits;
 use crate::replication::read_leases::ReplicaReads;
 
 /// Run-time settings. Sizes are bytes.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::core::Core;
+use super::Core;
 
 /// The worker for jobs that only one worker does.
 pub const FIRST_WORKER: usize = 0;

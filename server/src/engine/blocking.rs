@@ -1,8 +1,8 @@
 //! Requests that wait for an element of a list, a sorted set or a stream (BLPOP, XREAD and so on).
 //!
 //! The client's node sends the owner one attempt after another. The owner holds an attempt until
-//! one of its keys changes, or for [`ATTEMPT`]. [`crate::redis::waiting`] explains the order of
-//! the requests.
+//! one of its keys changes, or for [`ATTEMPT`]. [`crate::redis::waiting`] explains the order of the
+//! requests.
 //!
 //! **No element is lost when the client stops waiting.** An attempt may have taken an element whose
 //! reply is still under way. So the node does not drop the attempt. It asks the owner to end it,

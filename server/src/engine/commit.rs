@@ -1,4 +1,5 @@
-//! Hands the changes of a run ([`crate::base::changes`]) to their consumers, while its keys are locked.
+//! Hands the changes of a run ([`crate::base::changes`]) to their consumers, while its keys are
+//! locked.
 //!
 //! | Consumer | Gets |
 //! |---|---|

@@ -31,9 +31,9 @@
 //!   the origin answers. So if the owner dies afterwards, its successor has no older value.
 //! - *No value that a replaced group has loaded is stored or returned.* A change of the groups
 //!   first replaces all of them at once. Then it marks each slot as needing revalidation, under its
-//!   shard's lock, and checks the slot's entries ([`crate::cache::groups`]). Before a flight
-//!   stores its value, it looks under that lock whether its group still serves the key. If it does,
-//!   the slot can be marked only after the value is stored, so the check of the entries finds the
+//!   shard's lock, and checks the slot's entries ([`crate::cache::groups`]). Before a flight stores
+//!   its value, it looks under that lock whether its group still serves the key. If it does, the
+//!   slot can be marked only after the value is stored, so the check of the entries finds the
 //!   value. If it does not, the key's present group repeats the load. A value that is used once is
 //!   checked again, under the locks of the run ([`fill::use_once`]).
 

@@ -345,8 +345,8 @@ pub(super) fn take(answers: &mut Bytes) -> Option<ForwardOutcome> {
     }
 }
 
-/// Writes the first answer, if it is a short reply, and returns true if it
-/// is an error. `None` for any other answer, which stays in `answers`.
+/// Writes the first answer, if it is a short reply, and returns true if it is an error. `None` for
+/// any other answer, which stays in `answers`.
 #[inline]
 pub(super) fn take_plain(answers: &mut Bytes, reply: &mut Reply) -> Option<bool> {
     let (header, rest) = answers.split_at_checked(ANSWER_HEADER)?;

@@ -1,6 +1,6 @@
 //! Serves other nodes: the requests that they forward, the changes of slots that this node has a
-//! replica of, and the messages of reads at replicas, pub/sub, client tracking, the
-//! freshness meter and the console.
+//! replica of, and the messages of reads at replicas, pub/sub, client tracking, the freshness meter
+//! and the console.
 
 use std::cell::Cell;
 use std::ops::Range;

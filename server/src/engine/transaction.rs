@@ -97,8 +97,8 @@ impl Engine {
     }
 
     /// Runs EXEC on this node, if the transaction can be one request and this node serves its keys.
-    /// Returns [`Errand::Transaction`] otherwise. WATCH also comes here, and always gets that result.
-    /// If the result is a wait, nothing has run, and the session still has its transaction.
+    /// Returns [`Errand::Transaction`] otherwise. WATCH also comes here, and always gets that
+    /// result. If the result is a wait, nothing has run, and the session still has its transaction.
     #[inline(never)]
     pub(super) fn exec_here(
         &self,

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 
 use super::mailbox;
 use super::mailbox::{Mailbox, Overflow, Push};
+use super::pubsub::channels::Subscribed;
+use super::tracking::terms::Terms;
+use super::users::user::DEFAULT;
 use crate::core::output_limits::{Class, Unsent};
-use crate::redis::pubsub::channels::Subscribed;
-use crate::redis::tracking::terms::Terms;
-use crate::redis::users::user::DEFAULT;
 use crate::replication::ReplicaReader;
 use id::ClientId;
 
@@ -53,8 +53,8 @@ pub struct Client {
     pub arrival_micros: AtomicU64,
     pub db: AtomicU16,
     pub protocol: AtomicU8,
-    /// [`Command::id`](crate::command::call::command::Command::id) of the last command; `u32::MAX` before
-    /// the first.
+    /// [`Command::id`](crate::command::call::command::Command::id) of the last command; `u32::MAX`
+    /// before the first.
     pub last_command: AtomicU32,
     /// The number of commands since MULTI, or [`NOT_QUEUEING`].
     pub queued: AtomicI32,

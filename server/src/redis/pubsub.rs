@@ -41,8 +41,8 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::core::Core;
 use crate::core::member::level::{MESSAGING, require_release};
-use crate::redis::pubsub::channels::wire;
-use crate::redis::pubsub::channels::wire::{Ask, ListenerRequest, SourceAnswer};
+use channels::wire;
+use channels::wire::{Ask, ListenerRequest, SourceAnswer};
 
 pub use listen::{listen, subscriptions_known};
 

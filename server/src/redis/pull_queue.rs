@@ -1,5 +1,5 @@
-//! The items that another process fetches by long polls: messages of channels, or changes of tracked
-//! keys. Listeners pull, because frontends have no port for other nodes.
+//! The items that another process fetches by long polls: messages of channels, or changes of
+//! tracked keys. Listeners pull, because frontends have no port for other nodes.
 //!
 //! **Invariant.** *The listener gets all items in their order, or the queue ends.* So a gap is
 //! always noticed.

@@ -86,10 +86,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use super::clients::Clients;
+use super::clients::id::ClientId;
+use super::pubsub::PubSub;
 use crate::core::Core;
-use crate::redis::clients::Clients;
-use crate::redis::clients::id::ClientId;
-use crate::redis::pubsub::PubSub;
 use broadcast::Prefixes;
 use subscribers::Subscribers;
 use subscriptions::Subscriptions;
@@ -164,7 +164,8 @@ pub struct Tracking {
     has_replica_readers: AtomicBool,
     pub subscribers: Subscribers,
     pub subscriptions: Subscriptions,
-    /// Held while [`crate::redis::tracking::notify::decide`] switches the store's reports on or off.
+    /// Held while [`crate::redis::tracking::notify::decide`] switches the store's reports on or
+    /// off.
     switch: Mutex<()>,
 }
 

@@ -1,9 +1,10 @@
 //! Huge collections in full syncs. A whole record would take as much memory again on both nodes, and
 //! so evict other keys.
 //!
-//! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the stream
-//! reaches the gap, it sends the value in pieces. So the replica gets the value as it was at that place
-//! among the effects. Writes of the key wait meanwhile, and so do others before the outbox overflows.
+//! The owner borrows the value under the slot's lock, and leaves a gap in the outbox. When the
+//! stream reaches the gap, it sends the value in pieces. So the replica gets the value as it was at
+//! that place among the effects. Writes of the key wait meanwhile, and so do others before the
+//! outbox overflows.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,7 +31,8 @@ pub(super) struct Departure {
 /// The value whose pieces a stream is receiving.
 pub(super) struct Arrival<'r> {
     slot: u16,
-    /// `None` once the slot has stopped taking this stream's records. Another stream may be sending the value again.
+    /// `None` once the slot has stopped taking this stream's records. Another stream may be sending
+    /// the value again.
     entry: Option<ArrivingEntry>,
     superseded: Superseded<'r>,
 }

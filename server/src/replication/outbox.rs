@@ -15,8 +15,8 @@ use tokio::sync::Notify;
 use crate::base::budget;
 
 /// The most bytes that may wait for a peer. If more wait when a record is added, all are dropped
-/// and the stream to the peer ends. The next stream begins with the owner's position of each slot, and
-/// replicas at another position request a full sync.
+/// and the stream to the peer ends. The next stream begins with the owner's position of each slot,
+/// and replicas at another position request a full sync.
 pub(super) const LIMIT: usize = 64 * 1024 * 1024;
 
 /// With a small `maxmemory`, the limit still leaves room for the entries of full syncs.

@@ -2,12 +2,12 @@
 //! answer.
 //!
 //! A replica asks the owner for the slots that it reads much more often than clients write them. It
-//! renews one *read lease* for all of them, over the stream that brings their changes. Each of these
-//! slots is *resumed* or *suspended* there, by records in the same stream. The replica answers a read
-//! only if its lease lasts, the slot is resumed, and it has the key ([`holding`]). It forwards all
-//! other reads. The owner suspends a slot before each change, and resumes it afterwards
-//! ([`granting`]). A suspension is *over* when the replica has acknowledged it, or when the
-//! replica's lease has ended.
+//! renews one *read lease* for all of them, over the stream that brings their changes. Each of
+//! these slots is *resumed* or *suspended* there, by records in the same stream. The replica
+//! answers a read only if its lease lasts, the slot is resumed, and it has the key ([`holding`]).
+//! It forwards all other reads. The owner suspends a slot before each change, and resumes it
+//! afterwards ([`granting`]). A suspension is *over* when the replica has acknowledged it, or when
+//! the replica's lease has ended.
 //!
 //! **Invariant.** *After a client has seen a change, or got its reply, no replica answers from a
 //! state without that change.*
@@ -24,8 +24,8 @@
 //!    no client sees a part of a transaction, or the second write of a pipeline without the first.
 //! 5. *A lease ends at the replica before it ends at the owner.* The replica counts from its
 //!    request, and subtracts the possible difference in the speed of two clocks. The owner counts
-//!    from its answer. The answer follows all earlier suspensions in the stream, so a late renewal is
-//!    harmless.
+//!    from its answer. The answer follows all earlier suspensions in the stream, so a late renewal
+//!    is harmless.
 //! 6. *The owner keeps a lease until it has ended,* even if the cluster has removed the replica, or
 //!    the stream has broken. So the replica stops answering before the owner stops waiting for it.
 //! 7. *No lease outlives the owner's right to the slot.* It ends before the owner's own lease.
@@ -33,9 +33,9 @@
 //! 8. *A replica that has missed a record answers nothing.* A failed record, a `Follow`, a full
 //!    sync and a new role all take the slot out of the lease, under the lock of its shard.
 //! 9. *Changes that send no record are suspended too, or predicted.* A slot stays suspended while
-//!    it may have entries of former groups ([`crate::cache::groups`]). For expiry, each lease has the
-//!    owner's time. The replica forwards the read of an entry whose deadline may have passed at the
-//!    owner. A [step of the owner's clock](super::clock_steps) voids this prediction.
+//!    it may have entries of former groups ([`crate::cache::groups`]). For expiry, each lease has
+//!    the owner's time. The replica forwards the read of an entry whose deadline may have passed at
+//!    the owner. A [step of the owner's clock](super::clock_steps) voids this prediction.
 //! 10. *A replica has no entry that its owner lacks,* so the owner's removals reach all entries. A
 //!     new owner that may lack entries, for example after an eviction, gives all replicas a full
 //!     sync.

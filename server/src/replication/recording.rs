@@ -48,8 +48,8 @@ pub(super) struct ChangedKey<'c> {
 impl Replication {
     /// Sends the changes of a run to the replicas, and sorts them by key. Call it under the same
     /// locks as the run. Before the call, remove loaded values that the store must not keep
-    /// ([`crate::cache::freshness::fill`]). Returns the records that replicas must process before the
-    /// reply, if the reply waits for replicas.
+    /// ([`crate::cache::freshness::fill`]). Returns the records that replicas must process before
+    /// the reply, if the reply waits for replicas.
     pub fn record(&self, keyspace: &mut Keyspace<'_>, changes: &mut [KeyChange<'_>]) -> Recorded {
         let mut recorded = Recorded::default();
         match &*changes {

@@ -61,8 +61,8 @@ enum Fault {
 }
 
 impl Replication {
-    /// Applies the records that a peer sends, until the stream ends. Called for each stream that a peer
-    /// opens to this node.
+    /// Applies the records that a peer sends, until the stream ends. Called for each stream that a
+    /// peer opens to this node.
     pub async fn follow(&self, host: &dyn Host, from: NodeNumber, stream: EffectStream) {
         // A panic ends the stream as a broken connection does, and the owner opens another one.
         let error = match forebay_tasks::attempt("replica", self.follow_to_end(host, from, stream)).await {
@@ -199,10 +199,10 @@ impl Replication {
         }
     }
 
-    /// Returns a number for a new stream of peer `from`, and a shared cell that always has the number
-    /// of the peer's latest stream. The owner may open a new stream before this node has noticed the
-    /// end of the old one. Late records of the old stream must not be applied after records of the
-    /// new one. So each stream compares its own number with the cell.
+    /// Returns a number for a new stream of peer `from`, and a shared cell that always has the
+    /// number of the peer's latest stream. The owner may open a new stream before this node has
+    /// noticed the end of the old one. Late records of the old stream must not be applied after
+    /// records of the new one. So each stream compares its own number with the cell.
     fn begin_stream(&self, from: NodeNumber) -> (u64, Arc<AtomicU64>) {
         let mut latest_streams = self.latest_streams.lock();
         let latest = Arc::clone(latest_streams.entry(from).or_default());
@@ -211,10 +211,10 @@ impl Replication {
         (stream, latest)
     }
 
-    /// Applies a record under the locks of its slots. `number` is the record's number in its stream.
-    /// `bytes` is the memory of the record. The store keeps this memory for a large value, instead
-    /// of copying the value. Returns a reply for each slot in which the record was not applied, if
-    /// the owner must learn of it.
+    /// Applies a record under the locks of its slots. `number` is the record's number in its
+    /// stream. `bytes` is the memory of the record. The store keeps this memory for a large value,
+    /// instead of copying the value. Returns a reply for each slot in which the record was not
+    /// applied, if the owner must learn of it.
     fn apply_record(
         &self,
         host: &dyn Host,
@@ -370,8 +370,8 @@ fn apply_to_slot(
     match record {
         Record::Follow { former_epoch, position, .. } => {
             log.expect_owner(from, position.epoch)?;
-            // From here on, the replica ignores the slot's records from earlier streams, even if the
-            // check below finds that it needs a full sync.
+            // From here on, the replica ignores the slot's records from earlier streams, even if
+            // the check below finds that it needs a full sync.
             log.state = ReplicaState::default();
             let inherited = Position { epoch: *former_epoch, ..*position };
             if log.resync.is_some() || log.lacks_effect || (log.position != *position && log.position != inherited) {
@@ -522,8 +522,9 @@ impl SlotLog {
         }
     }
 
-    /// Returns the replica's state if the replica gets its records by this stream. After a change of
-    /// the slot's owner, this fails for every stream until the new owner sends `Follow` or `Begin`.
+    /// Returns the replica's state if the replica gets its records by this stream. After a change
+    /// of the slot's owner, this fails for every stream until the new owner sends `Follow` or
+    /// `Begin`.
     fn state_in(&self, stream: u64) -> Result<ReplicaState, ApplyError> {
         match self.state {
             ReplicaState::Following { stream: known } | ReplicaState::Receiving { stream: known, .. }
@@ -545,9 +546,9 @@ impl SlotLog {
         }
     }
 
-    /// Notes that a record of this stream was not applied. The stream's next records of the slot are
-    /// then ignored until a `Follow` or `Begin`. A replica that follows another stream continues with
-    /// it, because this stream may belong to a former owner.
+    /// Notes that a record of this stream was not applied. The stream's next records of the slot
+    /// are then ignored until a `Follow` or `Begin`. A replica that follows another stream
+    /// continues with it, because this stream may belong to a former owner.
     fn detach_from(&mut self, stream: u64) {
         match self.state {
             ReplicaState::Following { stream: other } | ReplicaState::Receiving { stream: other, .. }

@@ -34,8 +34,8 @@ pub trait Opener: Send + Sync + 'static {
 }
 
 impl Replication {
-    /// Keeps a stream open to every peer that has a replica of a slot of this node, or is to get one.
-    /// Runs until the future is dropped, which ends the streams.
+    /// Keeps a stream open to every peer that has a replica of a slot of this node, or is to get
+    /// one. Runs until the future is dropped, which ends the streams.
     pub async fn keep_streams(self: Arc<Self>, host: Arc<dyn Host>, opener: Arc<impl Opener>) {
         let mut changes = self.peers_changed.subscribe();
         let mut streams = Streams::default();
@@ -75,8 +75,8 @@ impl Replication {
             tracing::warn!(peer = peer.number.0, %error, "replication with a peer was interrupted, and starts again");
         }
         lease.close();
-        // The outbox is restarted now, so that it collects the effects until the next stream opens. A
-        // replica that has missed nothing so far can then continue without a full sync.
+        // The outbox is restarted now, so that it collects the effects until the next stream opens.
+        // A replica that has missed nothing so far can then continue without a full sync.
         if !peer.is_retired() {
             self.restart(peer);
         }

@@ -65,9 +65,8 @@ use std::time::Duration;
 use forebay_journal::record::KeyRecord;
 use forebay_store::{Fill, Key, Keyspace, Presence, UnixMillis};
 
-use super::scratch;
+use super::{Writes, scratch};
 use crate::replication::Duty;
-use crate::writes::Writes;
 
 pub use adoption::{CLUSTER_SUFFIX, adopt, save_all_pending};
 pub use lanes::{flush_before_the_end, start};

@@ -60,10 +60,10 @@ pub fn apply(keyspace: &mut Keyspace<'_>, key: &Key<'_>, fields: &[ChangedField]
     debug_assert!(applied.is_ok(), "the type was checked");
 }
 
-/// A part of the key's value that is enough to run the command. It has the
-/// members that the arguments name, and another one if there is any. So the command removes the
-/// last member of the part only if it removes the last member of the value. `None` if the command
-/// needs the whole value.
+/// A part of the key's value that is enough to run the command. It has the members that the
+/// arguments name, and another one if there is any. So the command removes the last member of the
+/// part only if it removes the last member of the value. `None` if the command needs the whole
+/// value.
 pub fn named_part(keyspace: &mut Keyspace<'_>, key: &Key<'_>, spec: WriteSpec, args: Args<'_>) -> Option<Value> {
     if !spec.only_named {
         return None;

@@ -10,13 +10,12 @@ use forebay_origin::{
 };
 use forebay_store::{Fence, FillOutcome, Key, Keyspace, OwnedEntry, Presence, UnixMillis};
 
-use super::fields;
+use super::turns::{EntryReceiver, Turn};
+use super::{Writes, fields};
 use crate::base::error::CommandError;
 use crate::cache::freshness::fill;
 use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
-use crate::writes::Writes;
-use crate::writes::turns::{EntryReceiver, Turn};
 
 /// A change of one key, to be made at the origin and in the cache.
 pub struct OriginWrite {

@@ -1,7 +1,7 @@
-//! Counts the invalidations of whole groups, and stores the facts of each [`Subject`]. A
-//! group covers the keys of one pattern, such as `product:{id}`, that are loaded from the database.
-//! It is invalidated when changes of the database may have been missed, or when a change can
-//! concern any key of the group.
+//! Counts the invalidations of whole groups, and stores the facts of each [`Subject`]. A group
+//! covers the keys of one pattern, such as `product:{id}`, that are loaded from the database. It is
+//! invalidated when changes of the database may have been missed, or when a change can concern any
+//! key of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -83,8 +83,8 @@ impl Facts {
         })
     }
 
-    /// If the counters of `groups` do not fit, returns a fact that makes room for them. It
-    /// removes the counters of the groups for which `is_used` is false. It needs the level 0.5.
+    /// If the counters of `groups` do not fit, returns a fact that makes room for them. It removes
+    /// the counters of the groups for which `is_used` is false. It needs the level 0.5.
     pub fn room_for(&self, groups: &[String], is_used: impl Fn(&str) -> bool) -> Option<Fact> {
         let unused = || self.generations.keys().map(String::as_str).filter(|group| !is_used(group)).collect::<Vec<_>>();
         (self.count_with(groups) > MAX_GROUPS).then(|| Subject::ForgottenGroups.fact(unused().join("\0")))

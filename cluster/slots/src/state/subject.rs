@@ -22,8 +22,8 @@ pub enum Subject {
     /// is released.
     HeldTable,
     GroupHistory,
-    /// The groups whose counters are removed, with zero bytes between them. It is not stored, except
-    /// by nodes before version 0.5.
+    /// The groups whose counters are removed, with zero bytes between them. It is not stored,
+    /// except by nodes before version 0.5.
     ForgottenGroups,
     /// For each node: its report on pending writes.
     JournalReport,

@@ -250,7 +250,8 @@ fn longest_delay(cluster: &Cluster, node: usize, commits: &Mutex<Vec<Instant>>, 
 }
 
 /// After a change, the freshness meter asks all nodes which value they would serve for the key: as
-/// its owner, or from a replica. Without the guard `drop`, it must find stale values in both places.
+/// its owner, or from a replica. Without the guard `drop`, it must find stale values in both
+/// places.
 #[test]
 fn the_freshness_meter_samples_owners_and_replicas() {
     let (database, cluster) = start_with(ClusterOptions::with("--replica-reads always --freshness-samples 200"));

@@ -22,8 +22,8 @@ const ENOUGH: u64 = 100;
 /// A fault that is applied to a node.
 type Fault = fn(&mut NodeProcess);
 
-/// Replicas answer reads of hot keys while clients write these keys, and while the owner
-/// shuts down, is killed, and is paused. The history must stay linearizable.
+/// Replicas answer reads of hot keys while clients write these keys, and while the owner shuts
+/// down, is killed, and is paused. The history must stay linearizable.
 #[test]
 fn a_hot_key_is_never_read_stale() {
     let mut cluster =

@@ -20,7 +20,7 @@ use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
 use crate::app::config::{ClusterAction, Config};
-use crate::core::member::health::watch::PAIR;
+use crate::core::member::risks::PAIR;
 use crate::core::member::settings;
 
 pub use groups::administer_groups;

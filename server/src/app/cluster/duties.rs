@@ -187,9 +187,9 @@ async fn hand_over_to(
     if moved { held.len() } else { 0 }
 }
 
-/// Waits until the slots' writes under way and reads at replicas have
-/// ended, and until `to` has all effects of the slots. Then also waits for the other replicas, but
-/// only for a short time. Returns the slots of which `to` has a complete replica.
+/// Waits until the slots' writes under way and reads at replicas have ended, and until `to` has all
+/// effects of the slots. Then also waits for the other replicas, but only for a short time. Returns
+/// the slots of which `to` has a complete replica.
 async fn drained(node: &Node, slots: &SlotSet, to: NodeNumber) -> SlotSet {
     let Some(member) = node.member() else { return SlotSet::new() };
     // The slots are frozen, so no new write begins. Wait for the writes under way at the origin.

@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tracing::{info, warn};
 
-use crate::app::start::app::App;
+use super::app::App;
 use crate::base::stall;
 use crate::cache::feed::footprint::remove_at_the_end;
 use crate::engine::Engine;

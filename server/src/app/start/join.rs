@@ -227,7 +227,7 @@ fn start_tasks(node: &Node, is_alone: bool, tasks: &mut Tasks) {
     tasks.keep("last-copies", &node.core, last_copies::watch);
     tasks.keep("member-settings", node, announcing::keep_announced);
     tasks.keep("origin-comparison", &node.cache, origins::compare);
-    tasks.keep("cluster-health", &node.core, crate::core::member::health::watch::watch);
+    tasks.keep("cluster-health", &node.core, crate::core::member::risks::watch);
     tasks.keep("read-reports", &node.core, crate::core::reads::report);
 }
 

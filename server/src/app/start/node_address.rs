@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use forebay_cluster::NodeId;
 use tracing::{info, warn};
 
+use super::data_dir;
+use super::data_dir::DataDirError;
 use crate::app::config::{Config, IdentityConfig};
-use crate::app::start::data_dir;
-use crate::app::start::data_dir::DataDirError;
 use crate::base::ecs;
 
 /// A node's identity, address and zone.

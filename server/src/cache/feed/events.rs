@@ -322,8 +322,8 @@ impl EventHandler {
     }
 
     /// The cluster counts the invalidations of a limited number of groups, and the groups of
-    /// `--tables` come and go. Returns the fact that removes the counters of former groups,
-    /// if necessary.
+    /// `--tables` come and go. Returns the fact that removes the counters of former groups, if
+    /// necessary.
     fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<Fact> {
         let state = Arc::clone(&membership.state().borrow());
         let served = self.driver.cache.origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();

@@ -5,8 +5,8 @@
 //! invalidated once, and new ones expire after `--feed-down-ttl`.
 //!
 //! A feed that fails because the primary is down makes no group unfollowed. No row changes then,
-//! and the entries are needed most. A feed that panics or [lapses](crate::cache::freshness::horizon) makes
-//! its groups unfollowed at once.
+//! and the entries are needed most. A feed that panics or
+//! [lapses](crate::cache::freshness::horizon) makes its groups unfollowed at once.
 //!
 //! If `FOREBAY.SYNC` meets a group that is unfollowed for an error of its own, the group is
 //! *suspended* until it is followed again. It caches nothing, so that SYNC holds for all groups.

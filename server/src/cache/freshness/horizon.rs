@@ -32,8 +32,8 @@ use crate::base::guards::Guard;
 use crate::base::peer_topic::PeerTopic;
 use crate::base::{beat, stall};
 use crate::cache::Cache;
-use crate::cache::freshness::horizon::marks::{Horizon, MARKED};
 use crate::core::member::level::HORIZONS;
+use marks::{Horizon, MARKED};
 
 /// The request for the ages of the horizons. Earlier releases answer it with nothing.
 pub const QUESTION: [u8; 2] = [PeerTopic::Sync as u8, u8::MAX];

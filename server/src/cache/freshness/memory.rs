@@ -234,9 +234,8 @@ impl Memory {
         section.floor(slot).is_before(at).then(|| Arc::clone(snapshot))
     }
 
-    /// The snapshot of the key's entry. `None` if the snapshot is
-    /// not known, or if another node may have stored the entry. Unlike [`Self::seen_by_entry`],
-    /// this ignores the slot's floor.
+    /// The snapshot of the key's entry. `None` if the snapshot is not known, or if another node may
+    /// have stored the entry. Unlike [`Self::seen_by_entry`], this ignores the slot's floor.
     pub fn load_of_entry(&self, slot: u16, key: &[u8]) -> Option<Arc<Snapshot>> {
         let section = self.section(slot).lock();
         let (snapshot, at) = section.load_of_entry(key)?;

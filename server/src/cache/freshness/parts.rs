@@ -35,11 +35,11 @@ use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, is_wide_part, roster_o
 use forebay_resp::Reply;
 use forebay_store::Key;
 
+use super::memory::LoadFacts;
 use crate::base::error::CommandError;
 use crate::cache::Cache;
-use crate::cache::freshness::memory::LoadFacts;
-use crate::cache::freshness::parts::index::{DROPPED_SHARE, Member, Parts, is_nearly_full};
 use crate::core::turns::{FIRST_WORKER, Pauses};
+use index::{DROPPED_SHARE, Member, Parts, is_nearly_full};
 
 /// The time for which a missing key stays in the index. Meanwhile, a replica may still have its entry,
 /// and a request may still use its loaded value.

@@ -13,8 +13,7 @@ use tracing::info;
 use super::history::History;
 use super::service::{GroupsService, refused};
 use super::sets::{GroupSets, sets_in};
-use super::{MAX_TEXT, level};
-use crate::cache::groups::file;
+use super::{MAX_TEXT, file, level};
 
 /// The longest time that `apply` waits until this node uses the groups that the cluster has agreed
 /// on.

@@ -10,11 +10,10 @@ use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::{derived, differences, held, tables};
+use super::{AgreedGroups, Sources, derived, differences, file, held, one_line, tables, unfollowed};
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
 use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::cache::groups::{AgreedGroups, Sources, file, one_line, unfollowed};
 use crate::core::member::level::HORIZONS;
 use crate::core::member::settings::GROUPS;
 

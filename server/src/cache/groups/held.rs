@@ -10,8 +10,8 @@ use forebay_origin::{GroupConfig, shown_key};
 use forebay_resp::{bulks, take_number, take_reply};
 use tracing::error;
 
+use super::Sources;
 use super::follow::replace;
-use crate::cache::groups::Sources;
 use crate::cache::{Cache, CacheDriver};
 
 /// The held groups, each with one of the keys.

@@ -6,11 +6,11 @@
 //! carries no fingerprint. But it may still have values that were loaded before the invalidation.
 //! So an invalidation drops these entries of the group as well.
 //!
-//! The search for such entries ([`crate::cache::freshness::sweep`]) takes a while, and a client may write meanwhile.
-//! The entry that it writes must stay. It has no old values, because an old entry is dropped before
-//! the write. So when a client writes a key in a slot that was not searched yet, the present
-//! definition of the key's group is remembered ([`InvalidatedGroups::note_write`]). The entry is
-//! old only if that definition has changed since then.
+//! The search for such entries ([`crate::cache::freshness::sweep`]) takes a while, and a client may
+//! write meanwhile. The entry that it writes must stay. It has no old values, because an old entry
+//! is dropped before the write. So when a client writes a key in a slot that was not searched yet,
+//! the present definition of the key's group is remembered ([`InvalidatedGroups::note_write`]). The
+//! entry is old only if that definition has changed since then.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;

@@ -12,10 +12,10 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::follow::AGREED;
+use super::one_line;
 use super::sets::sets_in;
 use super::warm::Warmings;
 use crate::cache::freshness::audit::verify::verify;
-use crate::cache::groups::one_line;
 use crate::cache::{Cache, CacheDriver};
 use crate::core::member::level::{HORIZONS, require_release};
 

@@ -16,8 +16,8 @@ use forebay_cluster::state::{ClusterState, StateChange, Subject};
 use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfig, Origin, Reads, ServedTables};
 use tracing::{info, warn};
 
+use super::Sources;
 use super::follow::replace;
-use crate::cache::groups::Sources;
 use crate::cache::{Cache, CacheDriver};
 
 const HASH: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);

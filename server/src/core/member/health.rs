@@ -1,7 +1,5 @@
 //! The conditions of the cluster and of this process that operators must know of.
 
-pub mod watch;
-
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
@@ -12,7 +10,7 @@ use parking_lot::Mutex;
 /// A loss is reported for this long.
 const LOSS_REPORTED: Duration = Duration::from_secs(3600);
 
-/// The results of [`crate::core::member::health::watch::watch`] and of other checks.
+/// The results of [`crate::core::member::risks::watch`] and of other checks.
 #[derive(Default)]
 pub struct Health {
     pub(crate) has_settled: AtomicBool,

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use forebay_cluster::state::{ClusterState, Member, StateChange};
 use tracing::{debug, error, info, warn};
 
+use super::LocalMember;
 use crate::core::Core;
-use crate::core::member::LocalMember;
 
 /// The pause between two looks at members that are away.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -1,5 +1,5 @@
-//! The settings in which all members should agree. [`crate::app::cluster::announcing`] stores them in the
-//! cluster's state.
+//! The settings in which all members should agree. [`crate::app::cluster::announcing`] stores them
+//! in the cluster's state.
 
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use crate::base::peer_topic::PeerTopic;
 /// The bytes of a slot and its count.
 const COUNT_BYTES: usize = size_of::<u16>() + size_of::<u8>();
 
-/// A report for one node. On the wire, [`PeerTopic::Reads`] is followed by `reads` and the length of `slots`
-/// as u32, and then by `slots` and `uses`. All numbers are little endian.
+/// A report for one node. On the wire, [`PeerTopic::Reads`] is followed by `reads` and the length
+/// of `slots` as u32, and then by `slots` and `uses`. All numbers are little endian.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadReport {
     /// The forwarded reads of all slots for which the sender prefers the node.

@@ -1,5 +1,5 @@
-//! Fetches the [transcripts](crate::redis::pubsub::channels::monitors) of all processes for this process'
-//! monitors. If lines may be missing, the monitors are disconnected.
+//! Fetches the [transcripts](crate::redis::pubsub::channels::monitors) of all processes for this
+//! process' monitors. If lines may be missing, the monitors are disconnected.
 
 use std::convert::Infallible;
 use std::sync::Arc;

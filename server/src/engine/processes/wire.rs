@@ -1,4 +1,5 @@
-//! The questions about clients, and their answers. Each message begins with [`PeerTopic::Processes`].
+//! The questions about clients, and their answers. Each message begins with
+//! [`PeerTopic::Processes`].
 
 use std::collections::HashMap;
 

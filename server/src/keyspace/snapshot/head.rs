@@ -16,8 +16,8 @@ use forebay_cluster::{Release, SLOT_COUNT};
 use forebay_rdb::{RdbError, RdbItem, RdbReader, write};
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::FileHead;
 use crate::core::member::level::MOVING_IN;
-use crate::keyspace::snapshot::FileHead;
 
 const FORMAT: &[u8] = b"forebay-format";
 const CLUSTER: &[u8] = b"forebay-cluster";

@@ -15,9 +15,8 @@ use forebay_rdb::{RdbItem, RdbReader};
 use tracing::{error, info, warn};
 
 use super::head::{FOREIGN, Unreadable};
-use super::{UNUSED, belongs_to_the_database, head, names};
+use super::{Snapshots, UNUSED, belongs_to_the_database, head, names};
 use crate::base::memory;
-use crate::keyspace::snapshot::Snapshots;
 use crate::redis::scripts;
 
 /// The file of a full node may exceed its memory limit by one part in this many.

@@ -11,10 +11,10 @@ use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{ClusterState, Member, SnapshotMark, StateChange};
 use tracing::{debug, warn};
 
+use super::{Snapshots, load, schedule};
 use crate::cache::groups::held;
 use crate::core::member::level::MOVING_IN;
 use crate::core::member::replication::report_positions;
-use crate::keyspace::snapshot::{Snapshots, load, schedule};
 
 /// The pause after a failed proposal, and between two looks at members that are away.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -15,9 +15,8 @@ use forebay_store::{SavedEntry, StoreSnapshot};
 
 use super::head::FOREIGN;
 use super::names::Names;
-use super::{belongs_to_the_database, names};
+use super::{FileHead, Snapshots, belongs_to_the_database, names};
 use crate::base::memory;
-use crate::keyspace::snapshot::{FileHead, Snapshots};
 use crate::redis::scripts;
 use crate::replication::Duty;
 

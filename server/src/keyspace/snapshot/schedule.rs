@@ -10,9 +10,9 @@ use forebay_cluster::state::{SnapshotMark, Standing, StateChange};
 use forebay_tasks::Tasks;
 use tracing::{debug, error, info};
 
+use super::Snapshots;
 use super::save::{SaveError, SaveTerms, Saved, save};
 use crate::core::member::level::MOVING_IN;
-use crate::keyspace::snapshot::Snapshots;
 
 /// A save waits this long for slots that the node is being sent. Then it leaves them out, because
 /// their owners save them, too.

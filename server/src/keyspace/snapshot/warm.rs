@@ -8,9 +8,9 @@ use forebay_cluster::slot_of;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use super::Snapshots;
 use crate::cache::CacheDriver;
 use crate::cache::groups::warm::load_slowly;
-use crate::keyspace::snapshot::Snapshots;
 
 /// The interval at which a node looks for names.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -15,10 +15,10 @@ use forebay_store::{Compaction, UnixMillis};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::Upkeep;
 use crate::base::memory;
 use crate::base::memory::Resident;
 use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
-use crate::keyspace::upkeep::Upkeep;
 
 /// The state and the statistics of a node's compactions.
 #[derive(Default)]

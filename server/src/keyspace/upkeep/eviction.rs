@@ -24,11 +24,11 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tracing::warn;
 
+use super::Upkeep;
 use crate::base::events::Classes;
 use crate::base::log_limit::LogLimit;
 use crate::base::{budget, memory, stall};
 use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
-use crate::keyspace::upkeep::Upkeep;
 use crate::replication::{Replication, Shortage};
 
 /// The state of a node's evictions.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use forebay_store::{ExpiryShare, Garbage, UnixMillis};
 
+use super::Upkeep;
 use crate::base::clock::Instant;
 use crate::core::turns::{Pauses, TURN};
-use crate::keyspace::upkeep::Upkeep;
 
 /// Entries that are visited between two checks of the clock.
 const STEP: usize = 128;

@@ -2,8 +2,8 @@
 
 use forebay_store::Garbage;
 
+use super::Upkeep;
 use crate::core::member::LocalMember;
-use crate::keyspace::upkeep::Upkeep;
 use crate::redis::tracking;
 use crate::replication::Recorded;
 

@@ -6,11 +6,11 @@ use std::time::Instant;
 use forebay_origin::UsageCounts;
 use forebay_store::StoreCounters;
 
+use super::Upkeep;
 use crate::base::memory;
 use crate::base::telemetry::history::{LoadPoint, STEP, STEP_MILLIS};
 use crate::base::telemetry::per_worker::CommandTotals;
 use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
-use crate::keyspace::upkeep::Upkeep;
 
 /// The node's counters at one moment.
 pub(super) struct Reading {

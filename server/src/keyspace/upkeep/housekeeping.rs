@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use forebay_tasks::Tasks;
 use tracing::warn;
 
+use super::{Upkeep, eviction, expiry, history, resident};
 use crate::base::{budget, memory, stall};
-use crate::keyspace::upkeep::{Upkeep, eviction, expiry, history, resident};
 use crate::redis::clients::Order;
 use crate::redis::tracking::listen;
 use crate::redis::{pubsub, tracking};

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use forebay_store::EvictionPolicy;
 
+use super::eviction::superseded;
+use super::{Upkeep, compaction};
 use crate::base::memory::Resident;
 use crate::base::{budget, memory};
 use crate::core::turns::TURN;
-use crate::keyspace::upkeep::eviction::superseded;
-use crate::keyspace::upkeep::{Upkeep, compaction};
 
 /// Resident memory may exceed the limit by this percentage. The target is 10 %, and the last
 /// percent covers the growth until the next check.

@@ -4,16 +4,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use forebay_store::UnixMillis;
 
-use super::{eviction, resident};
+use super::{Upkeep, eviction, resident};
 use crate::base::memory;
-use crate::keyspace::upkeep::Upkeep;
 
 /// Entries that are evicted between two checks of memory. With fewer, more time would go into
 /// choosing shards of this node's store and taking their locks.
 const EVICTIONS_IN_A_ROW: usize = 16;
 
 /// The most entries that one request evicts to make room for itself, which takes about a
-/// millisecond. Later requests and the first worker ([`crate::keyspace::upkeep::eviction`]) evict the rest.
+/// millisecond. Later requests and the first worker ([`crate::keyspace::upkeep::eviction`]) evict
+/// the rest.
 const EVICTIONS_PER_REQUEST: usize = 1024;
 
 /// While eviction is under way, memory may exceed `maxmemory` by one sixteenth of it before writes

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
+use super::Upkeep;
 use crate::base::log_limit::LogLimit;
-use crate::keyspace::upkeep::Upkeep;
 
 /// The length of the probe's sleeps. A quota's period is 100 ms, so longer sleeps can miss each pause.
 const NAP: Duration = Duration::from_millis(5);

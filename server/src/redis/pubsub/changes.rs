@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::redis::pubsub::PubSub;
-use crate::redis::pubsub::channels::ChannelKind;
+use super::PubSub;
+use super::channels::ChannelKind;
 
 /// With a group's name: each message is a key that a commit has changed.
 pub const CHANGED: &str = "__forebay__:changed:";

@@ -11,13 +11,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
+use super::PubSub;
+use super::channels::listeners::SILENCE;
+use super::channels::sources::Source;
+use super::channels::wire;
+use super::channels::wire::{Ask, InterestUpdate, ListenerRequest, SourceAnswer};
 use crate::core::member::Cluster;
 use crate::core::member::level::MESSAGING;
-use crate::redis::pubsub::PubSub;
-use crate::redis::pubsub::channels::listeners::SILENCE;
-use crate::redis::pubsub::channels::sources::Source;
-use crate::redis::pubsub::channels::wire;
-use crate::redis::pubsub::channels::wire::{Ask, InterestUpdate, ListenerRequest, SourceAnswer};
 
 /// The longest wait for an answer. It includes the transfer of a large message.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

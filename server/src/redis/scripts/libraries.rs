@@ -7,8 +7,8 @@ use foldhash::fast::RandomState;
 use forebay_script::{Library, LibraryFunction};
 use smallvec::SmallVec;
 
+use super::request::{LibraryEdit, RestorePolicy};
 use crate::base::error::CommandError;
-use crate::redis::scripts::request::{LibraryEdit, RestorePolicy};
 
 /// The most bytes of all sources. They are part of the cluster's state, which every process holds.
 pub const MAX_SOURCES: usize = 512 << 10;

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use super::request::ScriptKind;
 use crate::base::error::CommandError;
-use crate::redis::scripts::request::ScriptKind;
 
 const READING: u8 = 0;
 const WRITING: u8 = 1;

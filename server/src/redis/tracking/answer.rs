@@ -1,13 +1,13 @@
-//! Answers nodes that listen to changes of this node's keys ([`crate::redis::tracking::subscribers`]).
+//! Answers nodes that listen to changes of this node's keys
+//! ([`crate::redis::tracking::subscribers`]).
 
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 
 use super::drain::{DRAIN_LIMIT, await_removals};
-use super::notify;
-use crate::redis::tracking::message::{Drained, SubscriptionRequest};
-use crate::redis::tracking::{Tracking, message};
+use super::message::{Drained, SubscriptionRequest};
+use super::{Tracking, message, notify};
 
 /// Answers a message of a listening node.
 pub(crate) async fn answer_listener(tracking: &Tracking, request: Bytes) -> BytesMut {

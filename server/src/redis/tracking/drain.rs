@@ -11,11 +11,11 @@ use std::time::Duration;
 use forebay_cluster::{SLOT_COUNT, Standing};
 use futures_util::future::try_join_all;
 
+use super::message::{Drained, SubscriptionRequest};
 use super::notify::deliver;
+use super::{Tracking, message};
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
-use crate::redis::tracking::message::{Drained, SubscriptionRequest};
-use crate::redis::tracking::{Tracking, message};
 
 /// The longest wait for all owners. After it, the client empties its cache.
 pub(super) const DRAIN_LIMIT: Duration = Duration::from_millis(500);

@@ -13,12 +13,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tracing::debug;
 
-use super::notify;
+use super::message::{ChangedKeys, SubscriptionRequest, TrackedChange};
+use super::subscribers::SIGN_OF_LIFE;
+use super::subscriptions::Token;
+use super::{ReaderId, Tracking, Writer, message, notify};
 use crate::core::member::Cluster;
-use crate::redis::tracking::message::{ChangedKeys, SubscriptionRequest, TrackedChange};
-use crate::redis::tracking::subscribers::SIGN_OF_LIFE;
-use crate::redis::tracking::subscriptions::Token;
-use crate::redis::tracking::{ReaderId, Tracking, Writer, message};
 
 /// The longest wait for an owner's answer. Without changes, an owner answers after
 /// [`SIGN_OF_LIFE`]. If no answer comes in time, this node invalidates the owner's keys. So clients

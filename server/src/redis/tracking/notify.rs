@@ -8,13 +8,13 @@ use bytes::Bytes;
 use forebay_cluster::{SLOT_COUNT, Topology};
 use forebay_store::{Key, KeyWatcher};
 
+use super::table::Readers;
+use super::terms::Terms;
+use super::{ReaderId, Tracking, WRITER, Writer};
 use crate::base::budget;
 use crate::base::events::Classes;
 use crate::redis::clients::Client;
 use crate::redis::mailbox::Push;
-use crate::redis::tracking::table::Readers;
-use crate::redis::tracking::terms::Terms;
-use crate::redis::tracking::{ReaderId, Tracking, WRITER, Writer};
 
 thread_local! {
     /// Connections with messages of the present [`Burst`]. `None` outside of one.

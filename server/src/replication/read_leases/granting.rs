@@ -10,8 +10,7 @@ use forebay_cluster::state::SlotSet;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::LONGEST;
-use super::{ReadLease, Suspensions};
+use super::{LONGEST, ReadLease, Suspensions};
 use crate::base::guards::Guard;
 use crate::replication::effect::{LeaseTerms, Record};
 use crate::replication::slot_log::SlotLog;

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use forebay_cluster::membership::Timing;
 use forebay_cluster::state::SlotSet;
 
-use super::LONGEST;
-use super::{LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
+use super::{LONGEST, LeaseTime, RENEWAL, ReadableSlots, ReplicaReads};
 use crate::base::beat;
 use crate::base::guards::Guard;
 use crate::replication::effect::{LeaseTerms, Record, ReplicaReply};

@@ -17,16 +17,17 @@ use super::RENEWAL;
 pub struct ReadableSlots {
     /// The reference point of [`LeaseTime`].
     base: Instant,
-    /// For each slot: [`RESUMED`], the end of the lease, and the stream's tag. 0 if no stream has asked
-    /// for the slot. The tag keeps the stream of a former owner from renewing the next owner's lease.
+    /// For each slot: [`RESUMED`], the end of the lease, and the stream's tag. 0 if no stream has
+    /// asked for the slot. The tag keeps the stream of a former owner from renewing the next
+    /// owner's lease.
     leases: Box<[AtomicU64]>,
     /// For each slot: [`WAS_READ`], and a credit that reads raise and writes lower. Threads may
     /// lose each other's updates, which only delays a decision.
     credits: Box<[AtomicU8]>,
     /// When a read last found a slot that deserves a lease and has none.
     wanted_at: AtomicU64,
-    /// For each stream, the limits of its owner's time of day minus the [`LeaseTime`], and when they
-    /// were set.
+    /// For each stream, the limits of its owner's time of day minus the [`LeaseTime`], and when
+    /// they were set.
     offsets: Mutex<HashMap<u64, (RangeInclusive<i64>, Instant)>>,
     least_offset: AtomicI64,
     greatest_offset: AtomicI64,

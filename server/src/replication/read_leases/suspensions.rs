@@ -68,8 +68,8 @@ impl Suspensions {
         }
     }
 
-    /// Waits until all are over. That takes at most two leases, because
-    /// a replica renews its lease only after it has read the answer to its last renewal.
+    /// Waits until all are over. That takes at most two leases, because a replica renews its lease
+    /// only after it has read the answer to its last renewal.
     pub async fn over(&self) {
         for suspension in &self.of_leases {
             loop {
@@ -161,7 +161,8 @@ impl ReadLease {
         self.peer.number
     }
 
-    /// Sends a record in this lease's stream, and returns its number. `None` if the stream has ended.
+    /// Sends a record in this lease's stream, and returns its number. `None` if the stream has
+    /// ended.
     pub(super) fn push(&self, record: &Record<'_>) -> Option<u64> {
         crate::replication::recording::with_scratch(|bytes| {
             record.write(bytes);

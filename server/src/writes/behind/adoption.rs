@@ -16,9 +16,9 @@ use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
 use super::pending::{TOGETHER, append, visit_pending};
+use super::state::{Behind, LeftOver, record};
 use super::store_key;
 use crate::writes::Writes;
-use crate::writes::behind::state::{Behind, LeftOver, record};
 
 /// The file with the id of the journal's cluster has this suffix. It has the id twice, so that
 /// damage cannot pass for another cluster.

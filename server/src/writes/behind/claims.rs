@@ -53,11 +53,11 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tracing::{info, warn};
 
+use super::flush::former_owner_has_ended_by;
+use super::pending::{TOGETHER, append, has_groups, visit_pending};
+use super::{replay, store_key};
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
-use crate::writes::behind::flush::former_owner_has_ended_by;
-use crate::writes::behind::pending::{TOGETHER, append, has_groups, visit_pending};
-use crate::writes::behind::{replay, store_key};
 
 /// Pause between two attempts while offers or claims are left.
 const AGAIN: Duration = Duration::from_millis(200);

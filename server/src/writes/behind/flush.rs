@@ -15,11 +15,11 @@ use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace, UnixMillis};
 use tracing::{error, warn};
 
 use super::pending::may_flush;
+use super::schedule::{Due, Setbacks};
+use super::state::{Logs, record};
 use super::{LINGER, REMEMBERED, store_key};
 use crate::cache::freshness::fill;
 use crate::writes::Writes;
-use crate::writes::behind::schedule::{Due, Setbacks};
-use crate::writes::behind::state::{Logs, record};
 
 /// The pause after a failure. It doubles with each further failure, up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -95,8 +95,9 @@ pub(super) async fn round(writes: &Writes, due: Vec<Due>, lock_wait: Duration) -
 ///
 /// # Errors
 /// When the record cannot be written now: this node is handing the slot over, has not claimed the
-/// slot's pending writes yet ([`crate::writes::behind::claims`]), has no valid lease from the cluster's
-/// leader, or does not use the cluster's latest groups yet. Also while the slot is held back.
+/// slot's pending writes yet ([`crate::writes::behind::claims`]), has no valid lease from the
+/// cluster's leader, or does not use the cluster's latest groups yet. Also while the slot is held
+/// back.
 fn item(writes: &Writes, Due { key, setbacks }: &Due) -> Result<Option<Item>, ()> {
     let store_key = store_key(writes, key);
     let mut keyspace = writes.core.store.lock(store_key.slot(), writes.core.clock.unix_millis());

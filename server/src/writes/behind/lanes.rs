@@ -18,9 +18,9 @@ use futures_util::stream::FuturesUnordered;
 use tracing::warn;
 
 use super::flush::{former_owner_has_ended_by, pause, round};
+use super::schedule::{Due, Setbacks};
 use crate::core::requests::OwnRequests;
 use crate::writes::Writes;
-use crate::writes::behind::schedule::{Due, Setbacks};
 
 /// The most keys that are written together.
 const MAX_TOGETHER: usize = 2000;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use forebay_journal::record::{KeyRecord, Version};
 use forebay_store::{KEPT, Keyspace, SlotCursor};
 
+use super::state::record;
 use super::store_key;
 use crate::writes::Writes;
-use crate::writes::behind::state::record;
 
 /// Entries of a slot that are read under one lock.
 const STEP: usize = 256;

@@ -11,8 +11,8 @@ use forebay_origin::NewValue;
 use forebay_store::{Expiry, KEPT, Key, Keyspace};
 use tracing::info;
 
+use super::state::record;
 use super::{LINGER, flush, owner_since, store_key};
-use crate::writes::behind::state::record;
 use crate::writes::{Writes, scratch};
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.

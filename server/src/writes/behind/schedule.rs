@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use forebay_store::Keyspace;
 
+use super::state::MAX_KEYS;
 use crate::base::budget;
-use crate::writes::behind::state::MAX_KEYS;
 
 /// A record of more bytes is written alone, so that it delays no other key.
 const LARGE: u64 = 4 << 20;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use forebay_journal::record::{Changes, KeyRecord, Version};
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 
+use super::state::record;
 use super::{LINGER, owner_since, put_absent, replay};
 use crate::base::error::CommandError;
 use crate::replication::Recorded;
-use crate::writes::behind::state::record;
 use crate::writes::store::{After, OriginWrite, Settled};
 use crate::writes::turns::Turn;
 use crate::writes::{Writes, scratch};

@@ -1,5 +1,6 @@
-//! Invalidates a small group by its *roster*, the [part](crate::cache::freshness::parts) with all its keys. A new
-//! generation would need an entry in the Raft log, and a search through the keys of all groups.
+//! Invalidates a small group by its *roster*, the [part](crate::cache::freshness::parts) with all
+//! its keys. A new generation would need an entry in the Raft log, and a search through the keys of
+//! all groups.
 //!
 //! **Invariant.** *A change counts as applied only by a pass that has begun after its commit was visible.*
 //! Changes that wait together share the next pass. That pass names no transaction, so it refuses all

@@ -1,4 +1,5 @@
-//! The moments up to which all commits have taken effect. [`crate::cache::freshness::horizon`] explains them.
+//! The moments up to which all commits have taken effect. [`crate::cache::freshness::horizon`]
+//! explains them.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};

@@ -6,10 +6,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use forebay_origin::Xid;
 
 use super::report::{EntryReport, KeyReport, KeyRole};
+use super::samples::sampler::SampledChange;
+use super::samples::{AGES, MeterTotals, Place, Verdict};
 use crate::base::peer_topic::PeerTopic;
 use crate::cache::Cache;
-use crate::cache::freshness::meter::samples::sampler::SampledChange;
-use crate::cache::freshness::meter::samples::{AGES, MeterTotals, Place, Verdict};
 
 const TOTALS_BYTES: usize = AGES.len() * Place::ALL.len() * Verdict::ALL.len() * size_of::<u64>();
 

@@ -21,8 +21,9 @@ pub(super) struct KeyReport {
     pub(super) role: KeyRole,
     /// `None` if the node would serve no entry.
     pub(super) entry: Option<EntryReport>,
-    /// When the owner applied the transaction, in Unix milliseconds. `None` on other nodes. Also `None` if the owner does
-    /// not remember the transaction, or remembers a later change of the key.
+    /// When the owner applied the transaction, in Unix milliseconds. `None` on other nodes. Also
+    /// `None` if the owner does not remember the transaction, or remembers a later change of the
+    /// key.
     pub(super) changed: Option<i64>,
 }
 

@@ -17,10 +17,10 @@ use tracing::warn;
 
 use super::message::{question, reports};
 use super::report::KeyReport;
+use super::samples::sampler::{PERIOD, SampledChange};
+use super::samples::{AGES, Place, Verdict};
 use super::verdict::{judge_differing_replica, judge_owner, judge_replica};
 use crate::cache::Cache;
-use crate::cache::freshness::meter::samples::sampler::{PERIOD, SampledChange};
-use crate::cache::freshness::meter::samples::{AGES, Place, Verdict};
 
 /// The interval at which the meter looks for samples that are due. So a check can be late by this
 /// much.

@@ -1,7 +1,7 @@
 //! Decides from the replies of the nodes whether a value is fresh.
 
 use super::report::{EntryReport, KeyReport, KeyRole};
-use crate::cache::freshness::meter::samples::Verdict;
+use super::samples::Verdict;
 
 /// A replica's entry that differs from the owner's is stale only if it was loaded more than this
 /// many milliseconds before the owner applied the change.

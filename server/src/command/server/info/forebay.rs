@@ -1,5 +1,5 @@
-//! The section `# Forebay`: loads, freshness, writes to the origin, replication, groups
-//! and databases.
+//! The section `# Forebay`: loads, freshness, writes to the origin, replication, groups and
+//! databases.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -107,8 +107,8 @@ fn freshness(report: &mut Report<'_>) {
     }
 }
 
-/// The results of the freshness meter ([`crate::cache::freshness::meter`]) for the whole
-/// cluster, since the cluster's start. A new feed leader continues the totals of the one before.
+/// The results of the freshness meter ([`crate::cache::freshness::meter`]) for the whole cluster,
+/// since the cluster's start. A new feed leader continues the totals of the one before.
 fn meter(report: &mut Report<'_>) {
     let totals = report.node.cache.freshness.meter.totals();
     for (age, (_, name)) in AGES.iter().enumerate() {

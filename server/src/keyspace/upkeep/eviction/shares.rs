@@ -12,9 +12,9 @@
 use forebay_cluster::{SLOT_COUNT, Topology};
 use forebay_store::{EvictionScope, UnixMillis};
 
+use super::Shares;
 use crate::core::roles::Role;
 use crate::keyspace::upkeep::Upkeep;
-use crate::keyspace::upkeep::eviction::Shares;
 
 /// The entries are counted again after this many milliseconds. A count visits every slot.
 const LIFETIME: UnixMillis = 20;

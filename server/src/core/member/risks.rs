@@ -10,8 +10,8 @@ use forebay_cluster::state::{SUPPORTED_MEMBERS, Standing};
 use forebay_cluster::{ClusterState, SLOT_COUNT};
 use tracing::warn;
 
+use super::{LocalMember, settings};
 use crate::core::Core;
-use crate::core::member::{LocalMember, settings};
 
 /// The warning for a cluster of two members.
 pub const PAIR: &str = "the cluster has two members, and only one of them votes. If the leader is killed, the cluster \
