@@ -68,7 +68,8 @@ pub(crate) async fn take_from_own_journal(writes: &Writes, name: &Bytes) {
     let Some(bytes) = journal.find(name.clone()).await else { return };
     let key = store_key(writes, name);
     let mut keyspace = writes.core.store.lock(key.slot(), writes.core.clock.unix_millis());
-    if writes.core.roles.get(key.slot()).owns() {
+    let is_earlier = |record: KeyRecord| record.version().epoch < owner_since(writes, key.slot());
+    if writes.core.roles.get(key.slot()).owns() && KeyRecord::decode(bytes.clone()).is_some_and(is_earlier) {
         take(writes, &mut keyspace, &key, &bytes);
     }
 }
@@ -116,7 +117,15 @@ fn record_to_store(
             };
             merged.map_or(Ok(TAKEN), Err)
         }
-        Some(KeyRecord::Done { .. }) | None => Err(offered),
+        known => {
+            // The sources remember a version that is done, which the new record replaces in the store.
+            if let KeyRecord::Pending { version, changes, .. } = &offered
+                && let Some(sources) = writes.behind.unclaimed.lock().sources(key, known.as_ref())
+            {
+                sources.add_offer(*version, changes.clone());
+            }
+            Err(offered)
+        }
     }
 }
 
