@@ -28,8 +28,8 @@ pub struct Cache {
     pub freshness: Freshness,
 }
 
-/// What an invalidation must know of the writes that are on their way to the database. Both methods
-/// are called with the key's shard locked.
+/// An invalidation's view of the writes that are on their way to the database. Both methods are
+/// called with the key's shard locked.
 pub trait UnfinishedWrites: Send + Sync {
     /// True if the cached value is newer than the row.
     fn is_pending(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool;

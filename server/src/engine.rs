@@ -1,11 +1,11 @@
-//! Runs requests. Every request enters by [`Batch::begin`], from all listeners. [`Engine::begin`]
+//! Runs requests. Every request enters by `Batch::begin`, from all listeners. [`Engine::begin`]
 //! calls it for a single request.
 //!
 //! A request passes its user's rules ([`crate::redis::users`]) and the gates ([`gates`]). The
 //! engine decides which node runs it ([`route`]). If that is this node, the request runs under the
 //! locks of its slots. If a run finds a loadable key missing, the engine discards the run, which
 //! has changed nothing. It loads the keys outside any lock, and runs the request again
-//! ([`Engine::finish`]). So a hit never awaits, and [`Batch::begin`] is not async.
+//! ([`Engine::finish`]). So a hit never awaits, and `Batch::begin` is not async.
 
 mod account;
 mod ahead;

@@ -1,4 +1,4 @@
-//! What operators see: the views of the console, and the metrics.
+//! The views of the console, and the metrics.
 
 pub mod inspect;
 pub mod report;

@@ -1,5 +1,5 @@
-//! What clients have in Redis besides keys: connections, users, waiting requests, pub/sub, tracking
-//! and scripts.
+//! Redis' features besides keys: connections, users, waiting requests, pub/sub, tracking and
+//! scripts.
 
 pub mod clients;
 mod mailbox;

@@ -6,13 +6,14 @@
 //! outbox of each node with a replica ([`outbox`]). So all replicas see the same changes in the
 //! same order, and two of them at the same [`Position`] have the same content.
 //!
-//! One *stream* to each peer carries the effects of all slots that the peer replicates. It is a
-//! pair of ordered streams ([`stream`]). When a peer is assigned a replica, or a stream begins, the
-//! owner sends the position of each slot (`Follow`). A replica at another position requests a full
-//! sync: the slot's entries arrive a few at a time, in the same stream as the effects of that time
-//! ([`full_sync`]). If an entry changes meanwhile, the change is also sent as an effect. The effect
-//! can arrive before or after the entry, and in both cases the replica ends with the owner's value.
-//! A replica that was complete before keeps its entries until new ones replace them ([`resync`]).
+//! One *stream* to each peer carries the effects of all slots that the peer replicates. It has
+//! ordered frames in both directions ([`stream`]). When a peer is assigned a replica, or a stream
+//! begins, the owner sends the position of each slot (`Follow`). A replica at another position
+//! requests a full sync: the slot's entries arrive a few at a time, in the same stream as the
+//! effects of that time ([`full_sync`]). If an entry changes meanwhile, the change is also sent as
+//! an effect. The effect can arrive before or after the entry, and in both cases the replica ends
+//! with the owner's value. A replica that was complete before keeps its entries until new ones
+//! replace them ([`resync`]).
 //!
 //! A replica ([`replica`]) applies only records of the node that it knows as the slot's owner. It
 //! acknowledges the number of records that it has processed. Before that, it reports each slot

@@ -1,5 +1,5 @@
-//! Replication streams: two ordered streams of frames between the owner of slots and one of their
-//! replicas.
+//! Replication streams: ordered frames in both directions between the owner of slots and one of
+//! their replicas.
 
 use bytes::Bytes;
 use forebay_proto::peer::Frame;

@@ -7,7 +7,6 @@ use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::future::{pending, ready};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use forebay::app::config::{Config, Invocation};

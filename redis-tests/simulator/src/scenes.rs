@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use forebay_cluster::{SLOT_COUNT, StateChange, slot_of};
+use forebay_cluster::{StateChange, slot_of};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -147,7 +147,14 @@ async fn slow_replica(world: &'static World, faults: &mut Faults) {
 
 async fn shutdown(world: &'static World, faults: &mut Faults) {
     let [owner, one, other] = cast(world);
-    sleep(SECOND).await;
+    let has_lease = |holder: &Machine| {
+        holder.node().is_some_and(|node| node.member().is_some_and(|it| it.replication.readable.leased().count() > 0))
+    };
+    let end = now() + 2 * SECOND;
+    while !has_lease(one) && !has_lease(other) {
+        assert!(now() < end, "no replica takes a read lease");
+        sleep(TICK).await;
+    }
     // The holders confirm no suspension, and the node waits for no client.
     for holder in [one, other] {
         faults.strike(Fault::Pause, holder, SECOND / 4);

@@ -1,5 +1,5 @@
 //! SASL authentication: PLAIN (RFC 4616), and SCRAM (RFC 5802) with SHA-256 or SHA-512, where the
-//! server also proves that it knows the password. Kafka and Postgres both use it, because
+//! server also proves that it knows the password. It serves Kafka, and Postgres too, because
 //! postgres-protocol refuses more than 100,000 iterations.
 
 use base64::Engine as _;

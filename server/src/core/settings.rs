@@ -24,7 +24,7 @@ pub struct Settings {
     /// The limit of allocated bytes. 0 for no limit.
     pub maxmemory: AtomicU64,
     /// The part of `maxmemory` that may not be allocated, because the allocator takes more memory
-    /// from the system than it hands out. See [`crate::keyspace::upkeep::resident`].
+    /// from the system than it hands out. See [`crate::keyspace::upkeep`].
     pub withheld: AtomicU64,
     pub lowering: Lowering,
     /// False while the eviction policy is the default, because no user has set one.

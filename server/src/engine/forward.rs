@@ -22,7 +22,7 @@ use crate::command::session::Session;
 use crate::node::Node;
 
 /// Flags in the first byte of a bundle. `RESP3`: the replies must be in RESP3. `NO_TOUCH`: reads do
-/// not count as use of a key. Earlier releases ask for leases on hot keys by 4.
+/// not count as use of a key. Flag 4 is reserved, because earlier releases use it.
 const RESP3: u8 = 1;
 const NO_TOUCH: u8 = 2;
 /// The client uses `CLIENT TRACKING`. Two numbers follow the header: the token by which the owner
@@ -45,7 +45,7 @@ const UNUSED: usize = 6;
 /// The length of the numbers that [`TRACKS`] adds.
 const TRACKS_HEADER: usize = 2 * size_of::<u64>();
 
-/// The header of an answer to one request: its kind and its length.
+/// The header of an answer to one request: its kind and its length. Kind 2 is reserved, too.
 const ANSWER_HEADER: usize = 1 + size_of::<u32>();
 const REPLY: u8 = 0;
 const MISPLACED: u8 = 1;

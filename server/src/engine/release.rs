@@ -1,4 +1,4 @@
-//! Decides when replies may leave the node. Every listener, and the node's own requests, ask here.
+//! Decides when replies may leave the node. Every listener, and the node's own writes, ask here.
 
 use super::{ACKNOWLEDGE, Engine, unsure};
 use crate::base::guards::Guard;

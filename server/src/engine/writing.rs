@@ -1,6 +1,8 @@
 //! Runs the writes that must also reach the origin, because the key's group has a write strategy
 //! ([`crate::writes`]).
 
+use std::sync::Arc;
+
 use forebay_cluster::Topology;
 use forebay_origin::WriteStrategy;
 use forebay_resp::{Args, Protocol, Reply};
@@ -150,11 +152,11 @@ impl Engine {
                 Prepared::Elsewhere(step) => return Ok(Some(step)),
                 Prepared::Load(flights) => load_results.extend(self.flights.wait_for(flights).await),
                 Prepared::Write { change, is_behind } => {
-                    let node = self.node.clone();
+                    let writes = Arc::clone(&self.node.writes);
                     let written = self.flights.run_detached(async move {
                         match is_behind {
-                            true => behind::write(&node.writes, *change, turn).await,
-                            false => settle(&node.writes, *change, turn).await,
+                            true => behind::write(&writes, *change, turn).await,
+                            false => settle(&writes, *change, turn).await,
                         }
                     });
                     let settled = written.await;

@@ -28,7 +28,6 @@ use tracing::warn;
 
 use crate::command::session::EntryPort;
 use crate::engine::Engine;
-use crate::node::Node;
 use crate::redis::clients::Client;
 use crate::redis::tracking;
 
@@ -109,7 +108,7 @@ async fn admit(engine: &Arc<Engine>, workers: &Workers, entry_port: EntryPort, s
             if let Err(error) = prepare(&stream, node.settings.tcp_keepalive.load(Relaxed)) {
                 warn!(%error, %peer, "socket options could not be set");
             }
-            workers.serve(stream, RegisteredClient { node: node.clone(), client, entry_port }).await;
+            workers.serve(stream, RegisteredClient { engine: Arc::clone(engine), client, entry_port }).await;
         }
     }
 }
@@ -118,16 +117,17 @@ async fn admit(engine: &Arc<Engine>, workers: &Workers, entry_port: EntryPort, s
 /// if a panic ends the connection, or if the node shuts down before a worker has served it. The
 /// shutdown waits until the list is empty.
 struct RegisteredClient {
-    node: Node,
+    engine: Arc<Engine>,
     client: Arc<Client>,
     entry_port: EntryPort,
 }
 
 impl Drop for RegisteredClient {
     fn drop(&mut self) {
-        self.node.clients.leave(self.client.id);
-        self.node.pubsub.channels.leave(&self.client);
-        tracking::end(&self.node.tracking, &self.client);
+        let node = self.engine.node();
+        node.clients.leave(self.client.id);
+        node.pubsub.channels.leave(&self.client);
+        tracking::end(&node.tracking, &self.client);
     }
 }
 

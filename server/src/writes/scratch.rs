@@ -9,6 +9,7 @@ use super::change::WriteSpec;
 use super::fields;
 use super::fields::ChangedField;
 use crate::base::error::CommandError;
+
 /// A copy of a key's entry, encoded, on which a command can run.
 pub struct Copied {
     /// A part of the value that is enough for the command.

@@ -270,7 +270,7 @@ fn the_freshness_meter_samples_owners_and_replicas() {
                 }
             });
         }
-        // Between two commits, the other nodes have enough time to get a lease for the hot key.
+        // Between two commits, the other nodes have enough time to get the loaded value.
         let mut change_until = |what: &str, is_so: &dyn Fn() -> bool| {
             let is_so = || {
                 changes += 1;

@@ -244,7 +244,7 @@ fn freeze(node: &Node, slot: u16) -> bool {
 /// so [`follow`](super::follow()) applies any later state afterwards.
 ///
 /// The state is borrowed only for that read. A borrow blocks the next state, which in turn blocks
-/// all readers, and a reader may hold a slot's lock or a borrow of [`Node::changes`].
+/// all readers, and a reader may hold a slot's lock or a borrow of `Core::changes`.
 pub fn thaw(node: &Node, states: &watch::Receiver<Arc<ClusterState>>, number: NodeNumber, slots: &SlotSet) {
     for slot in slots.iter() {
         let mut keyspace = node.store.lock(slot, node.clock.unix_millis());

@@ -1,8 +1,8 @@
 //! The cluster's agreement on the rules that the feeds have derived ([`Derived`]).
 //!
-//! The rules are stored beside the feeds' facts. If a group's keying changes, the same entry of the
-//! Raft log invalidates the group, and each node applies the rules first. So every entry of the
-//! group's new generation is stored under the new keying.
+//! The rules are stored beside the feeds' checkpoints. If a group's keying changes, the same entry
+//! of the Raft log invalidates the group, and each node applies the rules first. So every entry of
+//! the group's new generation is stored under the new keying.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

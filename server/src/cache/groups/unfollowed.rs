@@ -1,4 +1,4 @@
-//! The groups whose changes no feed reports. [`crate::cache::feed::unfollowed`] finds them.
+//! The groups whose changes no feed reports. The feed leader finds them.
 
 use std::collections::BTreeSet;
 

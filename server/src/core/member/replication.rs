@@ -22,7 +22,6 @@ pub struct StreamOpener {
 }
 
 impl StreamOpener {
-    /// Creates an opener for `node`.
     pub fn new(core: Arc<Core>) -> StreamOpener {
         StreamOpener { core }
     }

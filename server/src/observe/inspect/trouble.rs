@@ -155,7 +155,7 @@ impl TroubleView {
         for (code, count) in other.error_replies {
             *self.error_replies.entry(code).or_default() += count;
         }
-        // Replicas and nodes with a lease serve a hot key, too.
+        // Replicas serve a hot key, too.
         for hot in other.hot_keys {
             match self.hot_keys.iter_mut().find(|known| (known.db, &known.key) == (hot.db, &hot.key)) {
                 Some(known) => known.per_second += hot.per_second,

@@ -31,7 +31,7 @@ pub(crate) enum SubscriptionRequest {
     /// Asks for changes. The owner answers as soon as there is a change, or after
     /// [`SIGN_OF_LIFE`](super::subscribers::SIGN_OF_LIFE) without changes.
     Change { token: u64 },
-    /// Asks for the owner's progress ([`crate::redis::tracking::drain`]).
+    /// Asks for the owner's progress ([`mod@super::drain`]).
     Drain { token: u64 },
 }
 

@@ -118,7 +118,8 @@ fn record_to_store(
             merged.map_or(Ok(TAKEN), Err)
         }
         known => {
-            // The sources remember a version that is done, which the new record replaces in the store.
+            // The sources remember a version that is done, which the new record replaces in the
+            // store.
             if let KeyRecord::Pending { version, changes, .. } = &offered
                 && let Some(sources) = writes.behind.unclaimed.lock().sources(key, known.as_ref())
             {

@@ -37,10 +37,10 @@ impl Workers {
 }
 
 async fn serve(worker: Rc<Worker>, (pipe, peer, entry_port): Arrival) {
-    let node = worker.engine.node().clone();
+    let node = worker.engine.node();
     let (limit, local) = (node.settings.maxclients.load(Relaxed), (Ipv4Addr::UNSPECIFIED, node.identity.port).into());
     if let Some(client) = node.clients.admit(limit, peer, local, -1, node.clock.unix_millis()) {
-        worker.run_session(pipe, &RegisteredClient { node, client, entry_port }).await;
+        worker.run_session(pipe, &RegisteredClient { engine: worker.engine.clone(), client, entry_port }).await;
     }
 }
 
