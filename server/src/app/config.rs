@@ -37,6 +37,7 @@ use crate::base::ecs;
 use crate::base::events::Classes;
 use crate::command::server::config::ParameterValue;
 use crate::core::identity::{DebugCommands, OnUnsure, Preset};
+use crate::front::tls::TlsConfig;
 use crate::replication::read_leases::ReplicaReads;
 use access::{read_aclfile, read_other_password, read_peer_tls, read_secrets, read_tls};
 use command_line::CommandLine;
@@ -167,17 +168,6 @@ pub struct IdentityConfig {
     /// machine.
     pub advertise: Option<String>,
     pub zone: Option<String>,
-}
-
-/// TLS for RESP and HTTP clients: files in PEM.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsConfig {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    /// The authorities of clients' certificates; `None`: clients need no certificate.
-    pub ca: Option<PathBuf>,
-    /// True if the same ports take plain clients, too.
-    pub is_optional: bool,
 }
 
 /// How the log is written.

@@ -15,8 +15,6 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 use tracing::info;
 
-use crate::app::config::TlsConfig;
-
 /// How long a TLS handshake may take.
 pub const HANDSHAKE: Duration = Duration::from_secs(10);
 
@@ -32,6 +30,17 @@ struct Shared {
     server: ArcSwap<ServerConfig>,
     /// Limits the log lines about plain clients.
     plain: FailedLogins,
+}
+
+/// TLS for RESP and HTTP clients: files in PEM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsConfig {
+    pub cert: PathBuf,
+    pub key: PathBuf,
+    /// The authorities of clients' certificates; `None`: clients need no certificate.
+    pub ca: Option<PathBuf>,
+    /// True if the same ports take plain clients, too.
+    pub is_optional: bool,
 }
 
 impl ClientTls {
