@@ -2,11 +2,12 @@
 
 use forebay_redis_tests::checker::faults::signal;
 use forebay_redis_tests::checker::psql::Psql;
+use forebay_redis_tests::cluster::node::TIMEOUT;
 use forebay_redis_tests::connection::{Connection, encode};
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::http;
 use forebay_redis_tests::load::herd::Herd;
-use forebay_redis_tests::process::loopback;
+use forebay_redis_tests::process::{eventually, loopback};
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::Forebay;
 use forebay_redis_tests::sizes;
@@ -181,6 +182,9 @@ fn concurrent_calls_and_pipelines_share_their_waits() {
         let stopped = Stopped::sender(&shop.database);
         shop.commit("UPDATE items SET name = 'second'");
         herd.send(&encode(&["FOREBAY.SYNC", "0"]));
+        // Calls that the node has not read yet are not concurrent.
+        let mut waiting = || shop.client.command("CLIENT LIST").to_string().matches("cmd=forebay.sync").count();
+        assert!(eventually(TIMEOUT, || waiting() >= sizes::herd()), "{feed}: the calls do not arrive");
         drop(stopped);
         assert!(herd.read().iter().all(|reply| *reply == Reply::ok()), "{feed}");
         let syncs = shop.syncs(feed) - before;
