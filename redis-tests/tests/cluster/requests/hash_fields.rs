@@ -24,7 +24,7 @@ const NAMES: &str = "a b c d e f g h 0 1";
 
 #[test]
 fn new_owner_has_the_fields_and_their_deadlines() {
-    let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2 --replica-reads always"));
+    let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2"));
     cluster.nodes[0].shift_clock(OWNER_CLOCK);
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     cluster.await_settled();
@@ -42,7 +42,6 @@ fn new_owner_has_the_fields_and_their_deadlines() {
     assert!(before.iter().all(|(found, _)| found == values), "{before:?}");
     cluster.await_equal_replicas(&[], TIMEOUT);
     assert_no_repairs(&cluster);
-    hot_key_copy_ends_with_the_field(&cluster, &format!("{tag}hot"));
 
     cluster.nodes[0].kill();
     client.await_reply(&format!("HLEN {}", keys[0]), &Reply::Integer(8));
@@ -67,7 +66,10 @@ fn change_fields_that_seem_expired_to_replicas(cluster: &Cluster, client: &mut C
 }
 
 /// Once the owner has removed a field, no other node may return it from its replica.
-fn hot_key_copy_ends_with_the_field(cluster: &Cluster, key: &str) {
+#[test]
+fn a_replica_serves_no_expired_field() {
+    let cluster = Cluster::start(ClusterOptions::with("--replica-reads always"));
+    let key = (0..).map(|number| format!("hot:{number}")).find(|key| cluster.owner_of(key) == 0).expect("a key");
     let [mut owner, mut other] = [0, 1].map(|node| cluster.nodes[node].connect());
     let get = format!("HGET {key} short");
     owner.command(&format!("HSET {key} lasting 1"));
