@@ -1,5 +1,6 @@
 //! The feed starts and stays in a busy database.
 
+use forebay_redis_tests::checker::psql::Psql;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
@@ -77,6 +78,15 @@ fn a_feed_leader_ends_the_sessions_of_earlier_terms_and_no_others() {
         [&mut former, &mut later, &mut other].map(|session| session.run("SELECT").is_some()),
         [false, true, true]
     );
+}
+
+#[test]
+fn a_feed_leader_of_another_database_displaces_none() {
+    let database = Database::start(USERS);
+    let mut other = Psql::open(&database.url());
+    other.run("\\connect template1\nSET application_name = 'forebay feed 99999999999999999'").expect("it connects");
+    database.await_sql("SELECT datname FROM pg_stat_activity WHERE application_name ~ '^forebay feed'", "template1");
+    Guest::of(database, &names("users", "wal"), &[]).assert_change("users:1", "UPDATE users SET name = 'Eva'", "Eva");
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl Footprint {
     /// notice that the client has disconnected. A feed that is still open connects again.
     pub(super) async fn end_slot_creation(&mut self) -> Result<(), SessionError> {
         let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
-                   WHERE starts_with(application_name, $1) AND state = 'active' \
+                   WHERE datname = current_database() AND starts_with(application_name, $1) AND state = 'active' \
                    AND query LIKE '%pg_create_logical_replication_slot%'";
         let ended = sqlx::query(sql).bind(connection_prefix(&self.name)).execute(&mut self.connection).await;
         ended.map(drop).map_err(session_error)

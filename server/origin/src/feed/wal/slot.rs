@@ -36,14 +36,15 @@ pub struct ListedSlot {
 }
 
 impl Slot {
-    /// The terms of all connected feed leaders. A feed leader is the node that reads the feed, and
-    /// each new one has a higher term. The `application_name` of its connections is `prefix` and
-    /// its term. Every user may see this name.
+    /// The terms of this database's feed leaders. A feed leader is the node that reads the feed,
+    /// and each new one has a higher term. The `application_name` of its connections is `prefix`
+    /// and its term. Every user may see this name.
     pub(in crate::feed) async fn connected_terms(
         connection: &mut PgConnection,
         prefix: &str,
     ) -> Result<Vec<u64>, SessionError> {
-        let sql = "SELECT application_name FROM pg_catalog.pg_stat_activity WHERE starts_with(application_name, $1)";
+        let sql = "SELECT application_name FROM pg_catalog.pg_stat_activity \
+                   WHERE datname = current_database() AND starts_with(application_name, $1)";
         let rows = sqlx::query(sql).bind(prefix).fetch_all(connection).await.map_err(session_error)?;
         let names = rows.iter().filter_map(|row| row.try_get::<String, _>(0).ok());
         Ok(names.filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect())
