@@ -12,12 +12,15 @@
 //! 4. The reads of a slot that leave all go to the same node, because the routes are read once.
 //! 5. Requests for this node's own keys wait for their turn.
 //! 6. A transaction is sent only if no read has left for a replica. Later reads go to the owners.
+//! 7. With `together`, slots have several owners during a move or after a failover. A request for a
+//!    second owner waits for its turn.
 
 mod transactions;
 
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use forebay_cluster::NodeNumber;
 use forebay_resp::{Protocol, Reply};
 use forebay_store::Key;
 use smallvec::SmallVec;
@@ -48,6 +51,8 @@ struct Plan<'p, 's, 'b> {
     bundles: SmallVec<[(Target<'p>, PackedRequests); 4]>,
     /// `None` if no replica answers the session's reads.
     lanes: Option<Lanes<'p>>,
+    /// With the placement `together`: the owner of the requests so far.
+    owner: Option<NodeNumber>,
 }
 
 struct Lanes<'p> {
@@ -75,6 +80,7 @@ impl<'b> Batch<'_, 'b> {
         (session, reply, clock): (&mut Session, &mut Reply, &mut Instant),
     ) -> Step {
         let is_here = |key: &Key<'_>| self.topology.is_here(key.slot());
+        let is_spread = !self.topology.is_alone() && !self.topology.is_together();
         match wait {
             Wait::Ahead => {
                 self.send_ahead(at, session, reply.protocol());
@@ -82,7 +88,7 @@ impl<'b> Batch<'_, 'b> {
                 let taken = self.engine.take_ahead(session, request.command, request.args, reply, clock);
                 taken.unwrap_or_else(|| self.engine.admit(session, &request, reply, clock))
             }
-            Wait::Loads(_) if request.keys.unwrap_or_default().iter().all(is_here) && !self.topology.is_alone() => {
+            Wait::Loads(_) if request.keys.unwrap_or_default().iter().all(is_here) && is_spread => {
                 self.send_ahead(at + 1, session, reply.protocol());
                 Step::Wait(wait)
             }
@@ -95,7 +101,8 @@ impl<'b> Batch<'_, 'b> {
     /// `CLIENT PAUSE` stops it ([`gates`]), or if no single node owns its keys.
     fn send_ahead(&self, first: usize, session: &mut Session, protocol: Protocol) {
         let lanes = Lanes::new(self, first, session);
-        let mut plan = Plan { batch: self, protocol, ahead: Box::default(), bundles: SmallVec::new(), lanes };
+        let mut plan =
+            Plan { batch: self, protocol, ahead: Box::default(), bundles: SmallVec::new(), owner: None, lanes };
         plan.ahead.order.reserve(self.requests.len() - first);
         plan.ahead.read.set_protocol(protocol);
         while let Some(at) = Some(first + plan.ahead.order.len()).filter(|at| *at < self.requests.len()) {
@@ -135,9 +142,14 @@ impl<'p> Plan<'p, '_, '_> {
             return None;
         }
         if keys.iter().all(|key| batch.topology.is_here(key.slot())) {
-            return Some(RequestState::Local);
+            return batch
+                .topology
+                .number_here()
+                .is_none_or(|here| self.stays_in_order(here))
+                .then_some(RequestState::Local);
         }
-        let mut target = Target::owner(forward::owner(&batch.topology, keys)?);
+        let mut target =
+            Target::owner(forward::owner(&batch.topology, keys).filter(|it| self.stays_in_order(it.number))?);
         if let Some(lanes) = self.lanes.as_ref().filter(|lanes| !lanes.need_owner.contains(lanes.of(&keys[0]))) {
             if !lanes.have_left.contains(lanes.of(&keys[0]))
                 && let Some(length) = self.read_here(at, session)
@@ -150,6 +162,11 @@ impl<'p> Plan<'p, '_, '_> {
         self.bundles[bundle].1.add_args(command, args);
         batch.engine.remember_elsewhere(session, command, keys, Some(&target.node.peer_address));
         Some(RequestState::Sent(bundle))
+    }
+
+    /// False if the next request could overtake an earlier one at another owner.
+    fn stays_in_order(&mut self, owner: NodeNumber) -> bool {
+        !self.batch.topology.is_together() || *self.owner.get_or_insert(owner) == owner
     }
 
     /// Lets a replica of this node answer read `at`, and returns the length of the reply.

@@ -93,7 +93,7 @@ impl Plan<'_, '_, '_> {
         let (batch, arguments) = (self.batch, transaction.arguments());
         let queued = QueuedCommand::all_in(&arguments);
         let mut packed = batch.engine.pack(session, transaction, &queued, &batch.topology)?;
-        let owner = batch.owner_of(packed.keys())?;
+        let owner = batch.owner_of(packed.keys()).filter(|owner| self.stays_in_order(owner.number))?;
         self.lanes = None;
         // Until a restarted node has joined, the topology may name its former run as the owner.
         if owner.id == batch.engine.node.identity.node_id {
