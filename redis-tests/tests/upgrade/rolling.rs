@@ -105,17 +105,17 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("version 0.13"), "{finished}");
+    assert!(finished.contains("version 0.14"), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend].await_words(&["uses format 0.13", &format!("this frontend has version {old}")]);
+    cluster.frontends[frontend].await_words(&["uses format 0.14", &format!("this frontend has version {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.13\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.14\n")));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["0.13 or a later one", &old]);
+    cluster.nodes[2].await_words(&["0.14 or a later one", &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());

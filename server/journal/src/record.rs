@@ -6,6 +6,8 @@ use std::collections::HashMap;
 use bytes::{Buf, BufMut, Bytes};
 use forebay_origin::{NewValue, Write, WriteChange};
 
+use super::sources::Sources;
+
 /// Orders the records of one key: a later record has a higher version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
@@ -21,7 +23,7 @@ pub struct Version {
 pub enum KeyRecord {
     /// The database does not have these changes yet. `entry` is the value that reads get, or `None`
     /// if the key no longer exists.
-    Pending { version: Version, changes: Changes, entry: Option<Bytes> },
+    Pending { version: Version, changes: Changes, entry: Option<Bytes>, sources: Sources },
     /// The database, or the file of dead letters, has all changes up to this version.
     Done { version: Version },
 }
@@ -38,6 +40,8 @@ const OVERHEAD: usize = 32;
 
 const PENDING: u8 = 1;
 const DONE: u8 = 2;
+/// A pending record that ends with its sources. Since format 0.14.
+const WITH_SOURCES: u8 = 3;
 const NOTHING: u8 = 0;
 const WHOLE: u8 = 1;
 const FIELDS: u8 = 2;
@@ -46,6 +50,15 @@ impl Version {
     /// The epoch of a record that was written in another cluster, or without one. Epochs of two
     /// clusters cannot be compared, but such a record is older than all writes of this cluster.
     pub const FORMER_CLUSTER: u64 = 0;
+
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.epoch);
+        out.put_u64_le(self.sequence);
+    }
+
+    pub(crate) fn take(bytes: &mut Bytes) -> Option<Version> {
+        Some(Version { epoch: bytes.try_get_u64_le().ok()?, sequence: bytes.try_get_u64_le().ok()? })
+    }
 }
 
 impl Changes {
@@ -87,6 +100,43 @@ impl Changes {
     pub fn writes(&self, key: &Bytes) -> Vec<Write> {
         self.steps().map(|change| Write { key: key.clone(), change }).collect()
     }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        out.put_u8(u8::from(self.removes));
+        match &self.saves {
+            None => out.put_u8(NOTHING),
+            Some(NewValue::Whole(value)) => {
+                out.put_u8(WHOLE);
+                put(out, Some(value));
+            }
+            Some(NewValue::Fields(fields)) => {
+                out.put_u8(FIELDS);
+                out.put_u32_le(fields.len() as u32);
+                for (field, value) in fields {
+                    put(out, Some(field));
+                    put(out, value.as_ref());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn take(bytes: &mut Bytes) -> Option<Changes> {
+        let removes = bytes.try_get_u8().ok()? != 0;
+        let saves = match bytes.try_get_u8().ok()? {
+            NOTHING => None,
+            WHOLE => Some(NewValue::Whole(take(bytes)??)),
+            FIELDS => {
+                let count = bytes.try_get_u32_le().ok()?;
+                let mut fields = Vec::new();
+                for _ in 0..count {
+                    fields.push((take(bytes)??, take(bytes)?));
+                }
+                Some(NewValue::Fields(fields))
+            }
+            _ => return None,
+        };
+        Some(Changes { removes, saves })
+    }
 }
 
 impl KeyRecord {
@@ -96,45 +146,42 @@ impl KeyRecord {
         }
     }
 
+    pub fn entry(&self) -> Option<&Bytes> {
+        if let KeyRecord::Pending { entry, .. } = self { entry.as_ref() } else { None }
+    }
+
     /// The same record, as one of [`Version::FORMER_CLUSTER`].
     pub fn of_former_cluster(mut self) -> KeyRecord {
         let (KeyRecord::Pending { version, .. } | KeyRecord::Done { version }) = &mut self;
         version.epoch = Version::FORMER_CLUSTER;
+        if let KeyRecord::Pending { sources, .. } = &mut self {
+            *sources = Sources::default();
+        }
         self
     }
 
     /// The bytes that count for `--write-behind-max`. A value counts once, although the record has
     /// it both as the change and as the entry.
     pub fn weight(&self, key: &[u8]) -> u64 {
-        let KeyRecord::Pending { changes, entry, .. } = self else { return 0 };
-        (OVERHEAD + key.len() + changes.bytes().max(entry.as_ref().map_or(0, Bytes::len))) as u64
+        let KeyRecord::Pending { changes, entry, sources, .. } = self else { return 0 };
+        (OVERHEAD + key.len() + changes.bytes().max(sources.bytes()).max(entry.as_ref().map_or(0, Bytes::len))) as u64
     }
 
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
-        let Version { epoch, sequence } = self.version();
-        let kind = if matches!(self, KeyRecord::Pending { .. }) { PENDING } else { DONE };
+        let kind = match self {
+            KeyRecord::Done { .. } => DONE,
+            KeyRecord::Pending { sources, .. } if *sources == Sources::default() => PENDING,
+            KeyRecord::Pending { .. } => WITH_SOURCES,
+        };
         out.put_u8(kind);
-        out.put_u64_le(epoch);
-        out.put_u64_le(sequence);
-        let KeyRecord::Pending { changes, entry, .. } = self else { return out.into() };
-        out.put_u8(u8::from(changes.removes));
-        match &changes.saves {
-            None => out.put_u8(NOTHING),
-            Some(NewValue::Whole(value)) => {
-                out.put_u8(WHOLE);
-                put(&mut out, Some(value));
-            }
-            Some(NewValue::Fields(fields)) => {
-                out.put_u8(FIELDS);
-                out.put_u32_le(fields.len() as u32);
-                for (field, value) in fields {
-                    put(&mut out, Some(field));
-                    put(&mut out, value.as_ref());
-                }
-            }
-        }
+        self.version().put(&mut out);
+        let KeyRecord::Pending { changes, entry, sources, .. } = self else { return out.into() };
+        changes.put(&mut out);
         put(&mut out, entry.as_ref());
+        if kind == WITH_SOURCES {
+            put(&mut out, Some(&sources.encode()));
+        }
         out.into()
     }
 
@@ -142,26 +189,17 @@ impl KeyRecord {
     pub fn decode(bytes: impl Into<Bytes>) -> Option<KeyRecord> {
         let mut bytes = bytes.into();
         let kind = bytes.try_get_u8().ok()?;
-        let version = Version { epoch: bytes.try_get_u64_le().ok()?, sequence: bytes.try_get_u64_le().ok()? };
+        let version = Version::take(&mut bytes)?;
         if kind == DONE {
             return bytes.is_empty().then_some(KeyRecord::Done { version });
         }
-        let removes = bytes.try_get_u8().ok().filter(|_| kind == PENDING)? != 0;
-        let saves = match bytes.try_get_u8().ok()? {
-            NOTHING => None,
-            WHOLE => Some(NewValue::Whole(take(&mut bytes)??)),
-            FIELDS => {
-                let count = bytes.try_get_u32_le().ok()?;
-                let mut fields = Vec::new();
-                for _ in 0..count {
-                    fields.push((take(&mut bytes)??, take(&mut bytes)?));
-                }
-                Some(NewValue::Fields(fields))
-            }
+        let (changes, entry) = (Changes::take(&mut bytes)?, take(&mut bytes)?);
+        let sources = match kind {
+            PENDING => Sources::default(),
+            WITH_SOURCES => Sources::decode(take(&mut bytes)??)?,
             _ => return None,
         };
-        let entry = take(&mut bytes)?;
-        bytes.is_empty().then_some(KeyRecord::Pending { version, changes: Changes { removes, saves }, entry })
+        bytes.is_empty().then_some(KeyRecord::Pending { version, changes, entry, sources })
     }
 
     /// True if the lengths within a pending record agree with this total length. `bytes` may be
@@ -171,14 +209,15 @@ impl KeyRecord {
         const SAVES: usize = 2 * size_of::<u8>() + 2 * size_of::<u64>();
         const NUMBER: usize = size_of::<u32>();
         let number = |at: usize| bytes.get(at..).and_then(|mut rest| rest.try_get_u32_le().ok());
-        // The last part is the entry.
-        let (mut at, parts) = match (bytes.first(), bytes.get(SAVES), number(SAVES + 1)) {
-            (Some(&PENDING), Some(&NOTHING), _) => (SAVES + 1, 1),
-            (Some(&PENDING), Some(&WHOLE), _) => (SAVES + 1, 2),
-            (Some(&PENDING), Some(&FIELDS), Some(count)) => (SAVES + 1 + NUMBER, 2 * u64::from(count) + 1),
+        let Some(&kind @ (PENDING | WITH_SOURCES)) = bytes.first() else { return false };
+        let (mut at, parts) = match (bytes.get(SAVES), number(SAVES + 1)) {
+            (Some(&NOTHING), _) => (SAVES + 1, 0),
+            (Some(&WHOLE), _) => (SAVES + 1, 1),
+            (Some(&FIELDS), Some(count)) => (SAVES + 1 + NUMBER, 2 * u64::from(count)),
             _ => return false,
         };
-        for _ in 0..parts {
+        // The last parts are the entry and the sources.
+        for _ in 0..parts + 1 + u64::from(kind == WITH_SOURCES) {
             match number(at) {
                 None => return at + NUMBER <= length,
                 Some(u32::MAX) => at += NUMBER,
@@ -252,11 +291,15 @@ mod tests {
             epoch in any::<u64>(), sequence in any::<u64>(), removes in any::<bool>(),
             saves in prop::option::of(prop_oneof![fields(), value().prop_map(NewValue::Whole)]),
             entry in prop::option::of(value()), done in any::<bool>(), rest in value(),
+            earlier in prop::option::of(changes()),
         ) {
-            let version = Version { epoch, sequence };
+            let (version, mut sources) = (Version { epoch, sequence }, Sources::default());
+            for (epoch, change) in (1..).zip(earlier.unwrap_or_default()) {
+                sources = sources.and_write(Version { epoch, sequence }, change);
+            }
             let record = match done {
                 true => KeyRecord::Done { version },
-                false => KeyRecord::Pending { version, changes: Changes { removes, saves }, entry },
+                false => KeyRecord::Pending { version, changes: Changes { removes, saves }, entry, sources },
             };
             let bytes = record.encode();
             prop_assert_eq!(KeyRecord::decode(bytes.clone()), Some(record));

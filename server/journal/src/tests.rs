@@ -25,7 +25,7 @@ async fn append(journal: &Journal, key: &str, sequence: u64) {
 fn record(sequence: u64, value: &[u8]) -> Bytes {
     let value = Bytes::copy_from_slice(value);
     let changes = Changes { removes: false, saves: Some(NewValue::Whole(value.clone())) };
-    KeyRecord::Pending { version: version(sequence), changes, entry: Some(value) }.encode()
+    KeyRecord::Pending { version: version(sequence), changes, entry: Some(value), sources: Default::default() }.encode()
 }
 
 /// The line of a write of this key.

@@ -39,6 +39,9 @@ pub const HORIZONS: Release = Release::new(0, 12);
 /// groups.
 pub const SETS: Release = Release::new(0, 13);
 
+/// The level of pending writes that name their [sources](forebay_journal::sources).
+pub const SOURCES: Release = Release::new(0, 14);
+
 /// The longest wait until this node has received the state with the new level.
 const AGREED: Duration = Duration::from_secs(4);
 

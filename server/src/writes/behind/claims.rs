@@ -252,13 +252,13 @@ async fn renew_versions(writes: &Writes, slot: u16, since: u64) -> bool {
     }
     let mut renewed = Vec::new();
     visit_pending(writes, slot, |keyspace, name, record| {
-        let KeyRecord::Pending { version, changes, entry } = record else { return };
+        let KeyRecord::Pending { version, changes, entry, sources } = record else { return };
         // A record of this owner is in the journal, but without the fields of later offers.
         if version.epoch >= since && !has_offers {
             return;
         }
         let version = Version { epoch: since.max(version.epoch), ..version };
-        let encoded = KeyRecord::Pending { version, changes, entry }.encode();
+        let encoded = KeyRecord::Pending { version, changes, entry, sources }.encode();
         let key = store_key(writes, &name);
         let kept = key.in_database(KEPT);
         keyspace.set_string_shared(&kept, &encoded, Expiry::None);

@@ -323,9 +323,6 @@ fn settle(
 ) {
     let kept = key.in_database(KEPT);
     let done = KeyRecord::Done { version: item.version }.encode();
-    if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
-        takeover.sources.remove(&item.key);
-    }
     let until = keyspace.now() + REMEMBERED;
     keyspace.set_string_shared(&kept, &done, Expiry::At(until));
     keyspace.void_loads(key);

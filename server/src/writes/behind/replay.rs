@@ -13,6 +13,7 @@ use tracing::info;
 
 use super::state::record;
 use super::{LINGER, flush, owner_since, store_key};
+use crate::core::member::level::SOURCES;
 use crate::writes::{Writes, scratch};
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
@@ -106,28 +107,20 @@ fn record_to_store(
     match record(keyspace, key) {
         Some(KeyRecord::Done { version }) if version >= offered.version() => Ok(DONE),
         Some(known) if known.version() == offered.version() => Ok(TAKEN),
-        Some(known @ KeyRecord::Pending { .. }) => {
-            // An owner's record contains its earlier ones.
-            if known.version() > offered.version() && offered.version().epoch >= owner_since(writes, key.slot()) {
-                return Ok(TAKEN);
-            }
-            let merged = match writes.behind.unclaimed.lock().sources(key, Some(&known)) {
-                Some(sources) => merge(sources, &known, offered),
-                None => merge(&mut Sources::of(Some(&known)), &known, offered),
-            };
-            merged.map_or(Ok(TAKEN), Err)
+        // An owner's record contains its earlier ones.
+        Some(known)
+            if known.version() > offered.version() && offered.version().epoch >= owner_since(writes, key.slot()) =>
+        {
+            Ok(TAKEN)
         }
-        known => {
-            // The sources remember a version that is done, which the new record replaces in the
-            // store.
-            if let KeyRecord::Pending { version, changes, .. } = &offered
-                && let Some(sources) = writes.behind.unclaimed.lock().sources(key, known.as_ref())
-            {
-                sources.add_offer(*version, changes.clone());
-            }
-            Err(offered)
-        }
+        Some(known) => merge(&known, &offered, keeps_sources(writes, key.slot())),
+        None => Err(offered),
     }
+}
+
+/// True while further journals may arrive, if all nodes can read a record with its sources.
+pub(super) fn keeps_sources(writes: &Writes, slot: u16) -> bool {
+    writes.core.has_level(SOURCES) && writes.behind.unclaimed.lock().0.contains_key(&slot)
 }
 
 /// Stores a pending record.
@@ -144,21 +137,22 @@ fn put(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRe
     behind.due.notify_one();
 }
 
-/// Merges two pending records. `None` if `offered` adds nothing.
-fn merge(sources: &mut Sources, known: &KeyRecord, offered: KeyRecord) -> Option<KeyRecord> {
-    let KeyRecord::Pending { version, changes, entry } = offered else { return None };
-    let KeyRecord::Pending { changes: known_changes, entry: known_entry, .. } = known else { return None };
-    sources.add_offer(version, changes);
-    let changes = sources.merged();
-    let (earlier, later) = match version > known.version() {
-        true => (known_entry.clone(), entry),
-        false if changes == *known_changes => return None,
-        false => (entry, known_entry.clone()),
+/// As [`record_to_store`], for a key that has another record.
+fn merge(known: &KeyRecord, offered: &KeyRecord, keeps_sources: bool) -> Result<i64, KeyRecord> {
+    let sources = Sources::of(known).and(Sources::of(offered));
+    let Some(changes) = sources.merged() else { return Ok(DONE) };
+    let sources = if keeps_sources { sources.compact() } else { Sources::default() };
+    let (earlier, later) = match known {
+        _ if known.version() < offered.version() => (known, offered),
+        KeyRecord::Pending { changes: same, sources: kept, .. } if (same, kept) == (&changes, &sources) => {
+            return Ok(TAKEN);
+        }
+        _ => (offered, known),
     };
     // The later record may have removed the last field that its owner knew.
-    let earlier = earlier.filter(|_| matches!(changes.saves, Some(NewValue::Fields(_))));
-    let entry = entry_after(later.or(earlier), &changes);
-    Some(KeyRecord::Pending { version: version.max(known.version()), changes, entry })
+    let earlier = earlier.entry().filter(|_| matches!(changes.saves, Some(NewValue::Fields(_))));
+    let entry = entry_after(later.entry().or(earlier).cloned(), &changes);
+    Err(KeyRecord::Pending { version: later.version(), changes, entry, sources })
 }
 
 /// Corrects the entry of one owner by the merged changes of all owners.
@@ -183,6 +177,7 @@ mod tests {
             version: Version { epoch: 1, sequence },
             changes: Changes { removes: false, saves: Some(NewValue::Fields(fields.to_vec())) },
             entry: Some(scratch::encode(value, None)),
+            sources: Sources::default(),
         }
     }
 
@@ -194,7 +189,7 @@ mod tests {
     /// has the value `later`. `merged` is the value with all fields.
     fn assert_merged(first: &[ChangedField], second: &[ChangedField], later: &Value, merged: &Value) {
         let known = pending(2, second, later);
-        let both = merge(&mut Sources::of(Some(&known)), &known, pending(1, first, later)).expect("more fields");
+        let both = merge(&known, &pending(1, first, later), true).expect_err("more fields");
         let all = [&first[..1], second].concat();
         let (
             KeyRecord::Pending { changes, entry, .. },
@@ -215,6 +210,17 @@ mod tests {
         let hash = |a: &'static str| Value::Hash(vec![("a".into(), a.into()), ("b".into(), "2".into())]);
         let (first, second) = ([field("a", "1"), field("b", "1")], [field("b", "2")]);
         assert_merged(&first, &second, &hash("of the database"), &hash("1"));
+    }
+
+    #[test]
+    fn a_repeated_offer_changes_nothing_and_an_upgrade_keeps_the_former_format() {
+        let hash = Value::Hash(vec![("a".into(), "1".into())]);
+        let (known, offered) = (pending(2, &[field("b", "2")], &hash), pending(1, &[field("a", "1")], &hash));
+        for keeps_sources in [true, false] {
+            let both = merge(&known, &offered, keeps_sources).expect_err("more fields");
+            assert_eq!(merge(&both, &offered, keeps_sources), Ok(TAKEN));
+            assert_eq!(both.encode()[0] != known.encode()[0], keeps_sources);
+        }
     }
 
     #[test]

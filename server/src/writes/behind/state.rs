@@ -13,7 +13,6 @@ use bytes::Bytes;
 use forebay_cluster::state::ClusterState;
 use forebay_journal::cutoffs::Cutoffs;
 use forebay_journal::record::{KeyRecord, Version};
-use forebay_journal::sources::Sources;
 use forebay_journal::{Journal, Live, dead_letters};
 use forebay_store::{KEPT, Key, Keyspace};
 use parking_lot::Mutex;
@@ -47,8 +46,6 @@ pub(crate) struct Takeover {
     pub(super) has_offers: bool,
     /// This node no longer waits for the reports of other members.
     pub(super) may_flush: bool,
-    /// For each pending key that has got an offer or a write.
-    pub(crate) sources: HashMap<Bytes, Sources>,
 }
 
 impl Unclaimed {
@@ -58,12 +55,6 @@ impl Unclaimed {
 
     pub(crate) fn insert(&mut self, slot: u16, since: u64, former: Option<u64>) {
         self.0.insert(slot, Takeover { since, former, ..Takeover::default() });
-    }
-
-    /// The sources of a key whose present record is `known`. `None` once its slot is claimed.
-    pub(crate) fn sources(&mut self, key: &Key<'_>, known: Option<&KeyRecord>) -> Option<&mut Sources> {
-        let sources = self.0.get_mut(&key.slot())?.sources.entry(Bytes::copy_from_slice(key.bytes()));
-        Some(sources.or_insert_with(|| Sources::of(known)))
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use forebay_journal::record::{Changes, KeyRecord, Version};
+use forebay_journal::sources::Sources;
 use forebay_store::{Expiry, FillOutcome, KEPT, Key, Keyspace};
 
 use super::state::record;
@@ -106,13 +107,6 @@ fn store(
     encoded: &Bytes,
 ) -> Settled {
     let (behind, key) = (&writes.behind, key_of(writes, change));
-    let mut unclaimed = behind.unclaimed.lock();
-    if unclaimed.0.contains_key(&key.slot())
-        && let Some(sources) = unclaimed.sources(&key, record(&mut keyspace, &key).as_ref())
-    {
-        sources.add_write(next.version(), change.change.clone());
-    }
-    drop(unclaimed);
     let is_untouched = keyspace.end_load(&key, &change.fence) == FillOutcome::Stored;
     keyspace.void_loads(&key);
     match (next, is_untouched) {
@@ -147,11 +141,12 @@ fn next_record(
     attempt: Option<Version>,
     change: &OriginWrite,
 ) -> KeyRecord {
+    let slot = forebay_cluster::slot_of(&change.key);
     let last = known.map(KeyRecord::version).max(attempt).unwrap_or_default();
     // Claims and new clusters replace the epoch, so the sequence must rise even if this owner's
     // clock is behind the former one's.
     let version = Version {
-        epoch: owner_since(writes, forebay_cluster::slot_of(&change.key)).max(last.epoch),
+        epoch: owner_since(writes, slot).max(last.epoch),
         sequence: (writes.core.clock.unix_millis() as u64 * 1000).max(last.sequence + 1),
     };
     let before = match known {
@@ -165,7 +160,12 @@ fn next_record(
     let changes = before.and(change.change.clone());
     // The command has run on a value without the changes that have arrived since.
     let entry = if attempt.is_some() { replay::entry_after(entry, &changes) } else { entry };
-    KeyRecord::Pending { version, changes, entry }
+    let sources = if replay::keeps_sources(writes, slot) {
+        known.map(Sources::of).unwrap_or_default().and_write(version, change.change.clone()).compact()
+    } else {
+        Sources::default()
+    };
+    KeyRecord::Pending { version, changes, entry, sources }
 }
 
 /// The key in Redis database 0. Groups apply to no other one.
