@@ -1,6 +1,7 @@
 //! Takes records of pending writes from journals: from this node's own journal after a restart, and
 //! from the journals of other nodes.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
@@ -77,8 +78,8 @@ pub(crate) async fn take_from_own_journal(writes: &Writes, name: &Bytes) {
 
 fn take(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8]) -> i64 {
     let next = match record_to_store(writes, keyspace, key, bytes) {
-        Ok(answer) => return answer,
-        Err(next) => next,
+        Break(answer) => return answer,
+        Continue(next) => next,
     };
     put(writes, keyspace, key, &next);
     if let Some(takeover) = writes.behind.unclaimed.lock().0.get_mut(&key.slot()) {
@@ -91,30 +92,30 @@ fn take(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, bytes: &[u8
     TAKEN
 }
 
-/// `Ok` is the reply to a record that adds nothing new. `Err` is the record to store.
+/// `Break` is the reply to a record that adds nothing new. `Continue` is the record to store.
 fn record_to_store(
     writes: &Writes,
     keyspace: &mut Keyspace<'_>,
     key: &Key<'_>,
     bytes: &[u8],
-) -> Result<i64, KeyRecord> {
+) -> ControlFlow<i64, KeyRecord> {
     let Some(offered @ KeyRecord::Pending { .. }) = KeyRecord::decode(Bytes::copy_from_slice(bytes)) else {
-        return Ok(DONE);
+        return Break(DONE);
     };
     if writes.behind.cutoffs.load().is_obsolete(key.slot(), offered.version()) {
-        return Ok(DONE);
+        return Break(DONE);
     }
     match record(keyspace, key) {
-        Some(KeyRecord::Done { version }) if version >= offered.version() => Ok(DONE),
-        Some(known) if known.version() == offered.version() => Ok(TAKEN),
+        Some(KeyRecord::Done { version }) if version >= offered.version() => Break(DONE),
+        Some(known) if known.version() == offered.version() => Break(TAKEN),
         // An owner's record contains its earlier ones.
         Some(known)
             if known.version() > offered.version() && offered.version().epoch >= owner_since(writes, key.slot()) =>
         {
-            Ok(TAKEN)
+            Break(TAKEN)
         }
         Some(known) => merge(&known, &offered, keeps_sources(writes, key.slot())),
-        None => Err(offered),
+        None => Continue(offered),
     }
 }
 
@@ -138,21 +139,21 @@ fn put(writes: &Writes, keyspace: &mut Keyspace<'_>, key: &Key<'_>, next: &KeyRe
 }
 
 /// As [`record_to_store`], for a key that has another record.
-fn merge(known: &KeyRecord, offered: &KeyRecord, keeps_sources: bool) -> Result<i64, KeyRecord> {
+fn merge(known: &KeyRecord, offered: &KeyRecord, keeps_sources: bool) -> ControlFlow<i64, KeyRecord> {
     let sources = Sources::of(known).and(Sources::of(offered));
-    let Some(changes) = sources.merged() else { return Ok(DONE) };
+    let Some(changes) = sources.merged() else { return Break(DONE) };
     let sources = if keeps_sources { sources.compact() } else { Sources::default() };
     let (earlier, later) = match known {
         _ if known.version() < offered.version() => (known, offered),
         KeyRecord::Pending { changes: same, sources: kept, .. } if (same, kept) == (&changes, &sources) => {
-            return Ok(TAKEN);
+            return Break(TAKEN);
         }
         _ => (offered, known),
     };
     // The later record may have removed the last field that its owner knew.
     let earlier = earlier.entry().filter(|_| matches!(changes.saves, Some(NewValue::Fields(_))));
     let entry = entry_after(later.entry().or(earlier).cloned(), &changes);
-    Err(KeyRecord::Pending { version: later.version(), changes, entry, sources })
+    Continue(KeyRecord::Pending { version: later.version(), changes, entry, sources })
 }
 
 /// Corrects the entry of one owner by the merged changes of all owners.
@@ -189,7 +190,7 @@ mod tests {
     /// has the value `later`. `merged` is the value with all fields.
     fn assert_merged(first: &[ChangedField], second: &[ChangedField], later: &Value, merged: &Value) {
         let known = pending(2, second, later);
-        let both = merge(&known, &pending(1, first, later), true).expect_err("more fields");
+        let both = merge(&known, &pending(1, first, later), true).continue_value().expect("more fields");
         let all = [&first[..1], second].concat();
         let (
             KeyRecord::Pending { changes, entry, .. },
@@ -217,8 +218,8 @@ mod tests {
         let hash = Value::Hash(vec![("a".into(), "1".into())]);
         let (known, offered) = (pending(2, &[field("b", "2")], &hash), pending(1, &[field("a", "1")], &hash));
         for keeps_sources in [true, false] {
-            let both = merge(&known, &offered, keeps_sources).expect_err("more fields");
-            assert_eq!(merge(&both, &offered, keeps_sources), Ok(TAKEN));
+            let both = merge(&known, &offered, keeps_sources).continue_value().expect("more fields");
+            assert_eq!(merge(&both, &offered, keeps_sources), Break(TAKEN));
             assert_eq!(both.encode()[0] != known.encode()[0], keeps_sources);
         }
     }
