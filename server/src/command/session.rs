@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use forebay_cluster::NodeNumber;
+use forebay_cluster::Topology;
 use forebay_cluster::state::Incarnation;
 use forebay_resp::Reply;
 use forebay_store::{Key, UnixMillis};
@@ -258,6 +259,20 @@ impl Session {
     #[inline]
     pub(crate) fn suspensions(&self) -> Option<&Suspensions> {
         Some(&self.replicated.as_ref()?.unacknowledged.suspensions).filter(|suspensions| !suspensions.is_empty())
+    }
+
+    /// True if a request must not go to another owner yet. With `together`, it follows the earlier
+    /// writes, and only this node's changes inherit their suspensions.
+    #[inline]
+    pub(crate) fn could_overtake(&self, topology: &Topology) -> bool {
+        topology.is_together() && self.suspensions().is_some()
+    }
+
+    pub(crate) async fn outwait_suspensions(&mut self) {
+        if let Some(replicated) = &mut self.replicated {
+            replicated.unacknowledged.suspensions.over().await;
+            replicated.unacknowledged.suspensions = Suspensions::default();
+        }
     }
 
     /// Writes the client's messages. The client may read a key because of a message, so they wait

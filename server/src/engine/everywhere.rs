@@ -141,6 +141,9 @@ impl Engine {
         members: &[&Member],
     ) -> Result<Parts, CommandError> {
         let command = self.resolved(args);
+        if session.could_overtake(topology) {
+            session.outwait_suspensions().await;
+        }
         screen::request(&self.node, session, command, args)?;
         let ask = |member: &&Member| self.ask(session, command, args.iter(), protocol, topology, member);
         let calls: Vec<_> = members.iter().map(ask).collect();

@@ -72,6 +72,9 @@ pub enum Wait {
     },
     /// A save or a transfer that has yet to read the keys of this write. The request then runs again.
     SaveStep,
+    /// The end of the session's suspensions, because the request could overtake its earlier writes
+    /// at another owner. It then runs again.
+    Suspensions,
     /// A pause before the reply is sent. The reply is already written. The pause counts as part of
     /// the command's time.
     Sleep(SleepTime),
@@ -222,6 +225,10 @@ impl Engine {
                 }
                 reply.error(CommandError::NoElement.line());
                 Step::Done
+            }
+            Wait::Suspensions => {
+                Box::pin(session.outwait_suspensions()).await;
+                self.run_again(session, args, reply, load_results)
             }
             Wait::SaveStep => {
                 Box::pin(tokio::time::sleep(crate::keyspace::snapshot::WRITE_PAUSE)).await;

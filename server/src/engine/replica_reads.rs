@@ -110,5 +110,7 @@ impl Engine {
 /// A time after the request's arrival, if replicas may answer it.
 #[inline]
 fn began_for_replicas(session: &Session, request: &Request<'_>) -> Option<LeaseTime> {
-    request.turn.began.filter(|_| request.command.reads_replicas && session.reads_replicas())
+    request.turn.began.filter(|_| {
+        request.command.reads_replicas && session.reads_replicas() && !session.could_overtake(request.topology)
+    })
 }

@@ -13,7 +13,7 @@
 //! 5. Requests for this node's own keys wait for their turn.
 //! 6. A transaction is sent only if no read has left for a replica. Later reads go to the owners.
 //! 7. With `together`, slots have several owners during a move or after a failover. A request for a
-//!    second owner waits for its turn.
+//!    second owner waits for its turn, and for the suspensions of the client's writes here.
 
 mod transactions;
 

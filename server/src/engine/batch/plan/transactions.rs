@@ -24,7 +24,7 @@ impl Batch<'_, '_> {
     /// as one request.
     #[inline(never)]
     pub(in crate::engine::batch) fn send_exec(&self, at: usize, session: &mut Session, reply: &Reply) -> Step {
-        if session.ahead.is_none() {
+        if session.ahead.is_none() && !session.could_overtake(&self.topology) {
             self.send_ahead(at, session, reply.protocol());
         }
         Step::Wait(if session.is_queueing { Wait::Errand(Errand::Transaction) } else { Wait::Ahead })
