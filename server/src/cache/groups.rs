@@ -59,8 +59,8 @@ pub mod warm;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use arc_swap::ArcSwap;
 use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Origin, Rules, TableSelection};
@@ -80,6 +80,8 @@ pub struct Agreement {
     /// Notified when slots were marked for revalidation.
     pub(super) has_marks: Notify,
     pub(super) dropped: AtomicU64,
+    /// A loaded entry with an earlier deadline may have expired at its slot's former owner.
+    pub(super) expired_before: AtomicI64,
     /// The generation of each group ([`invalidated`]), on a node without a cluster.
     generations: Mutex<HashMap<String, u16>>,
     pub(super) invalidated: InvalidatedGroups,

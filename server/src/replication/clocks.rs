@@ -24,7 +24,7 @@ use crate::base::log_limit::LogLimit;
 pub const TOLERATED: UnixMillis = 2_000;
 
 /// A peer's clock counts as behind beyond this many milliseconds. A slow message looks the same.
-const BEHIND: UnixMillis = 250;
+pub const BEHIND: UnixMillis = 250;
 
 /// A peer's time counts for this long, which covers the longest failover.
 const REMEMBERED: Duration = Duration::from_secs(60);

@@ -123,6 +123,9 @@ fn apply_roles(
             // This node may have owned the slot earlier, and begun loads then. They may lack
             // changes that clients have made at the former owner.
             keyspace.void_slot_loads(slot);
+            if before == Role::Replica {
+                sweep::allow_for_former_clock(&node.cache);
+            }
             // The former owner may have had other groups.
             sweep::mark_for_revalidation(&node.cache, keyspace, slot);
             node.cache.freshness.memory.forget(slot, Instant::now());

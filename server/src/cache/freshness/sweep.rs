@@ -13,6 +13,7 @@ use super::horizon::lives_too_long;
 use crate::base::guards::Guard;
 use crate::cache::Cache;
 use crate::core::turns::{FIRST_WORKER, Pauses, TURN};
+use crate::replication::clocks;
 
 /// Entries that are checked before the shard's lock is released.
 const STEP: usize = 256;
@@ -45,6 +46,12 @@ pub fn mark_for_revalidation(cache: &Cache, keyspace: &mut Keyspace<'_>, slot: u
         }
         cache.groups.has_marks.notify_one();
     }
+}
+
+/// Makes the loaded entries that are about to expire former ones, when a replica becomes the owner.
+/// The former owner's clock may be slightly ahead, and it sends no removal for an expired row.
+pub fn allow_for_former_clock(cache: &Cache) {
+    cache.groups.expired_before.store(cache.core.clock.unix_millis() + clocks::BEHIND, Relaxed);
 }
 
 pub fn revalidate_all(cache: &Cache) {
@@ -103,6 +110,7 @@ fn is_pending(cache: &Cache, keyspace: &mut Keyspace<'_>, key: &Key<'_>) -> bool
 /// changed it before its group was invalidated. The application's own keys stay.
 fn is_former(cache: &Cache, groups: &Groups, slot: u16, key: (u16, &[u8]), fill: Option<(u16, Stamp)>) -> bool {
     match fill {
+        Some((_, Stamp { deadline: Some(at), .. })) if at <= cache.groups.expired_before.load(Relaxed) => true,
         Some((definition, times)) => groups
             .rules_of(key.1)
             .is_none_or(|rules| rules.definition != definition || lives_too_long(cache, rules, times)),
