@@ -34,6 +34,9 @@ pub(super) async fn verify(admin: &Admin, name: Option<&str>) -> Result<(), Admi
         writeln!(io::stdout(), "group {group:?}: {}", describe(audited))?;
     }
     match total {
+        Audited { stale: 0, failed: 0, undefined: 0, skipped: 0, fresh: 0, .. } => {
+            Ok(writeln!(io::stdout(), "no loaded entry is cached, so nothing was compared")?)
+        }
         Audited { stale: 0, failed: 0, undefined: 0, skipped: 0, fresh, .. } => {
             Ok(writeln!(io::stdout(), "ok: {fresh} fresh, none stale")?)
         }
