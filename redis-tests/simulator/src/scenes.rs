@@ -30,6 +30,10 @@ pub(crate) enum Scene {
     ClockLeap,
     /// A row changes after its entry has expired, and a replica with an earlier clock takes over
     ClockBehind,
+    /// The same, with a difference of the clocks that is too small to be measured
+    ClockSlightlyBehind,
+    /// With `together`, a pipeline writes at two owners while a replica misses a suspension
+    TwoOwners,
     /// Loads wait for a slow replica while the feed lags
     SlowReplica,
     /// An owner shuts down in a hurry while paused replicas have read leases
@@ -52,8 +56,12 @@ impl Scene {
             Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
             Scene::Journals => Plan { gives_up_copies: true, ..plan },
             Scene::ClockLeap => Plan { replica_reads: "always", requests: vec![Request::Register], ..plan },
-            Scene::ClockBehind => Plan { row_ttl: "100ms", requests: vec![Request::Register], ..plan },
-            Scene::Shutdown => Plan { replica_reads: "always", requests: vec![Request::Register], ..Plan::plain() },
+            Scene::ClockBehind | Scene::ClockSlightlyBehind => {
+                Plan { row_ttl: "100ms", requests: vec![Request::Register], ..plan }
+            }
+            Scene::Shutdown | Scene::TwoOwners => {
+                Plan { replica_reads: "always", requests: vec![Request::Register], ..Plan::plain() }
+            }
             Scene::Restarts => {
                 let requests = vec![Request::Row, Request::Register, Request::Collection, Request::WriteBehind];
                 Plan { requests, ..plan }
@@ -67,6 +75,8 @@ impl Scene {
             Scene::ClockStep => clock_step(world, faults).await,
             Scene::ClockLeap => clock_leap(world, clients, faults).await,
             Scene::ClockBehind => clock_behind(world, clients, faults).await,
+            Scene::ClockSlightlyBehind => clock_slightly_behind(world, clients).await,
+            Scene::TwoOwners => two_owners(world, clients).await,
             Scene::SlowReplica => slow_replica(world, faults).await,
             Scene::Shutdown => shutdown(world, faults).await,
             Scene::Restarts => restarts(world, faults).await,
@@ -135,6 +145,42 @@ async fn clock_behind(world: &'static World, clients: &Clients, faults: &mut Fau
         sleep(TICK).await;
     }
     clients.read_row(one.name, 0).await;
+}
+
+async fn clock_slightly_behind(world: &'static World, clients: &Clients) {
+    let [owner, one, other] = cast(world);
+    for replica in [one, other] {
+        world.set_clock(replica, -230);
+    }
+    world.database.borrow_mut().update(database::item(0), Duration::ZERO);
+    sleep(SECOND).await;
+    clients.read_row(owner.name, 0).await;
+    sleep(SECOND / 9).await;
+    world.database.borrow_mut().update(database::item(0), Duration::ZERO);
+    clients.sync_and_read(owner.name).await;
+    hand_over(world, &database::item(0), owner, other).await;
+    clients.read_row(other.name, 0).await;
+}
+
+async fn two_owners(world: &'static World, clients: &Clients) {
+    let [owner, one, other] = cast(world);
+    for (marker, entry) in [("first", one), ("second", owner)] {
+        settle(world).await;
+        sleep(SECOND).await;
+        hand_over(world, marker, owner, other).await;
+        world.links.borrow_mut().cut(owner.name, one.name, SECOND / 5);
+        clients.write_and_watch([entry.name, other.name, one.name], 0, marker, SECOND / 50).await;
+    }
+}
+
+/// Moves the slot of one idle key, as a failover can.
+async fn hand_over(world: &World, key: &str, from: &Machine, to: &Machine) {
+    let [from, to] =
+        [from, to].map(|it| it.node().and_then(|node| node.topology.load().number_here()).expect("a member"));
+    let (slots, epoch) = ([slot_of(key.as_bytes())].into_iter().collect(), world.promise.borrow().epoch());
+    operator::propose(world, StateChange::HandOver { from, to, slots, epoch }).await;
+    sleep(5 * TICK).await;
+    assert!(world.promise.borrow().epoch() > epoch, "the slot does not move");
 }
 
 async fn slow_replica(world: &'static World, faults: &mut Faults) {

@@ -37,27 +37,31 @@ impl Clients {
         self.record(Event { client: 0, key, call: Call::Read, outcome, began, ended: now() });
     }
 
-    /// The same pipeline sets a marker. If a client sees the marker, the write has ended, too.
     async fn write_register(&self, node: &'static str, key: u32) {
-        let (began, value) = (now(), self.next_value());
-        let marker = self.beside(&format!("r{key}"), &format!("marker{value}"));
-        let writing = async {
-            let replies = self.pool.take(node).pipeline(&format!("SET r{key} {value}; SET {marker} {value}")).await;
-            (outcome(&replies[0]), now())
-        };
-        let ((outcome, ended), marked) = tokio::join!(writing, self.look_for_marker(node, &marker, key));
-        let ended = marked.map_or(ended, |marked| marked.min(ended));
-        self.record(Event { client: 0, key, call: Call::Write(value), outcome, began, ended });
+        let marker = self.beside(&format!("r{key}"), &format!("marker{}", self.next_value()));
+        self.write_and_watch([node, node, self.world.any_member().name], key, &marker, millis(0..8)).await;
     }
 
-    async fn look_for_marker(&self, node: &'static str, marker: &str, key: u32) -> Option<Duration> {
-        sleep(millis(0..8)).await;
-        let Outcome::Seen(Some(_)) = outcome(&self.pool.call(node, &format!("GET {marker}")).await) else {
-            return None;
+    /// The same pipeline sets a marker. If a client sees the marker after `pause`, the write has
+    /// ended, too, and a read follows. Each of the three requests has its node.
+    pub(crate) async fn write_and_watch(&self, nodes: [&'static str; 3], key: u32, marker: &str, pause: Duration) {
+        let (began, value, [writer, watcher, reader]) = (now(), self.next_value(), nodes);
+        let writing = async {
+            let replies = self.pool.take(writer).pipeline(&format!("SET r{key} {value}; SET {marker} {value}")).await;
+            (outcome(&replies[0]), now())
         };
-        let seen_at = now();
-        self.read_register(self.world.any_member().name, key).await;
-        Some(seen_at)
+        let watching = async {
+            sleep(pause).await;
+            let Outcome::Seen(Some(_)) = outcome(&self.pool.call(watcher, &format!("GET {marker}")).await) else {
+                return None;
+            };
+            let seen_at = now();
+            self.read_register(reader, key).await;
+            Some(seen_at)
+        };
+        let ((outcome, ended), marked) = tokio::join!(writing, watching);
+        let ended = marked.map_or(ended, |marked| marked.min(ended));
+        self.record(Event { client: 0, key, call: Call::Write(value), outcome, began, ended });
     }
 
     fn record(&self, mut event: Event) {

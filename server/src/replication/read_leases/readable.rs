@@ -93,7 +93,7 @@ impl ReadableSlots {
     }
 
     #[inline]
-    pub(super) fn time_of(&self, at: Instant) -> LeaseTime {
+    pub(in crate::replication) fn time_of(&self, at: Instant) -> LeaseTime {
         let since = at.saturating_duration_since(self.base);
         LeaseTime(since.as_secs() * 1000 + u64::from(since.subsec_millis()))
     }
