@@ -163,8 +163,8 @@ impl KeyRecord {
     /// The bytes that count for `--write-behind-max`. A value counts once, although the record has
     /// it both as the change and as the entry.
     pub fn weight(&self, key: &[u8]) -> u64 {
-        let KeyRecord::Pending { changes, entry, sources, .. } = self else { return 0 };
-        (OVERHEAD + key.len() + changes.bytes().max(sources.bytes()).max(entry.as_ref().map_or(0, Bytes::len))) as u64
+        let KeyRecord::Pending { changes, entry, .. } = self else { return 0 };
+        (OVERHEAD + key.len() + changes.bytes().max(entry.as_ref().map_or(0, Bytes::len))) as u64
     }
 
     pub fn encode(&self) -> Bytes {

@@ -58,10 +58,6 @@ impl Sources {
         self
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.changes.values().map(Changes::bytes).sum()
-    }
-
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         self.done.put(&mut out);

@@ -107,7 +107,8 @@ fn record_to_store(
     }
     match record(keyspace, key) {
         Some(KeyRecord::Done { version }) if version >= offered.version() => Break(DONE),
-        Some(known) if known.version() == offered.version() => Break(TAKEN),
+        // Equal versions are not enough, because a merge keeps the later version.
+        Some(known) if known == offered => Break(TAKEN),
         // An owner's record contains its earlier ones.
         Some(known)
             if known.version() > offered.version() && offered.version().epoch >= owner_since(writes, key.slot()) =>
@@ -222,6 +223,16 @@ mod tests {
             assert_eq!(merge(&both, &offered, keeps_sources), Break(TAKEN));
             assert_eq!(both.encode()[0] != known.encode()[0], keeps_sources);
         }
+    }
+
+    #[test]
+    fn a_merged_record_adds_its_fields_to_one_of_the_same_version() {
+        let hash = Value::Hash(vec![("a".into(), "1".into())]);
+        let plain = pending(2, &[field("b", "2")], &hash);
+        let both = merge(&plain, &pending(1, &[field("a", "1")], &hash), true).continue_value().expect("more fields");
+        let again = merge(&plain, &both, true).continue_value().expect("more fields");
+        assert_eq!(Sources::of(&again), Sources::of(&both));
+        assert_eq!(merge(&both, &plain, true), Break(TAKEN));
     }
 
     #[test]

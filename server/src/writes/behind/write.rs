@@ -71,8 +71,11 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<Settled, Com
             if !writes.core.roles.get(key.slot()).owns() {
                 break;
             }
-            let pending = record(&mut keyspace, &key).filter(|record| matches!(record, KeyRecord::Pending { .. }));
-            let is_covered = pending.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
+            // The sources must also name a flush that has ended meanwhile.
+            let matters =
+                |it: &KeyRecord| matches!(it, KeyRecord::Pending { .. }) || replay::keeps_sources(writes, key.slot());
+            let present = record(&mut keyspace, &key).filter(matters);
+            let is_covered = present.as_ref().is_none_or(|it| Some(it) == known.as_ref() || *it == next);
             if is_covered && next.version().epoch >= owner_since(writes, key.slot()) {
                 // After a failure, the journal still has the first attempt, which only a flush removes.
                 let settled = store(writes, keyspace, change, &next, &encoded);
@@ -81,7 +84,7 @@ async fn try_write(writes: &Writes, change: &OriginWrite) -> Result<Settled, Com
                 })?;
                 return Ok(settled);
             }
-            pending
+            present
         };
         next = next_record(writes, known.as_ref(), Some(next.version()), change);
         encoded = next.encode();
