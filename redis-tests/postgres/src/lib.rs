@@ -321,8 +321,10 @@ fn own_directory() -> PathBuf {
 
 fn new_directory_in(parent: &Path) -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let directory = parent.join(format!("forebay-postgres-{}-{number}", std::process::id()));
+    let next =
+        || parent.join(format!("forebay-postgres-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed)));
+    // An interrupted test with the same process id may have left its directory.
+    let directory = std::iter::repeat_with(next).find(|path| !path.exists()).expect("the names never end");
     std::fs::create_dir_all(&directory).expect("a temporary directory can be made");
     std::fs::set_permissions(&directory, std::fs::Permissions::from_mode(0o777)).expect("its permissions can be set");
     directory
