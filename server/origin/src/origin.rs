@@ -524,11 +524,19 @@ impl Origin {
 
     /// The error of a change of a hash that the database would drop entirely, because it sets only
     /// fields that no column has. `None` also if the database cannot be asked now.
-    pub async fn refusal_of_all_fields(&self, group: GroupId, key: &[u8], change: &WriteChange) -> Option<WriteError> {
-        let (writing, served) = self.writing(group, key)?;
-        let (targets, limit) = (&self.targets, self.config.load_timeout);
-        let sending = Sending { targets, limit, load: &served.load, lock_wait: None, may_begin: &|| true };
-        writing.refusal_of_all_fields(sending, change).boxed().await
+    pub fn refusal_of_all_fields<'a>(
+        &'a self,
+        group: GroupId,
+        key: &'a [u8],
+        change: &'a WriteChange,
+    ) -> BoxFuture<'a, Option<WriteError>> {
+        async move {
+            let (writing, served) = self.writing(group, key)?;
+            let (targets, limit) = (&self.targets, self.config.load_timeout);
+            let sending = Sending { targets, limit, load: &served.load, lock_wait: None, may_begin: &|| true };
+            writing.refusal_of_all_fields(sending, change).await
+        }
+        .boxed()
     }
 
     /// True if no column has this field of the key's hash. Call it after a write was refused,

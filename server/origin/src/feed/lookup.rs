@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, Executor, Row};
@@ -100,16 +102,24 @@ impl Lookups {
     /// Finds the keys or parts of the rows of an [`AffectedKeys::Rows`]. New snapshots must already see
     /// their transaction, and all transactions that the feed has reported before it. `queries` counts
     /// the statements.
-    pub async fn find(&self, lookup: &Arc<Lookup>, rows: &[Bytes], queries: &AtomicU64) -> AffectedKeys {
-        let (lane, (answer, mut answered)) = (self.lane(lookup), oneshot::channel());
-        lane.waiting.lock().push_back(Question { lookup: Arc::clone(lookup), rows: rows.to_vec(), answer });
-        loop {
-            tokio::select! {
-                biased;
-                keys = &mut answered => return keys.unwrap_or(AffectedKeys::All),
-                mut last = lane.last.lock() => Box::pin(self.serve(&lane, &mut last, queries)).await,
+    pub fn find<'a>(
+        &'a self,
+        lookup: &'a Arc<Lookup>,
+        rows: &'a [Bytes],
+        queries: &'a AtomicU64,
+    ) -> BoxFuture<'a, AffectedKeys> {
+        async move {
+            let (lane, (answer, mut answered)) = (self.lane(lookup), oneshot::channel());
+            lane.waiting.lock().push_back(Question { lookup: Arc::clone(lookup), rows: rows.to_vec(), answer });
+            loop {
+                tokio::select! {
+                    biased;
+                    keys = &mut answered => return keys.unwrap_or(AffectedKeys::All),
+                    mut last = lane.last.lock() => Box::pin(self.serve(&lane, &mut last, queries)).await,
+                }
             }
         }
+        .boxed()
     }
 
     fn lane(&self, lookup: &Lookup) -> Arc<Lane> {

@@ -6,6 +6,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use sqlx::{PgConnection, Row as _};
 use tokio::sync::Mutex;
 
@@ -83,36 +85,42 @@ impl Visibility {
     }
 
     /// Waits briefly until new snapshots see the transaction.
-    pub async fn wait_briefly(&self, xid: Xid) -> Seen {
-        let seen = async {
-            let mut pause = FIRST_PAUSE;
-            while !self.sees(xid).await? {
-                if pause == LONGEST_PAUSE && self.is_of_another_server(xid).await? {
-                    return Ok(Seen::Undone);
+    pub fn wait_briefly(&self, xid: Xid) -> BoxFuture<'_, Seen> {
+        async move {
+            let seen = async {
+                let mut pause = FIRST_PAUSE;
+                while !self.sees(xid).await? {
+                    if pause == LONGEST_PAUSE && self.is_of_another_server(xid).await? {
+                        return Ok(Seen::Undone);
+                    }
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(LONGEST_PAUSE);
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
-            }
-            Ok::<_, sqlx::Error>(Seen::Visible)
-        };
-        tokio::time::timeout(VISIBILITY_LIMIT, seen).await.ok().and_then(Result::ok).unwrap_or(Seen::NotYet)
+                Ok::<_, sqlx::Error>(Seen::Visible)
+            };
+            tokio::time::timeout(VISIBILITY_LIMIT, seen).await.ok().and_then(Result::ok).unwrap_or(Seen::NotYet)
+        }
+        .boxed()
     }
 
     /// Waits without a time limit until the transaction is visible or undone. After an error, it
     /// checks again.
-    pub async fn wait_for(&self, xid: Xid) -> Seen {
-        loop {
-            let checked = tokio::time::timeout(CHECK_LIMIT, async {
-                if self.sees(xid).await? {
-                    return Ok(Some(Seen::Visible));
+    pub fn wait_for(&self, xid: Xid) -> BoxFuture<'_, Seen> {
+        async move {
+            loop {
+                let checked = tokio::time::timeout(CHECK_LIMIT, async {
+                    if self.sees(xid).await? {
+                        return Ok(Some(Seen::Visible));
+                    }
+                    Ok::<_, sqlx::Error>(self.is_of_another_server(xid).await?.then_some(Seen::Undone))
+                });
+                if let Ok(Ok(Some(seen))) = checked.await {
+                    return seen;
                 }
-                Ok::<_, sqlx::Error>(self.is_of_another_server(xid).await?.then_some(Seen::Undone))
-            });
-            if let Ok(Ok(Some(seen))) = checked.await {
-                return seen;
+                tokio::time::sleep(LATE_PAUSE).await;
             }
-            tokio::time::sleep(LATE_PAUSE).await;
         }
+        .boxed()
     }
 
     /// True if new snapshots see the transaction. Tasks check one after the other, and usually use

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::Origin;
 use crate::group::Shape;
@@ -26,23 +28,35 @@ impl SecondLook {
     ///
     /// # Errors
     /// The reason why the primary has not returned it.
-    pub async fn load(&mut self, origin: &Origin, key: &Bytes) -> Result<Option<Value>, String> {
-        self.run(origin, key, None).await
+    pub fn load<'a>(&'a mut self, origin: &'a Origin, key: &'a Bytes) -> BoxFuture<'a, Result<Option<Value>, String>> {
+        self.run(origin, key, None).boxed()
     }
 
     /// True if `query` returns more than `rows` rows for the captures of a key.
     ///
     /// # Errors
     /// The reason why the primary has not counted them.
-    pub async fn exceeds(&mut self, origin: &Origin, key: &Bytes, query: &str, rows: &str) -> Result<bool, String> {
-        let query = Query::parse(&format!("SELECT 'more' AS more FROM ({query}\n) q LIMIT 1 OFFSET {rows}"));
-        Ok(self.run(origin, key, Some(&query.map_err(|error| error.to_string())?)).await?.is_some())
+    pub fn exceeds<'a>(
+        &'a mut self,
+        origin: &'a Origin,
+        key: &'a Bytes,
+        query: &'a str,
+        rows: &'a str,
+    ) -> BoxFuture<'a, Result<bool, String>> {
+        async move {
+            let query = Query::parse(&format!("SELECT 'more' AS more FROM ({query}\n) q LIMIT 1 OFFSET {rows}"));
+            Ok(self.run(origin, key, Some(&query.map_err(|error| error.to_string())?)).await?.is_some())
+        }
+        .boxed()
     }
 
-    pub async fn close(&mut self) {
-        if let Some(session) = self.session.take() {
-            session.close().await;
+    pub fn close(&mut self) -> BoxFuture<'_, ()> {
+        async move {
+            if let Some(session) = self.session.take() {
+                session.close().await;
+            }
         }
+        .boxed()
     }
 
     /// Runs the `other` query, or that of the key's group.
@@ -50,7 +64,7 @@ impl SecondLook {
         let (groups, began) = (origin.groups(), Instant::now());
         let found = groups.matches(key).and_then(|found| groups.served(found.group));
         let served = found.ok_or("the key's group was removed")?;
-        let loading = Box::pin(self.query(origin, served, key, other));
+        let loading = self.query(origin, served, key, other);
         let loaded = tokio::time::timeout(2 * origin.load_timeout(), loading).await;
         self.took += began.elapsed();
         loaded.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| error.to_string())

@@ -5,6 +5,8 @@
 //! the listing would hide the end of a table that was created in between.
 
 use crc::{CRC_64_XZ, Crc};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::relation::Relation;
 use super::{CATALOGUE_TIMEOUT, sqlite};
@@ -44,8 +46,8 @@ impl TablesWatch {
 
     /// A text that changes when [`super::serve_tables`] may have another result. `None` if the database
     /// does not answer.
-    pub async fn version(&mut self) -> Option<String> {
-        tokio::time::timeout(CATALOGUE_TIMEOUT, self.ask()).await.ok()?.ok()
+    pub fn version(&mut self) -> BoxFuture<'_, Option<String>> {
+        async move { tokio::time::timeout(CATALOGUE_TIMEOUT, self.ask()).await.ok()?.ok() }.boxed()
     }
 
     async fn ask(&mut self) -> Result<String, SessionError> {
