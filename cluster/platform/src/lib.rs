@@ -10,12 +10,13 @@ pub mod net;
 
 pub use hashing::RandomState;
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 thread_local! {
     static MACHINE: RefCell<Option<SimulatedMachine>> = const { RefCell::new(None) };
@@ -38,9 +39,17 @@ pub fn is_simulated() -> bool {
     MACHINE.with_borrow(Option::is_some)
 }
 
-/// Runs work that would block a runtime.
+/// Starts work that would block a runtime. It goes on if the future is dropped.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
+    let task = spawn_boxed(Box::new(move || Box::new(work())));
+    async move { Ok(*task.await?.downcast().expect("the work returns a T")) }
+}
+
+/// Not generic, because tokio's code for a task would be compiled three times for each caller.
 #[expect(clippy::disallowed_methods, reason = "this is the replacement")]
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+fn spawn_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> JoinHandle<Box<dyn Any + Send>> {
     if !is_simulated() {
         return tokio::task::spawn_blocking(work);
     }
