@@ -497,7 +497,7 @@ fn node(config: MembershipConfig, writer: Writer, lost_log: Option<Summary>) -> 
 /// Serves the raft port until the node ends.
 fn serve(node: &Arc<LocalNode>, listener: Listener) -> JoinHandle<()> {
     let port = PeerPort::new(Routes::new(raft_server::service(node)), node.channels.access());
-    spawn_essential(port.serve(listener, node.closing.clone()).boxed())
+    spawn_essential(port.serve(listener, node.closing.clone()))
 }
 
 /// Starts a task without which the node cannot be a member.

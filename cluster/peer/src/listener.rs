@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use forebay_platform::net::{Listener, NetStream};
 use forebay_tasks::Supervisor;
-use futures_util::future::Either;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper::rt::bounds::Http2ServerConnExec;
 use hyper::server::conn::http2;
@@ -87,6 +88,9 @@ struct CheckedService {
     caller: Arc<Caller>,
 }
 
+type ServeConnection = Arc<dyn Fn(CheckedConnection) -> BoxFuture<'static, ()> + Send + Sync>;
+/// One type for both, so that HTTP/2 is compiled once.
+type PlainOrTls<S> = tokio_util::either::Either<S, Box<tokio_rustls::server::TlsStream<S>>>;
 type Failure = Box<dyn Error + Send + Sync>;
 type Answering =
     Either<TowerToHyperServiceFuture<Routes, Request<Incoming>>, Ready<Result<Response<Body>, Infallible>>>;
@@ -103,29 +107,34 @@ impl PeerPort {
 
     /// Serves the port on the present runtime. After `closing` is cancelled, the requests under way
     /// are still answered.
-    pub async fn serve(self: Arc<Self>, listener: Listener, closing: CancellationToken) {
+    pub fn serve(self: Arc<Self>, listener: Listener, closing: CancellationToken) -> BoxFuture<'static, ()> {
         let (port, end) = (Arc::clone(&self), closing.clone());
         let serve = move |CheckedConnection { stream, caller }| {
             let (port, end) = (Arc::clone(&port), end.clone().cancelled_owned());
             async move { note_end(port.serve_stream(stream, &caller, TokioExecutor::new(), end).await, &caller) }
+                .boxed()
         };
-        self.accept(listener, serve, closing).await;
+        self.accept(listener, Arc::new(serve), closing)
     }
 
     /// Accepts and checks connections until `closing` is cancelled. `serve` gets each of them in a
     /// task of its own. Returns when these tasks have ended.
-    pub async fn accept<F: Future<Output = ()> + Send>(
+    pub fn accept(
         self: Arc<Self>,
-        mut listener: Listener,
-        serve: impl Fn(CheckedConnection) -> F + Clone + Send + 'static,
+        listener: Listener,
+        serve: ServeConnection,
         closing: CancellationToken,
-    ) {
+    ) -> BoxFuture<'static, ()> {
+        self.accept_all(listener, serve, closing).boxed()
+    }
+
+    async fn accept_all(self: Arc<Self>, mut listener: Listener, serve: ServeConnection, closing: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut supervisor = Supervisor::new("peer-port");
         while let Some(next) = closing.run_until_cancelled(supervisor.run(self.next(&mut listener))).await {
             let Ok((stream, address, admitted)) = next else { continue };
             while tasks.try_join_next().is_some() {}
-            let (port, serve, closing) = (Arc::clone(&self), serve.clone(), closing.clone());
+            let (port, serve, closing) = (Arc::clone(&self), Arc::clone(&serve), closing.clone());
             tasks.spawn(async move {
                 if let Some(Some(checked)) = closing.run_until_cancelled(port.check(stream, address, admitted)).await {
                     serve(checked).await;
@@ -173,17 +182,24 @@ impl PeerPort {
         Some(CheckedConnection { stream, caller: Arc::new(caller) })
     }
 
-    /// Serves a connection on this worker thread, which also serves clients, until it ends.
-    pub async fn serve_on(&self, worker: Rc<dyn WorkerThread>, arrivals: Arc<Arrivals>, connection: CheckedConnection) {
+    /// Starts a task that serves a connection on this worker thread, which also serves clients.
+    pub fn serve_on(
+        self: Arc<Self>,
+        worker: Rc<dyn WorkerThread>,
+        arrivals: Arc<Arrivals>,
+        connection: CheckedConnection,
+    ) {
         let CheckedConnection { stream, caller } = connection;
-        let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
-            Ok(stream) => {
-                let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_stream));
-                self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await
-            }
-            Err(error) => Err(error.into()),
-        };
-        note_end(served, &caller);
+        Rc::clone(&worker).spawn(Box::pin(async move {
+            let served = match stream.into_std().and_then(|stream| worker.register_socket(stream)) {
+                Ok(stream) => {
+                    let stream = Watched::new(stream, arrivals, Arc::clone(&caller.has_stream));
+                    self.serve_stream(stream, &caller, WorkerExecutor(worker), pending()).await
+                }
+                Err(error) => Err(error.into()),
+            };
+            note_end(served, &caller);
+        }));
     }
 
     async fn serve_stream(
@@ -193,9 +209,13 @@ impl PeerPort {
         executor: impl Http2ServerConnExec<Answering, Body>,
         end: impl Future<Output = ()>,
     ) -> Result<(), Failure> {
-        let Some(tls) = &self.access.tls else { return self.serve_http2(stream, caller, executor, end).await };
+        let Some(tls) = &self.access.tls else {
+            return self.serve_http2(PlainOrTls::Left(stream), caller, executor, end).await;
+        };
         match in_time(&caller.admitted, caller.deadline, tls.acceptor().accept(stream)).await {
-            Some(Ok(stream)) => return self.serve_http2(stream, caller, executor, end).await,
+            Some(Ok(stream)) => {
+                return self.serve_http2(PlainOrTls::Right(Box::new(stream)), caller, executor, end).await;
+            }
             Some(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof && caller.decision.is_ok() => {
                 self.note_refusal(caller.address, &refusal::in_words(&error));
             }
@@ -204,9 +224,9 @@ impl PeerPort {
         Ok(())
     }
 
-    async fn serve_http2(
+    async fn serve_http2<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        stream: impl AsyncRead + AsyncWrite + Unpin,
+        stream: PlainOrTls<S>,
         caller: &Arc<Caller>,
         executor: impl Http2ServerConnExec<Answering, Body>,
         end: impl Future<Output = ()>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use forebay_cluster::Listener;
 use forebay_cluster::listener::PeerPort;
+use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 
 use super::resp::Workers;
@@ -17,7 +18,7 @@ pub async fn accept(listener: Listener, port: Arc<PeerPort>, workers: Arc<Worker
     let served = Arc::clone(&port);
     let hand_over = move |connection| {
         let (port, workers) = (Arc::clone(&served), Arc::clone(&workers));
-        async move { workers.serve_peer(connection, port).await }
+        async move { workers.serve_peer(connection, port).await }.boxed()
     };
-    port.accept(listener, hand_over, CancellationToken::new()).await;
+    port.accept(listener, Arc::new(hand_over), CancellationToken::new()).await;
 }

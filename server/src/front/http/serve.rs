@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
@@ -133,14 +134,15 @@ impl Server {
                 tls = None;
             }
         }
-        match tls {
-            None => serve_http(stream, router, keeps_alive, FIRST_HEAD_TIMEOUT, stop).await,
+        let stream = match tls {
+            None => Either::Left(stream),
             Some(tls) => match tokio::time::timeout(HANDSHAKE, tls.acceptor().accept(stream)).await {
-                Ok(Ok(stream)) => serve_http(stream, router, keeps_alive, FIRST_HEAD_TIMEOUT, stop).await,
-                Ok(Err(error)) => debug!(%error, %peer, "the TLS handshake failed"),
-                Err(_) => debug!(%peer, "the TLS handshake took too long"),
+                Ok(Ok(stream)) => Either::Right(Box::new(stream)),
+                Ok(Err(error)) => return debug!(%error, %peer, "the TLS handshake failed"),
+                Err(_) => return debug!(%peer, "the TLS handshake took too long"),
             },
-        }
+        };
+        serve_http(stream, router, keeps_alive, FIRST_HEAD_TIMEOUT, stop).await;
     }
 }
 

@@ -216,7 +216,7 @@ async fn spawn_all(
             // not wait for them.
             Arrival::Peer { connection, port } => {
                 let (access, changes) = (Rc::clone(&access), Arc::clone(&worker.engine.node().arrivals));
-                spawner.spawn_task(Box::pin(async move { port.serve_on(access, changes, connection).await }));
+                port.serve_on(access, changes, connection);
             }
         }
     }
