@@ -8,6 +8,7 @@ pub mod origins;
 
 use std::sync::Arc;
 
+use forebay_advisor::Warnings;
 use forebay_origin::{KeyKind, Origin};
 use forebay_store::{Key, Keyspace, OwnedEntry};
 use forebay_tasks::Tasks;
@@ -26,6 +27,7 @@ pub struct Cache {
     pub origin: Option<Arc<Origin>>,
     pub groups: Agreement,
     pub freshness: Freshness,
+    pub warnings: Warnings,
 }
 
 /// An invalidation's view of the writes that are on their way to the database. Both methods are
@@ -53,7 +55,15 @@ impl Cache {
         origin: Option<Arc<Origin>>,
         groups: Agreement,
     ) -> Cache {
-        Cache { core, pubsub, unfinished, origin, groups, freshness: Freshness::default() }
+        Cache {
+            core,
+            pubsub,
+            unfinished,
+            origin,
+            groups,
+            freshness: Freshness::default(),
+            warnings: Warnings::default(),
+        }
     }
 
     /// True if there is a group, so that missing keys may be loaded.
@@ -99,6 +109,9 @@ impl Cache {
 impl CacheDriver {
     /// Starts the permanent tasks of a node with a database.
     pub(crate) fn start(&self, tasks: &mut Tasks) -> std::io::Result<feed::FeedThread> {
+        if let Some(origin) = &self.cache.origin {
+            self.cache.warnings.watch(origin, tasks);
+        }
         tasks.keep("preload", self, groups::warm::preload);
         tasks.keep("refresh", self, groups::warm::refresh);
         tasks.keep("tables", self, |driver| async move { groups::tables::follow(&driver).await });

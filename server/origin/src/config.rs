@@ -10,6 +10,7 @@
 pub(crate) mod document;
 pub(crate) mod duration;
 pub(crate) mod fault;
+pub(crate) mod kafka;
 pub(crate) mod lines;
 pub(crate) mod look_alike;
 pub(crate) mod script;
@@ -19,12 +20,12 @@ use std::time::Duration;
 
 use crate::config::fault::Fault;
 use crate::connect::Database;
-use crate::feed::{KafkaConfig, ReplicaIdentity};
 use crate::group::Reads;
 use crate::targets::breaker::BreakerConfig;
+use kafka::KafkaConfig;
 
 /// The name of [`OriginConfig::feed_origin`] in faults.
-pub(crate) const FEED_ORIGIN: &str = "feed origin";
+pub const FEED_ORIGIN: &str = "feed origin";
 
 /// By default, a value may have this share of `maxmemory`. While it is read, it displaces other
 /// keys.
@@ -88,6 +89,15 @@ pub struct OriginConfig {
     pub kafka: KafkaConfig,
 }
 
+/// The setting `--feed-replica-identity`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaIdentity {
+    /// [`Self::Full`], except in a cluster that was formed before version 0.10.
+    Auto,
+    Full,
+    Keep,
+}
+
 impl OriginConfig {
     /// The defaults, with this primary and no replicas.
     pub fn new(url: impl Into<String>) -> Self {
@@ -127,17 +137,17 @@ impl OriginConfig {
         std::iter::once(self.url.as_str()).chain(self.replicas.iter().map(String::as_str))
     }
 
-    pub(crate) fn is_sqlite(&self) -> bool {
+    pub fn is_sqlite(&self) -> bool {
         self.url.starts_with("sqlite:")
     }
 
     /// The URL that change feeds connect to.
-    pub(crate) fn feed_url(&self) -> &str {
+    pub fn feed_url(&self) -> &str {
         self.feed_origin.as_deref().unwrap_or(&self.url)
     }
 
     /// A warning for each part of a URL that has no effect.
-    pub(crate) fn url_warnings(&self) -> Vec<Fault> {
+    pub fn url_warnings(&self) -> Vec<Fault> {
         let targets = self.targets().enumerate().map(|(index, url)| (place_of_target(index), url));
         let urls = targets.chain(self.feed_origin.as_deref().map(|url| (FEED_ORIGIN.to_owned(), url)));
         urls.filter_map(|(place, url)| Some(Database::parse(url).ok()?.warnings(&place))).flatten().collect()

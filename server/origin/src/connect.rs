@@ -22,8 +22,11 @@ pub(crate) mod tls;
 mod url;
 mod wire;
 
-pub(crate) use database::{Database, Purpose, classified};
-pub(crate) use login::Login;
+pub use database::Database;
+pub use database::Purpose;
+pub use database::classified;
+pub use login::Login;
 pub(crate) use reported::Reported;
-pub(crate) use url::without_password;
-pub(crate) use wire::{Wire, texts};
+pub use url::without_password;
+pub use wire::Wire;
+pub(crate) use wire::texts;

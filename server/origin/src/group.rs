@@ -227,7 +227,7 @@ pub struct GroupConfig {
     /// True if `--tables` has made the group.
     pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
-    pub(crate) is_secured: bool,
+    pub is_secured: bool,
     /// True if `--tables` of release 0.4 makes no group for this table, so that its feed lacks it.
     pub is_unknown_to_0_4: bool,
     /// The types of a table's key. For other groups, the database describes the query.
@@ -237,7 +237,7 @@ pub struct GroupConfig {
     /// Which commits a read may miss.
     pub reads: Reads,
     /// The places of the settings in their file.
-    pub(crate) places: Places,
+    pub places: Places,
 }
 
 /// A group that an [`crate::Origin`] serves.
@@ -315,7 +315,7 @@ impl GroupConfig {
     }
 
     /// A fault of this group's `setting`, with its place if the group comes from a file.
-    pub(crate) fn fault(&self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) -> Fault {
+    pub fn fault(&self, setting: &'static str, problem: impl Into<String>, hint: impl Into<String>) -> Fault {
         let (line, column) = self.places.of(setting);
         Fault {
             file: self.places.file.clone(),
@@ -331,7 +331,7 @@ impl GroupConfig {
 
 /// The lines and columns of a group's settings.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Places {
+pub struct Places {
     pub(crate) file: String,
     pub(crate) table: (usize, usize),
     pub(crate) settings: Vec<(&'static str, (usize, usize))>,

@@ -1,4 +1,4 @@
-//! The database behind the cache, Postgres or SQLite: groups, loads, writes and change feeds.
+//! The database behind the cache, Postgres or SQLite: groups, loads and writes.
 //!
 //! [`Origin`] finds the group of a key and loads the key. Misses of one group that arrive together
 //! become one query. The query goes to a healthy read replica, or to the primary if there is none.
@@ -12,11 +12,8 @@
 //! | `group` | groups, their file, and finding the group of a key |
 //! | `load` | loads, their batches and their limits |
 //! | `write` | writes to the primary |
-//! | `feed` | changes of rows in the database |
-//! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
-//! | `tables` | groups for the tables of a database, without a groups file |
-//! | `workload` | groups for the queries of an application |
-//! | `check` | checking a configuration with the databases |
+//! | `rule` | applies the rules of `invalidated_by` to rows and keys |
+//! | `internals` | the items that only `forebay-feed` and `forebay-advisor` use |
 //! | `targets` | the databases, their health, their connections |
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
 //! | `model` | the same for the simulator's database |
@@ -27,46 +24,34 @@
 
 #![forbid(unsafe_code)]
 
-mod check;
 mod config;
 mod connect;
-mod derived;
-mod feed;
 mod group;
+pub mod internals;
 mod json_text;
 mod load;
 mod logging;
 pub mod model;
 mod origin;
 mod postgres;
+mod rule;
 mod sasl;
 mod session;
 mod snapshot;
 mod sql;
 mod sqlite;
 mod status;
-mod tables;
 mod targets;
-mod workload;
 mod write;
 
-pub use check::feed_origin::identify;
-pub use check::{CheckReport, check, examine};
-pub use config::OriginConfig;
 pub use config::document::{Document, parse_document};
 pub use config::duration::parse as parse_duration;
 pub use config::fault::{Fault, nearest};
+pub use config::kafka::{KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken};
 pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_text_file};
-pub use derived::{Derived, DerivedGroups, Keying, RuleKind, is_plain_part, is_wide_part, roster, roster_of};
-pub use feed::{
-    Affected, AffectedKeys, Barrier, BarrierError, ChangeFeed, FeedChange, FeedConfig, FeedCounts, FeedEvent,
-    FeedMemory, FeedObject, FeedPosition, FeedState, FeedStatus, FeedView, FootprintError, Gap, Inventory,
-    KafkaCertificate, KafkaConfig, KafkaLogin, KafkaPassword, KafkaTls, KafkaToken, Leftover, ListedSlot, Lookup,
-    Lookups, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_LOOKUP, MAX_KEYS_OF_TRANSACTION, ReplicaIdentity,
-    Seen, Visibility, feed_sql, is_feed_name, list_feed_objects, remove_feed_objects, try_feeds,
-};
+pub use config::{OriginConfig, ReplicaIdentity};
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
 pub use group::invalidation::{Invalidation, InvalidationError, Open, TableName};
@@ -83,14 +68,12 @@ pub use load::preload::MAX_PRELOADED;
 pub use load::request::Recipient;
 pub use load::{LoadError, Loaded, TargetId, Value};
 pub use logging::text::shown_key;
-pub use origin::{CacheOnlyGroup, Origin, SecondLook};
+pub use origin::{CacheOnlyGroup, GroupsWatch, Origin, SecondLook};
+pub use rule::Lookup;
+pub use rule::keying::{Derived, DerivedGroups, Keying, is_plain_part, is_wide_part, roster, roster_of};
 pub use sasl::SaslMechanism;
 pub use snapshot::{NoSnapshot, Snapshot, Xid};
 pub use sqlite::embedded::{EmbeddedDatabase, EmbeddedError};
 pub use status::{BATCH_SIZE_BOUNDS, GroupStatus, LastError, OriginStatus, TargetRole, TargetStatus};
-pub use tables::{
-    Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
-};
 pub use targets::breaker::{BreakerConfig, BreakerState};
-pub use workload::{Queries, SuggestedGroups, suggest_groups};
 pub use write::{NewValue, Obstacle, Write, WriteChange, WriteError, Written};

@@ -55,23 +55,23 @@ pub struct ModelCommit {
 }
 
 #[derive(Debug)]
-pub(crate) struct ModelSession {
+pub struct ModelSession {
     stream: BufReader<NetStream>,
     /// False if a request was given up before its reply.
-    pub(crate) is_ready: bool,
+    pub is_ready: bool,
 }
 
 /// The host and the port in the URL of a model. Always `None` outside of a simulation.
-pub(crate) fn address(url: &str) -> Option<&str> {
+pub fn address(url: &str) -> Option<&str> {
     url.strip_prefix("model://").filter(|_| forebay_platform::is_simulated())
 }
 
 impl ModelSession {
-    pub(crate) async fn connect(address: &str) -> Result<ModelSession, SessionError> {
+    pub async fn connect(address: &str) -> Result<ModelSession, SessionError> {
         Ok(ModelSession { stream: BufReader::new(NetStream::connect(address).await.map_err(broken)?), is_ready: true })
     }
 
-    pub(crate) async fn ask(&mut self, request: ModelRequest) -> Result<(ModelReply, Snapshot), SessionError> {
+    pub async fn ask(&mut self, request: ModelRequest) -> Result<(ModelReply, Snapshot), SessionError> {
         let (request, mut line) = (serde_json::to_string(&request).map_err(broken)? + "\n", String::new());
         self.is_ready = false;
         self.stream.write_all(request.as_bytes()).await.map_err(broken)?;
@@ -82,7 +82,7 @@ impl ModelSession {
         Ok((reply, snapshot))
     }
 
-    pub(crate) async fn snapshot(&mut self) -> Result<Snapshot, SessionError> {
+    pub async fn snapshot(&mut self) -> Result<Snapshot, SessionError> {
         Ok(self.ask(ModelRequest::Load { keys: Vec::new() }).await?.1)
     }
 

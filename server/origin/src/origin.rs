@@ -6,7 +6,7 @@ mod parsed_config;
 mod second_look;
 
 pub use cache_only::CacheOnlyGroup;
-pub(crate) use parsed_config::ParsedConfig;
+pub use parsed_config::ParsedConfig;
 pub use second_look::SecondLook;
 
 use std::collections::BTreeMap;
@@ -21,15 +21,13 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{oneshot, watch};
 
-use crate::check::{self, CheckReport, feed_origin};
 use crate::config::OriginConfig;
+use crate::config::ReplicaIdentity;
 use crate::config::fault::Fault;
-use crate::derived;
-use crate::feed::{self, ChangeFeed, FeedConfig, FeedMemory, FootprintError, Leftover, ReplicaIdentity};
 use crate::group::key_types::KeyKind;
 use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::usage::GroupUsage;
-use crate::group::{Feed, GroupConfig, GroupId, WriteStrategy};
+use crate::group::{GroupConfig, GroupId, WriteStrategy};
 use crate::load::memory::{LoadMemory, UnsentReply};
 use crate::load::preload::{self, MAX_PRELOADED};
 use crate::load::request::{LoadRequest, Recipient, Waiter};
@@ -38,7 +36,6 @@ use crate::load::window::WindowClock;
 use crate::load::{LoadError, Loaded, TargetId};
 use crate::session::{MatchedKey, SessionError};
 use crate::status::OriginStatus;
-use crate::tables::{ServedTables, TableSelection, TablesError, TablesWatch, serve_tables};
 use crate::targets::{AllowedTargets, Targets};
 use crate::write::batch::{GroupWrites, Sending, with_captures};
 use crate::write::{NewValue, Write, WriteChange, WriteError, Written};
@@ -66,19 +63,20 @@ pub struct Origin {
     has_parts: AtomicBool,
     /// See [`Origin::set_older_cluster`].
     is_of_older_cluster: AtomicBool,
-    /// See [`FeedConfig::is_upgraded`].
+    /// See [`Origin::set_upgraded`].
     is_upgraded: Arc<AtomicBool>,
-    /// The findings of the latest review of the groups.
-    warnings: watch::Sender<Vec<Fault>>,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
     /// `None` without a batch window.
     window: Option<Arc<WindowClock>>,
     memory: Arc<LoadMemory>,
     batchers: tokio::sync::Mutex<Batchers>,
-    /// The tasks that probe the databases, close idle connections, and warn of keys that stay old.
+    /// The tasks that probe the databases, and close idle connections.
     maintenance: tokio::sync::Mutex<Tasks>,
 }
+
+/// The current groups of an origin. It changes when groups are replaced.
+pub type GroupsWatch = watch::Receiver<Arc<Vec<GroupConfig>>>;
 
 impl Origin {
     /// Starts the origin. A database that is down is no error, and is used as soon as it is up.
@@ -101,7 +99,6 @@ impl Origin {
                 maintenance
                     .keep("origin-probes", &(Arc::clone(&targets), TargetId(id)), |(targets, id)| targets.maintain(id));
             }
-            maintenance.keep("origin-checks", &config, feed_origin::warn);
             let origin = Origin {
                 groups: ArcSwap::from_pointee(Groups::new(0, Vec::new())),
                 current_groups: watch::Sender::default(),
@@ -112,7 +109,6 @@ impl Origin {
                 has_parts: AtomicBool::new(false),
                 is_of_older_cluster: AtomicBool::new(false),
                 is_upgraded: Arc::new(true.into()),
-                warnings: watch::Sender::default(),
                 waiting: Arc::new(WaitingLoads::new(config.max_waiting_loads)),
                 window: window.map(Arc::new),
                 memory: Arc::new(LoadMemory::new(config.max_value_with(0))),
@@ -122,41 +118,18 @@ impl Origin {
                 targets,
             };
             origin.replace(groups, 0).await?;
-            let review = (origin.config.clone(), origin.current_groups.subscribe(), origin.warnings.clone());
-            origin
-                .maintenance
-                .lock()
-                .await
-                .keep("origin-checks", &review, |(config, groups, found)| derived::warn(config, groups, found));
             Ok(origin)
         }
         .boxed()
     }
 
-    /// Creates a check that shows whether new snapshots of the primary see a transaction. `None` if
-    /// the primary is not Postgres.
-    pub fn visibility(&self) -> Option<feed::Visibility> {
-        feed::Visibility::of(self.config.feed_url(), &self.config.feed_name)
+    pub fn config(&self) -> &OriginConfig {
+        &self.config
     }
 
-    /// Creates the connection for reverse queries. `None` if the primary is not Postgres.
-    pub fn lookups(&self) -> Option<feed::Lookups> {
-        feed::Lookups::of(self.config.feed_url(), &self.config.feed_name)
-    }
-
-    /// The configuration of the feeds, for a node that is the feed leader with this term: see
-    /// [`Origin::follow`].
-    pub fn feed_config(&self, term: u64, memory: Option<FeedMemory>) -> FeedConfig {
-        let OriginConfig { feed_name, feed_max_retained, kafka, .. } = &self.config;
-        let (name, kafka) = (feed_name.clone(), kafka.clone());
-        FeedConfig {
-            name,
-            max_retained: *feed_max_retained,
-            kafka,
-            replica_identity: self.replica_identity(),
-            is_upgraded: Arc::clone(&self.is_upgraded),
-            ..FeedConfig::new(term, memory)
-        }
+    /// Signals each [`Origin::replace`], and each change by [`Origin::set_upgraded`].
+    pub fn watch_groups(&self) -> GroupsWatch {
+        self.current_groups.subscribe()
     }
 
     /// Notes whether the cluster was formed before [`ReplicaIdentity::Auto`] altered tables.
@@ -164,50 +137,23 @@ impl Origin {
         self.is_of_older_cluster.store(is_older, Relaxed);
     }
 
-    /// Sets [`FeedConfig::is_upgraded`], also for the feeds that run.
+    /// Set to false while the cluster can have nodes before version 0.12. They need the former objects
+    /// of the feeds in the database.
     pub fn set_upgraded(&self, is_upgraded: bool) {
         self.current_groups.send_if_modified(|_| self.is_upgraded.swap(is_upgraded, Relaxed) != is_upgraded);
     }
 
-    fn replica_identity(&self) -> ReplicaIdentity {
+    /// The flag of [`Origin::set_upgraded`], for a feed that runs.
+    pub fn upgraded(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_upgraded)
+    }
+
+    /// The setting as it applies to this cluster.
+    pub fn replica_identity(&self) -> ReplicaIdentity {
         match self.config.replica_identity {
             ReplicaIdentity::Auto if self.is_of_older_cluster.load(Relaxed) => ReplicaIdentity::Keep,
             setting => setting,
         }
-    }
-
-    /// Starts a change feed for the groups that use `feed`. It follows the tables in their
-    /// `invalidated_by`. After [`Origin::replace`], it follows the tables of the new groups at
-    /// once. In a cluster, only one node follows the feeds, the feed leader. The next feed leader
-    /// has a higher term, and takes the feeds over from this one.
-    ///
-    /// Must be called within a tokio runtime.
-    ///
-    /// # Errors
-    /// When the feed's name or the primary's URL is invalid, or SQLite lacks the feed. Later
-    /// problems are in [`ChangeFeed::status`].
-    pub fn follow(&self, feed: Feed, config: FeedConfig) -> Result<ChangeFeed, Fault> {
-        let config = FeedConfig { url_of_loads: self.config.url.clone(), ..config };
-        feed::follow(&self.config, feed, config, self.current_groups.subscribe())
-    }
-
-    /// Removes the replication slots, publications, triggers and functions of feeds that no group
-    /// needs. Former nodes may have left them in the primary. `memory` is the checkpoint of the
-    /// feed `wal`.
-    ///
-    /// # Errors
-    /// When the primary does not respond, or refuses a statement.
-    pub fn remove_unwanted_feeds(&self, memory: Option<FeedMemory>) -> BoxFuture<'_, Result<Leftover, FootprintError>> {
-        feed::remove_unwanted(&self.config, self.current_groups.subscribe(), memory.unwrap_or_default().slot).boxed()
-    }
-
-    /// Removes all objects that feeds with the name [`OriginConfig::feed_name`] have created in the
-    /// primary. The function waits until no node uses them. The caller must set a time limit.
-    ///
-    /// # Errors
-    /// When the primary does not respond, or refuses a statement.
-    pub fn remove_feeds(&self) -> BoxFuture<'_, Result<(), FootprintError>> {
-        feed::remove_all(&self.config).boxed()
     }
 
     /// The longest lifetime of an entry whose changes no feed reports.
@@ -239,34 +185,6 @@ impl Origin {
     /// When the group has no `preload`, or its query fails.
     pub fn preloaded_keys<'a>(&'a self, group: &'a GroupConfig) -> BoxFuture<'a, Result<Vec<Bytes>, Fault>> {
         preload::keys(&self.config.url, group, MAX_PRELOADED).boxed()
-    }
-
-    /// Makes the groups of `--tables` again. See [`crate::serve_tables`].
-    pub fn serve_tables<'a>(
-        &'a self,
-        selection: &'a TableSelection,
-        own: &'a [GroupConfig],
-    ) -> BoxFuture<'a, Result<ServedTables, TablesError>> {
-        serve_tables(&self.config, selection, own)
-    }
-
-    pub fn watch_tables(&self) -> TablesWatch {
-        TablesWatch::new(&self.config.url)
-    }
-
-    /// The problems that the latest review has found in a group's `load` and `invalidated_by`.
-    pub fn warnings(&self, group: &GroupConfig) -> Vec<Fault> {
-        self.warnings.borrow().iter().filter(|fault| group.has_fault(fault)).cloned().collect()
-    }
-
-    /// Checks groups with the databases, without serving them.
-    pub fn check(&self, groups: Vec<GroupConfig>) -> BoxFuture<'_, CheckReport> {
-        check::prepare(OriginConfig { replica_identity: self.replica_identity(), ..self.config.clone() }, groups)
-    }
-
-    /// The warnings about loads that lack an index.
-    pub fn missing_indexes(&self) -> Vec<Fault> {
-        self.warnings.borrow().iter().filter(|fault| !fault.fix.is_empty()).cloned().collect()
     }
 
     /// Adds to a counter of the group of `key`, if there is one.

@@ -23,7 +23,7 @@ pub enum SaslMechanism {
 }
 
 /// The state of a SASL exchange.
-pub(crate) struct Sasl {
+pub struct Sasl {
     mechanism: SaslMechanism,
     user: String,
     password: String,
@@ -42,7 +42,7 @@ enum State {
 }
 
 impl Sasl {
-    pub(crate) fn new(mechanism: SaslMechanism, user: &str, password: &str) -> Self {
+    pub fn new(mechanism: SaslMechanism, user: &str, password: &str) -> Self {
         let nonce = BASE64.encode(rand::random::<[u8; 18]>());
         Sasl { mechanism, user: user.to_owned(), password: password.to_owned(), nonce, state: State::Begun }
     }
@@ -51,7 +51,7 @@ impl Sasl {
     ///
     /// # Errors
     /// When the server violates the protocol or does not know the password.
-    pub(crate) fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let (mechanism, user, password) = (self.mechanism, &self.user, &self.password);
         match (std::mem::replace(&mut self.state, State::Done), mechanism) {
             (State::Begun, SaslMechanism::Plain) => Ok(Some(format!("\0{user}\0{password}").into_bytes())),

@@ -26,7 +26,7 @@ pub(crate) enum Connector {
 
 /// An open connection.
 #[derive(Debug)]
-pub(crate) enum Session {
+pub enum OriginSession {
     Postgres(Box<PostgresSession>),
     Sqlite(SqliteSession),
     Model(Box<ModelSession>),
@@ -35,7 +35,7 @@ pub(crate) enum Session {
 /// The prepared statements of a group's query, and a check for captures (variable parts of a key)
 /// that cannot be parameters.
 #[derive(Debug)]
-pub(crate) enum Plan {
+pub enum Plan {
     Postgres(Box<PostgresPlan>),
     Sqlite(SqlitePlan),
     Model,
@@ -60,10 +60,10 @@ pub(crate) struct ManyQuery {
 
 /// A column of `load`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LoadedColumn {
-    pub(crate) name: String,
+pub struct LoadedColumn {
+    pub name: String,
     /// The column's type, if the database may return another text than a client has written.
-    pub(crate) normalising_type: Option<String>,
+    pub normalising_type: Option<String>,
 }
 
 /// A key that matches its group's pattern, and the positions of its captures.
@@ -88,9 +88,12 @@ impl MatchedKey {
     }
 }
 
+/// An error, with the name of the setting that has caused it.
+pub(crate) type SettingError = (&'static str, SessionError);
+
 /// The error of a connection or a statement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SessionError {
+pub enum SessionError {
     /// Connecting failed, the login was refused, or the connection broke. Also an error that
     /// another server may not have, such as a lack of resources.
     #[error("{0}")]
@@ -139,7 +142,7 @@ pub(crate) fn refuse_other_count(shape: Shape, columns: usize) -> Result<(), Ses
 }
 
 impl SessionError {
-    pub(crate) fn unfit(problem: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub fn unfit(problem: impl Into<String>, hint: impl Into<String>) -> Self {
         SessionError::Unfit { problem: problem.into(), hint: hint.into() }
     }
 
@@ -213,38 +216,38 @@ impl Connector {
         }
     }
 
-    pub(crate) async fn connect(&self, purpose: Purpose<'_>) -> Result<Session, SessionError> {
+    pub(crate) async fn connect(&self, purpose: Purpose<'_>) -> Result<OriginSession, SessionError> {
         match self {
             Connector::Postgres(connector) => {
-                PostgresSession::connect(connector, purpose).await.map(Box::new).map(Session::Postgres)
+                PostgresSession::connect(connector, purpose).await.map(Box::new).map(OriginSession::Postgres)
             }
-            Connector::Sqlite(options) => SqliteSession::connect(options).await.map(Session::Sqlite),
-            Connector::Model(address) => ModelSession::connect(address).await.map(Box::new).map(Session::Model),
+            Connector::Sqlite(options) => SqliteSession::connect(options).await.map(OriginSession::Sqlite),
+            Connector::Model(address) => ModelSession::connect(address).await.map(Box::new).map(OriginSession::Model),
         }
     }
 }
 
-impl Session {
+impl OriginSession {
     /// True if the server was a standby when the connection was opened.
     pub(crate) fn is_of_standby(&self) -> bool {
-        matches!(self, Session::Postgres(session) if session.of_standby)
+        matches!(self, OriginSession::Postgres(session) if session.of_standby)
     }
 
     /// False if a query was given up before its end. Then the connection must be closed.
     pub(crate) fn is_ready(&self) -> bool {
         match self {
-            Session::Postgres(session) => session.is_ready(),
-            Session::Sqlite(_) => true,
-            Session::Model(session) => session.is_ready,
+            OriginSession::Postgres(session) => session.is_ready(),
+            OriginSession::Sqlite(_) => true,
+            OriginSession::Model(session) => session.is_ready,
         }
     }
 
     /// The same connection, whose statements can change nothing from now on.
-    pub(crate) async fn into_read_only(mut self) -> Result<Session, SessionError> {
+    pub(crate) async fn into_read_only(mut self) -> Result<OriginSession, SessionError> {
         match &mut self {
-            Session::Postgres(session) => session.make_read_only(),
-            Session::Sqlite(session) => session.make_read_only().await?,
-            Session::Model(_) => {}
+            OriginSession::Postgres(session) => session.make_read_only(),
+            OriginSession::Sqlite(session) => session.make_read_only().await?,
+            OriginSession::Model(_) => {}
         }
         Ok(self)
     }
@@ -252,9 +255,9 @@ impl Session {
     /// Checks that the database answers.
     pub(crate) async fn ping(&mut self) -> Result<(), SessionError> {
         match self {
-            Session::Postgres(session) => session.ping().await,
-            Session::Sqlite(session) => session.ping().await,
-            Session::Model(session) => session.snapshot().await.map(drop),
+            OriginSession::Postgres(session) => session.ping().await,
+            OriginSession::Sqlite(session) => session.ping().await,
+            OriginSession::Model(session) => session.snapshot().await.map(drop),
         }
     }
 
@@ -262,27 +265,29 @@ impl Session {
     ///
     /// # Errors
     /// Returns the error with the name of the setting that caused it.
-    pub(crate) async fn plan(&mut self, load: &LoadQuery) -> Result<Plan, (&'static str, SessionError)> {
+    pub(crate) async fn plan(&mut self, load: &LoadQuery) -> Result<Plan, SettingError> {
         match self {
-            Session::Postgres(session) => session.plan(load).await.map(Box::new).map(Plan::Postgres),
-            Session::Sqlite(session) => session.plan(load).await.map(Plan::Sqlite).map_err(|error| ("load", error)),
-            Session::Model(_) => Ok(Plan::Model),
+            OriginSession::Postgres(session) => session.plan(load).await.map(Box::new).map(Plan::Postgres),
+            OriginSession::Sqlite(session) => {
+                session.plan(load).await.map(Plan::Sqlite).map_err(|error| ("load", error))
+            }
+            OriginSession::Model(_) => Ok(Plan::Model),
         }
     }
 
     /// True if a new plan would be the same.
     pub(crate) async fn is_current(&mut self, plan: &Plan) -> Result<bool, SessionError> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.is_plan_current(plan).await,
+            (OriginSession::Postgres(session), Plan::Postgres(plan)) => session.is_plan_current(plan).await,
             _ => Ok(true),
         }
     }
 
     /// Starts the group's queries for no key. They fail if they would fail for every key.
-    pub(crate) async fn try_plan(&mut self, plan: &Plan) -> Result<(), (&'static str, SessionError)> {
+    pub(crate) async fn try_plan(&mut self, plan: &Plan) -> Result<(), SettingError> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.try_plan(plan).await,
-            (Session::Sqlite(session), Plan::Sqlite(plan)) => {
+            (OriginSession::Postgres(session), Plan::Postgres(plan)) => session.try_plan(plan).await,
+            (OriginSession::Sqlite(session), Plan::Sqlite(plan)) => {
                 session.try_plan(plan).await.map_err(|error| ("load", error))
             }
             _ => Ok(()),
@@ -293,7 +298,7 @@ impl Session {
     pub(crate) async fn columns(&mut self, plan: &Plan) -> Result<Vec<LoadedColumn>, SessionError> {
         match (self, plan) {
             (_, Plan::Postgres(plan)) => Ok(plan.columns()),
-            (Session::Sqlite(session), Plan::Sqlite(plan)) => session.loaded_columns(plan).await,
+            (OriginSession::Sqlite(session), Plan::Sqlite(plan)) => session.loaded_columns(plan).await,
             (_, Plan::Model) => Ok(Vec::new()),
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
@@ -302,14 +307,14 @@ impl Session {
     /// The columns of the tables and row types with these names. SQLite has no row types.
     pub(crate) async fn columns_of_tables(&mut self, names: &[String]) -> Result<Vec<String>, SessionError> {
         match self {
-            Session::Postgres(session) => session.columns_of_tables(names).await,
-            Session::Sqlite(_) | Session::Model(_) => Ok(Vec::new()),
+            OriginSession::Postgres(session) => session.columns_of_tables(names).await,
+            OriginSession::Sqlite(_) | OriginSession::Model(_) => Ok(Vec::new()),
         }
     }
 
     /// Lets the database analyse the plan's statements again, unless it has done so since `time`.
     pub(crate) fn prepare_again(&mut self, plan: &Plan, time: std::time::Instant) {
-        if let (Session::Postgres(session), Plan::Postgres(plan)) = (self, plan) {
+        if let (OriginSession::Postgres(session), Plan::Postgres(plan)) = (self, plan) {
             session.prepare_again(plan, time);
         }
     }
@@ -317,7 +322,7 @@ impl Session {
     /// Decides how the plan loads batches, unless that is known.
     pub(crate) async fn weigh_batch(&mut self, plan: &Plan, keys: &[&MatchedKey]) -> Result<(), SessionError> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) if keys.len() > 1 && !plan.is_weighed() => {
+            (OriginSession::Postgres(session), Plan::Postgres(plan)) if keys.len() > 1 && !plan.is_weighed() => {
                 Box::pin(session.weigh_batch(plan, keys)).await
             }
             _ => Ok(()),
@@ -325,9 +330,11 @@ impl Session {
     }
 
     /// The large tables that each load reads completely, as far as the database tells.
-    pub(crate) async fn large_scans(&mut self, plan: &Plan) -> Vec<LargeScan> {
+    pub async fn large_scans(&mut self, plan: &Plan) -> Vec<LargeScan> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.large_scans(plan).await.unwrap_or_default(),
+            (OriginSession::Postgres(session), Plan::Postgres(plan)) => {
+                session.large_scans(plan).await.unwrap_or_default()
+            }
             _ => Vec::new(),
         }
     }
@@ -340,9 +347,9 @@ impl Session {
         results: &mut Results<'_>,
     ) -> Result<(), SessionError> {
         match (self, plan) {
-            (Session::Postgres(session), Plan::Postgres(plan)) => session.load(plan, keys, results).await,
-            (Session::Sqlite(session), Plan::Sqlite(plan)) => Box::pin(session.load(plan, keys, results)).await,
-            (Session::Model(session), _) => Box::pin(session.load(keys, results)).await,
+            (OriginSession::Postgres(session), Plan::Postgres(plan)) => session.load(plan, keys, results).await,
+            (OriginSession::Sqlite(session), Plan::Sqlite(plan)) => Box::pin(session.load(plan, keys, results)).await,
+            (OriginSession::Model(session), _) => Box::pin(session.load(keys, results)).await,
             _ => Err(SessionError::unfit("the targets are databases of different kinds", "")),
         }
     }
@@ -351,21 +358,20 @@ impl Session {
     ///
     /// # Errors
     /// Returns the error with the name of the setting that caused it.
-    pub(crate) async fn plan_writes(
-        &mut self,
-        queries: &WriteQueries,
-    ) -> Result<WritePlan, (&'static str, SessionError)> {
+    pub(crate) async fn plan_writes(&mut self, queries: &WriteQueries) -> Result<WritePlan, SettingError> {
         match self {
-            Session::Postgres(session) => session.plan_writes(queries).await.map(Box::new).map(WritePlan::Postgres),
-            Session::Sqlite(session) => session.plan_writes(queries).await.map(WritePlan::Sqlite),
-            Session::Model(_) => Ok(WritePlan::Model),
+            OriginSession::Postgres(session) => {
+                session.plan_writes(queries).await.map(Box::new).map(WritePlan::Postgres)
+            }
+            OriginSession::Sqlite(session) => session.plan_writes(queries).await.map(WritePlan::Sqlite),
+            OriginSession::Model(_) => Ok(WritePlan::Model),
         }
     }
 
     /// True if the plan accepts the same writes as a new plan would.
     pub(crate) async fn are_writes_current(&mut self, plan: &WritePlan) -> Result<bool, SessionError> {
         match (self, plan) {
-            (Session::Postgres(session), WritePlan::Postgres(plan)) => session.are_writes_current(plan).await,
+            (OriginSession::Postgres(session), WritePlan::Postgres(plan)) => session.are_writes_current(plan).await,
             _ => Ok(true),
         }
     }
@@ -380,23 +386,23 @@ impl Session {
         limits: WriteLimits,
     ) -> Result<Vec<Result<Written, WriteError>>, Failure> {
         match (self, plan) {
-            (Session::Postgres(session), WritePlan::Postgres(plan)) => {
+            (OriginSession::Postgres(session), WritePlan::Postgres(plan)) => {
                 session.write(plan, writes, each_by_itself, limits).await
             }
-            (Session::Sqlite(session), WritePlan::Sqlite(plan)) => {
+            (OriginSession::Sqlite(session), WritePlan::Sqlite(plan)) => {
                 session.write(plan, writes, each_by_itself, limits.until).await
             }
-            (Session::Model(session), _) => session.write(writes, limits.until).await,
+            (OriginSession::Model(session), _) => session.write(writes, limits.until).await,
             _ => Err(Failure::try_again("the targets are databases of different kinds")),
         }
     }
 
     /// Ends the session and closes the connection.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         match self {
-            Session::Postgres(session) => session.close().await,
-            Session::Sqlite(session) => session.close().await,
-            Session::Model(_) => {}
+            OriginSession::Postgres(session) => session.close().await,
+            OriginSession::Sqlite(session) => session.close().await,
+            OriginSession::Model(_) => {}
         }
     }
 }

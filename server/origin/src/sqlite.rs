@@ -40,7 +40,7 @@ const STEPS_BETWEEN_CHECKS: i32 = 10_000;
 
 /// An open connection.
 #[derive(Debug)]
-pub(crate) struct SqliteSession {
+pub struct SqliteSession {
     connection: SqliteConnection,
     options: Box<SqliteConnectOptions>,
     file: OpenFile,
@@ -51,7 +51,7 @@ pub(crate) struct SqliteSession {
 
 /// A group's query as it is sent.
 #[derive(Debug)]
-pub(crate) struct SqlitePlan {
+pub struct SqlitePlan {
     sql: SqlStr,
     /// The numbers of the captures, from 1, in the order of the statement's parameters.
     parameters: Vec<usize>,
@@ -83,7 +83,7 @@ impl QueryClock {
 }
 
 /// Parses a `sqlite://` URL. The file must exist unless the URL has `mode=rwc`.
-pub(crate) fn connect_options(url: &str, timeout: Duration, groups: usize) -> Result<SqliteConnectOptions, String> {
+pub fn connect_options(url: &str, timeout: Duration, groups: usize) -> Result<SqliteConnectOptions, String> {
     let options = SqliteConnectOptions::from_str(url).map_err(|error| error.to_string())?;
     let read_only = url.split_once('?').is_some_and(|(_, query)| query.split('&').any(|pair| pair == "mode=ro"));
     let options = if read_only { options } else { options.journal_mode(SqliteJournalMode::Wal) };
@@ -360,12 +360,12 @@ fn refuse_unfit_columns<'c>(shape: Shape, names: impl Iterator<Item = &'c str>) 
 const TOO_SLOW: [u32; 2] = [5, 9];
 
 /// The primary code of an error: the lower byte of its extended code.
-pub(crate) fn primary_code(extended: &str) -> u32 {
+pub fn primary_code(extended: &str) -> u32 {
     extended.parse::<u32>().unwrap_or_default() & 0xff
 }
 
 /// Classifies an error of any operation except a write.
-pub(crate) fn session_error(error: sqlx::Error) -> SessionError {
+pub fn session_error(error: sqlx::Error) -> SessionError {
     let sqlx::Error::Database(database) = &error else {
         return SessionError::Unreachable(error.to_string());
     };

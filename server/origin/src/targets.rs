@@ -9,7 +9,7 @@ mod target;
 
 pub(crate) use lease::Lease;
 pub(crate) use share::Share;
-pub(crate) use target::Target;
+pub use target::Target;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +33,7 @@ const REAP_EVERY: Duration = Duration::from_secs(10);
 
 /// All databases of an origin, the primary first.
 #[derive(Debug)]
-pub(crate) struct Targets {
+pub struct Targets {
     all: Vec<Target>,
     /// Signals that a lease ended or that a database is usable again.
     freed: Notify,
@@ -86,11 +86,11 @@ impl Targets {
         Targets { all: all.collect(), freed: Notify::new(), turns: Turns::default(), failed_loads: AtomicU64::new(0) }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    pub(crate) fn target(&self, id: TargetId) -> &Target {
+    pub fn target(&self, id: TargetId) -> &Target {
         &self.all[usize::from(id.0)]
     }
 

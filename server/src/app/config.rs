@@ -27,10 +27,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use forebay_advisor::TableSelection;
 use forebay_cluster::peer::ClusterSecrets;
 use forebay_cluster::topology::address;
 use forebay_cluster::{NodeId, PeerTlsFiles};
-use forebay_origin::{Fault, GroupConfig, OriginConfig, TableSelection, TextFileError, read_text_file};
+use forebay_origin::{Fault, GroupConfig, OriginConfig, TextFileError, read_text_file};
 use forebay_store::EvictionPolicy;
 
 use crate::base::ecs;

@@ -13,9 +13,10 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use forebay_advisor::ServedTables;
 use forebay_cluster::membership::admin::AdminError;
 use forebay_cluster::membership::groups::GroupsError;
-use forebay_origin::{Fault, ServedTables};
+use forebay_origin::Fault;
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::{error, info, warn};

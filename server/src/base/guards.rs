@@ -7,7 +7,7 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::RuleKind;
+use forebay_feed::RuleKind;
 
 /// A mechanism that protects clients from outdated values, or from a part of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -67,7 +67,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-use forebay_origin::{Feed, FeedStatus, FeedView};
+use forebay_feed::{FeedStatus, FeedView};
+use forebay_origin::Feed;
 use parking_lot::Mutex;
 
 use delays::Delays;

@@ -63,11 +63,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use arc_swap::ArcSwap;
-use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Origin, Rules, TableSelection};
+use forebay_advisor::TableSelection;
+use forebay_origin::{Fault, GroupConfig, Groups, KeyKind, Rules};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use invalidated::InvalidatedGroups;
+
+use super::Cache;
 
 pub use apply::differences;
 pub use follow::{Follower, invalidate_alone};
@@ -209,9 +212,9 @@ pub fn one_line(fault: &Fault) -> String {
 pub const MAX_TEXT: usize = 1 << 20;
 
 /// The known problems of a group's query and rules.
-pub fn warnings(origin: &Origin, rules: &Rules) -> Vec<String> {
+pub fn warnings(cache: &Cache, rules: &Rules) -> Vec<String> {
     let remarks = rules.derived.iter().flat_map(|derived| derived.remarks.iter().cloned());
     remarks
-        .chain(origin.warnings(&rules.group).iter().map(|fault| format!("{}; {}", fault.problem, fault.hint)))
+        .chain(cache.warnings.of(&rules.group).iter().map(|fault| format!("{}; {}", fault.problem, fault.hint)))
         .collect()
 }

@@ -31,7 +31,7 @@ pub fn check(url: &str, may_differ: bool) -> Arc<dyn OriginCheck> {
 
 impl OriginCheck for OwnOrigin {
     fn identity(&self) -> BoxFuture<'_, Option<String>> {
-        forebay_origin::identify(&self.url)
+        forebay_advisor::identify(&self.url)
     }
 
     fn may_differ(&self) -> bool {

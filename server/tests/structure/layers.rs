@@ -60,6 +60,12 @@ fn no_import_within_a_folder_points_upward() {
     }
 }
 
+#[test]
+fn the_node_uses_no_internals_of_the_origin() {
+    let user = sources().into_iter().find(|(_, code)| code.contains("internals::"));
+    assert_eq!(user.map(|(path, _)| path), None);
+}
+
 /// The names of the layers, from the top down.
 fn layers() -> Vec<String> {
     rows().iter().map(|row| word(row).to_owned()).collect()

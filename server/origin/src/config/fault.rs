@@ -40,7 +40,7 @@ impl Fault {
         }
     }
 
-    pub(crate) fn fixed_by(self, fix: Vec<String>) -> Self {
+    pub fn fixed_by(self, fix: Vec<String>) -> Self {
         Fault { fix: fix.into(), ..self }
     }
 }

@@ -35,7 +35,7 @@ pub fn without_repeated_fixes(faults: Vec<Fault>) -> Vec<Fault> {
 }
 
 /// The statement for an index. Postgres cannot build that of a partitioned table concurrently.
-pub(crate) fn create_index(table: &TableName, columns: &[String], is_partitioned: bool) -> String {
+pub fn create_index(table: &TableName, columns: &[String], is_partitioned: bool) -> String {
     let columns: Vec<String> = columns.iter().map(|column| Name(column).to_string()).collect();
     format!("{} ON {table} ({})", if is_partitioned { "CREATE INDEX" } else { CONCURRENT_INDEX }, columns.join(", "))
 }

@@ -4,6 +4,8 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::login::{Login, Server};
 use super::parameters::{Host, Parameters, Wanted};
 use crate::config::fault::Fault;
@@ -11,7 +13,7 @@ use crate::session::SessionError;
 
 /// A Postgres database on one or more hosts.
 #[derive(Debug)]
-pub(crate) struct Database {
+pub struct Database {
     parameters: Parameters,
     /// For each host: true if its last login got no answer in time. Such a host is tried last,
     /// because a load may have no time left for a further host.
@@ -20,7 +22,7 @@ pub(crate) struct Database {
 
 /// The use of a connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Purpose<'a> {
+pub struct Purpose<'a> {
     /// The `application_name`. `None` leaves it to the URL.
     pub(super) name: Option<&'a str>,
     pub(super) replicates: bool,
@@ -44,24 +46,24 @@ impl<'a> Purpose<'a> {
     }
 
     /// Queries of a change feed, which works only at the primary.
-    pub(crate) fn feed(name: &'a str, timeout: Duration) -> Self {
+    pub fn feed(name: &'a str, timeout: Duration) -> Self {
         Purpose { name: Some(name), insists: true, ..Purpose::primary(timeout) }
     }
 
     /// The stream of a replication slot.
-    pub(crate) fn replication(name: &'a str, timeout: Duration) -> Self {
+    pub fn replication(name: &'a str, timeout: Duration) -> Self {
         Purpose { replicates: true, ..Purpose::feed(name, timeout) }
     }
 }
 
 impl Database {
     /// Reads a `postgres://` URL. Missing parts come from libpq's environment variables.
-    pub(crate) fn parse(url: &str) -> Result<Self, String> {
+    pub fn parse(url: &str) -> Result<Self, String> {
         let parameters = Parameters::parse(url, &|name| std::env::var(name).ok())?;
         Ok(Database { silent: parameters.hosts.iter().map(|_| AtomicBool::new(false)).collect(), parameters })
     }
 
-    pub(crate) fn user(&self) -> &str {
+    pub fn user(&self) -> &str {
         &self.parameters.user
     }
 
@@ -79,28 +81,30 @@ impl Database {
     ///
     /// # Errors
     /// [`SessionError::Statement`] if a server has refused the login.
-    pub(crate) async fn log_in(&self, purpose: Purpose<'_>) -> Result<Login, SessionError> {
-        let wanted = self.parameters.wanted.filter(|_| !purpose.insists).unwrap_or(purpose.default);
-        let mut hosts: Vec<(&Host, &AtomicBool)> = self.parameters.hosts.iter().zip(&self.silent).collect();
-        hosts.sort_by_cached_key(|(_, is_silent)| is_silent.load(Relaxed));
-        let mut second_best = None;
-        let mut errors = Vec::new();
-        for (host, is_silent) in hosts {
-            match self.log_in_at(host, is_silent, &purpose).await {
-                Ok(login) => match misfit(wanted, login.server) {
-                    None => return Ok(login),
-                    Some(_) if matches!(wanted, Wanted::PreferPrimary | Wanted::PreferStandby) => {
-                        second_best.get_or_insert(login);
-                    }
-                    Some(kind) => {
-                        let problem = format!("the server is {kind}, which target_session_attrs excludes");
-                        errors.push((host, SessionError::Unreachable(problem)));
-                    }
-                },
-                Err(error) => errors.push((host, error)),
+    pub fn log_in<'a>(&'a self, purpose: Purpose<'a>) -> BoxFuture<'a, Result<Login, SessionError>> {
+        Box::pin(async move {
+            let wanted = self.parameters.wanted.filter(|_| !purpose.insists).unwrap_or(purpose.default);
+            let mut hosts: Vec<(&Host, &AtomicBool)> = self.parameters.hosts.iter().zip(&self.silent).collect();
+            hosts.sort_by_cached_key(|(_, is_silent)| is_silent.load(Relaxed));
+            let mut second_best = None;
+            let mut errors = Vec::new();
+            for (host, is_silent) in hosts {
+                match self.log_in_at(host, is_silent, &purpose).await {
+                    Ok(login) => match misfit(wanted, login.server) {
+                        None => return Ok(login),
+                        Some(_) if matches!(wanted, Wanted::PreferPrimary | Wanted::PreferStandby) => {
+                            second_best.get_or_insert(login);
+                        }
+                        Some(kind) => {
+                            let problem = format!("the server is {kind}, which target_session_attrs excludes");
+                            errors.push((host, SessionError::Unreachable(problem)));
+                        }
+                    },
+                    Err(error) => errors.push((host, error)),
+                }
             }
-        }
-        second_best.ok_or_else(|| joined(errors))
+            second_best.ok_or_else(|| joined(errors))
+        })
     }
 
     async fn log_in_at(&self, host: &Host, flag: &AtomicBool, purpose: &Purpose<'_>) -> Result<Login, SessionError> {
@@ -114,7 +118,7 @@ impl Database {
 
 /// Turns a refused login into [`SessionError::Unreachable`] if a later attempt may succeed. Class 08
 /// is "connection exception", 53 "insufficient resources", and 57P "operator intervention".
-pub(crate) fn classified(error: SessionError) -> SessionError {
+pub fn classified(error: SessionError) -> SessionError {
     match error {
         SessionError::Statement { code, message, .. }
             if ["08", "53", "57P"].iter().any(|class| code.starts_with(class)) =>

@@ -3,6 +3,7 @@
 //! The startup message has only the parameters that psql sends for the same URL. So poolers accept
 //! it, and the settings of the database and of the role apply, such as the time zone.
 
+use futures_util::future::BoxFuture;
 use postgres_protocol::message::frontend;
 use sqlx::postgres::{PgConnection, PgListener};
 
@@ -23,9 +24,9 @@ const FIRST_QUERY: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_
     coalesce(pg_catalog.current_setting('idle_session_timeout', true), '0')";
 
 /// A session that is ready for queries.
-pub(crate) struct Login {
+pub struct Login {
     wire: Wire,
-    pub(crate) server: Server,
+    pub server: Server,
     /// The settings that the session needs and does not have yet, by name and value.
     pub(crate) settings: Vec<(&'static str, String)>,
     statement_cache_capacity: Option<usize>,
@@ -33,12 +34,12 @@ pub(crate) struct Login {
 
 /// The kind of server at the time of the login.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Server {
-    pub(crate) is_standby: bool,
+pub struct Server {
+    pub is_standby: bool,
     /// True on a standby, and if `default_transaction_read_only` is on.
     pub(crate) is_read_only: bool,
     /// True if a pooler or a proxy has answered. It may share sessions between its clients.
-    pub(crate) is_proxied: bool,
+    pub is_proxied: bool,
 }
 
 /// A failed attempt to log in.
@@ -102,13 +103,13 @@ impl Login {
     }
 
     /// The id of the server's process that runs the next statement.
-    pub(crate) async fn backend(&mut self) -> Result<String, SessionError> {
+    pub async fn backend(&mut self) -> Result<String, SessionError> {
         Ok(self.wire.query("SELECT pg_catalog.pg_backend_pid()").await?.concat())
     }
 
     /// Applies [`Login::settings`] and `more` for the rest of the session. A pooler must not share
     /// the session, because its other clients would get the settings.
-    pub(crate) async fn configure(&mut self, more: &[(&'static str, String)]) -> Result<(), SessionError> {
+    pub async fn configure(&mut self, more: &[(&'static str, String)]) -> Result<(), SessionError> {
         let settings = std::mem::take(&mut self.settings);
         let call =
             |(name, value): &(&str, String)| format!("pg_catalog.set_config('{name}', {}, false)", literal(value));
@@ -121,16 +122,18 @@ impl Login {
 
     /// The session as a connection of sqlx that can cache at least `statements` statements. The
     /// cache is never off, because sqlx closes only the statements that it has cached.
-    pub(crate) async fn into_connection(self, statements: usize) -> Result<PgConnection, SessionError> {
-        relay::connection(self.wire, self.statement_cache_capacity.unwrap_or(statements).max(1)).await
+    pub fn into_connection(self, statements: usize) -> BoxFuture<'static, Result<PgConnection, SessionError>> {
+        Box::pin(async move {
+            relay::connection(self.wire, self.statement_cache_capacity.unwrap_or(statements).max(1)).await
+        })
     }
 
     /// The session as a receiver of notifications. It does not connect again.
-    pub(crate) async fn into_listener(self) -> Result<PgListener, SessionError> {
+    pub async fn into_listener(self) -> Result<PgListener, SessionError> {
         relay::listener(self.wire).await
     }
 
-    pub(crate) fn into_wire(self) -> Wire {
+    pub fn into_wire(self) -> Wire {
         self.wire
     }
 }

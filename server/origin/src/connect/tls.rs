@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 
 /// The checks of a server's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verify {
+pub enum Verify {
     Nothing,
     /// The certificate's signature.
     Authority,
@@ -30,21 +30,21 @@ pub(crate) enum Verify {
 
 /// Certificates and keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsFiles {
-    pub(crate) authority: Option<Pem>,
+pub struct TlsFiles {
+    pub authority: Option<Pem>,
     /// True if the authorities of the operating system are trusted.
-    pub(crate) trusts_system: bool,
-    pub(crate) certificate: Option<Pem>,
-    pub(crate) key: Option<Pem>,
+    pub trusts_system: bool,
+    pub certificate: Option<Pem>,
+    pub key: Option<Pem>,
 }
 
 /// A certificate or a key in PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Pem {
+pub struct Pem {
     /// The name of the setting, for error messages.
-    pub(crate) setting: &'static str,
+    pub setting: &'static str,
     /// The value of the setting: a file name, or the text itself.
-    pub(crate) value: String,
+    pub value: String,
 }
 
 /// Performs the handshake with `host`.
@@ -52,7 +52,7 @@ pub(crate) struct Pem {
 /// # Errors
 /// When `host` or a file is invalid, when only one of certificate and key is set, or when the
 /// handshake fails, for example because the server's certificate is not accepted.
-pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     host: &str,
     verify: Verify,

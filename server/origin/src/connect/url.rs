@@ -56,7 +56,7 @@ fn decoded(text: &str) -> Result<String, String> {
 
 /// The URL without its password, for messages. The password may contain `/` and `?`, although they
 /// should be percent-encoded.
-pub(crate) fn without_password(url: &str) -> String {
+pub fn without_password(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else {
         return url.to_owned();
     };

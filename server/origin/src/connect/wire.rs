@@ -38,7 +38,7 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 
 /// An open socket.
-pub(crate) struct Wire {
+pub struct Wire {
     pub(crate) socket: Box<dyn Socket>,
     pub(super) is_encrypted: bool,
     /// The bytes that have arrived, from the beginning of the next message.
@@ -46,9 +46,9 @@ pub(crate) struct Wire {
     largest_message: usize,
 }
 
-pub(crate) struct BackendMessage {
-    pub(crate) tag: u8,
-    pub(crate) payload: Bytes,
+pub struct BackendMessage {
+    pub tag: u8,
+    pub payload: Bytes,
 }
 
 /// The error of [`Wire::dial`].
@@ -97,10 +97,7 @@ impl Wire {
         (self.socket, self.input)
     }
 
-    pub(crate) async fn send(
-        &mut self,
-        encode: impl FnOnce(&mut BytesMut) -> io::Result<()>,
-    ) -> Result<(), SessionError> {
+    pub async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<(), SessionError> {
         let mut message = BytesMut::new();
         encode(&mut message).map_err(unreachable)?;
         self.socket.write_all(&message).await.map_err(unreachable)?;
@@ -108,7 +105,7 @@ impl Wire {
     }
 
     /// The next message, or the error that the server reports. Dropping the future loses nothing.
-    pub(crate) async fn message(&mut self) -> Result<BackendMessage, SessionError> {
+    pub async fn message(&mut self) -> Result<BackendMessage, SessionError> {
         let mut frame = self.frame().await.map_err(unreachable)?;
         match frame[0] {
             b'E' => match decoded(frame).map_err(unreachable)? {
@@ -141,7 +138,7 @@ impl Wire {
 
     /// Runs SQL, and returns the columns of the last row as text. NULL becomes an empty text. After
     /// an error, the socket must not be used again.
-    pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+    pub async fn query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
         self.send(|out| frontend::query(sql, out)).await?;
         let mut row = Vec::new();
         loop {

@@ -20,9 +20,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::derived::{Accepted, Refinement};
-use crate::feed::Lookup;
 use crate::group::pattern::{MAX_CAPTURES, MAX_PARAMETERS};
+use crate::rule::Lookup;
+use crate::rule::filter::Accepted;
+use crate::rule::naming::Refinement;
 use crate::sql::quoting::Name;
 
 /// A table whose changes invalidate keys of a group.
@@ -39,8 +40,8 @@ pub struct Invalidation {
     /// The captures that have no column. A change invalidates the keys with any values there.
     pub open: Open,
     /// The query that finds the captures, in a derived rule. `columns` are its parameters then.
-    pub(crate) lookup: Option<Arc<Lookup>>,
-    pub(crate) refinement: Refinement,
+    pub lookup: Option<Arc<Lookup>>,
+    pub refinement: Refinement,
 }
 
 /// A set of captures, by their indexes.
@@ -49,7 +50,7 @@ pub struct Open(u128);
 
 impl Invalidation {
     /// The rule by which these columns spell the key.
-    pub(crate) fn of(table: TableName, columns: Vec<String>) -> Invalidation {
+    pub fn of(table: TableName, columns: Vec<String>) -> Invalidation {
         Invalidation {
             table,
             columns,
@@ -61,12 +62,12 @@ impl Invalidation {
     }
 
     /// True if a change invalidates every key of the group.
-    pub(crate) fn is_of_whole_group(&self) -> bool {
+    pub fn is_of_whole_group(&self) -> bool {
         self.columns.is_empty() && self.refinement.fixed.is_empty()
     }
 
     /// True if no row passes the rule's filters.
-    pub(crate) fn is_void(&self) -> bool {
+    pub fn is_void(&self) -> bool {
         self.refinement.filters.iter().any(|filter| filter.accepted == Accepted::NOTHING)
     }
 
@@ -81,7 +82,7 @@ impl Invalidation {
     }
 
     /// Each of the `columns`, with the index of its capture.
-    pub(crate) fn captures(&self) -> impl Iterator<Item = (usize, &String)> {
+    pub fn captures(&self) -> impl Iterator<Item = (usize, &String)> {
         (0..).filter(|index| !self.open.has(*index)).zip(&self.columns)
     }
 }
@@ -119,7 +120,7 @@ pub struct TableName {
 
 impl TableName {
     /// True if this name can mean the table `full`. A name without a schema matches every schema.
-    pub(crate) fn may_be(&self, full: &TableName) -> bool {
+    pub fn may_be(&self, full: &TableName) -> bool {
         self.name == full.name && (self.schema.is_none() || self.schema == full.schema)
     }
 }

@@ -35,7 +35,7 @@ pub enum KeyKind {
 
 impl KeyTypes {
     /// Takes the types by their names in the database.
-    pub(crate) fn of<'n>(names: impl Iterator<Item = &'n str>) -> KeyTypes {
+    pub fn of<'n>(names: impl Iterator<Item = &'n str>) -> KeyTypes {
         KeyTypes(names.map(CaptureType::of).collect())
     }
 

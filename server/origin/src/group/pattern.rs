@@ -20,7 +20,8 @@ mod misfit;
 mod overlap;
 mod parse;
 
-pub(crate) use array::{Argument, NULL};
+pub(crate) use array::Argument;
+pub use array::NULL;
 pub use misfit::Misfit;
 pub use parse::PatternError;
 
@@ -108,7 +109,7 @@ impl KeyPattern {
     }
 
     /// A key in words: `capture` gives the text for the capture with an index.
-    pub(crate) fn describe(&self, capture: impl Fn(usize) -> String) -> String {
+    pub fn describe(&self, capture: impl Fn(usize) -> String) -> String {
         if self.is_array {
             let parameters = Vec::from_iter((0..self.captures.len()).map(capture));
             return format!("{}[{}]", String::from_utf8_lossy(&self.prefix), parameters.join(", "));

@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::key_types::{KeyKind, KeyTypes};
-use crate::derived::{Derived, Keying};
 use crate::group::dispatch::{Dispatch, GroupMatch};
 use crate::group::usage::{GroupUsage, UsageCounts};
 use crate::group::{Feed, Group, GroupConfig, GroupId, WriteStrategy};
 use crate::load::request::LoadRequest;
 use crate::load::shared::GroupLoad;
+use crate::rule::keying::{Derived, Keying};
 use crate::status::GroupStatus;
 use crate::targets::AllowedTargets;
 use crate::write::batch::GroupWrites;

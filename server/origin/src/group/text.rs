@@ -78,7 +78,7 @@ pub fn to_toml<'g>(groups: impl IntoIterator<Item = &'g GroupConfig>) -> String 
 }
 
 /// Any text as comment lines.
-pub(crate) fn comment(text: &str) -> String {
+pub fn comment(text: &str) -> String {
     let line = |line: &str| format!("# {}", line.replace(char::is_control, "")).trim_end().to_owned() + "\n";
     text.split(['\n', '\r']).map(line).collect()
 }
@@ -121,7 +121,7 @@ impl fmt::Display for Quoted<'_> {
 }
 
 /// A value as a string of TOML, for a hint.
-pub(crate) fn quoted(value: &impl fmt::Display) -> String {
+pub fn quoted(value: &impl fmt::Display) -> String {
     Quoted(&value.to_string()).to_string()
 }
 

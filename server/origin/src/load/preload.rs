@@ -22,7 +22,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// When the primary does not answer or refuses the query, and when the columns do not fit the key.
-pub(crate) async fn keys(url: &str, group: &GroupConfig, limit: usize) -> Result<Vec<Bytes>, Fault> {
+pub async fn keys(url: &str, group: &GroupConfig, limit: usize) -> Result<Vec<Bytes>, Fault> {
     let Some(preload) = &group.preload else {
         return Err(group.fault(
             "preload",

@@ -48,7 +48,7 @@ pub(crate) struct QueryLimits<'g> {
 
 /// A result that was given up because of its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Oversize {
+pub struct Oversize {
     /// The index of the key with the most bytes, and their number.
     pub(crate) largest: (usize, usize),
     /// The bytes until then, and the number of keys that they belong to.

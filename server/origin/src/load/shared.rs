@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -17,7 +18,7 @@ use crate::load::memory::LoadMemory;
 use crate::load::results::{KeyProblem, QueryLimits, largest_batch};
 use crate::load::{LoadError, Value};
 use crate::logging::text::shortened;
-use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, Plan, Session, SessionError};
+use crate::session::{LoadQuery, LoadedColumn, ManyQuery, MatchedKey, OriginSession, Plan, SessionError, SettingError};
 use crate::sql::placeholder::{Query, QueryError};
 use crate::status::{BATCH_SIZE_BOUNDS, GroupStatus};
 use crate::targets::Share;
@@ -36,7 +37,7 @@ const SEVERAL_ROWS: &str = "the query returned several rows for one key. To get 
 
 /// One group's loads.
 #[derive(Debug)]
-pub(crate) struct GroupLoad {
+pub struct GroupLoad {
     pub(crate) name: Arc<str>,
     load: LoadQuery,
     plan: Mutex<Option<(Instant, Arc<Plan>)>>,
@@ -89,7 +90,7 @@ impl GroupLoad {
     /// refuses may fit after a change of its column's type.
     pub(crate) async fn plan_for(
         &self,
-        session: &mut Session,
+        session: &mut OriginSession,
         keys: &[&MatchedKey],
     ) -> Result<Arc<Plan>, SessionError> {
         match self.known_plan() {
@@ -99,7 +100,7 @@ impl GroupLoad {
     }
 
     /// A plan for the schema that the database has now.
-    pub(crate) async fn current_plan(&self, session: &mut Session) -> Result<Arc<Plan>, SessionError> {
+    pub(crate) async fn current_plan(&self, session: &mut OriginSession) -> Result<Arc<Plan>, SessionError> {
         match self.known_plan() {
             Some(plan) if session.is_current(&plan).await? => Ok(plan),
             _ => self.new_plan(session).await,
@@ -107,7 +108,7 @@ impl GroupLoad {
     }
 
     /// Replaces the plan.
-    pub(crate) async fn new_plan(&self, session: &mut Session) -> Result<Arc<Plan>, SessionError> {
+    pub(crate) async fn new_plan(&self, session: &mut OriginSession) -> Result<Arc<Plan>, SessionError> {
         *self.plan.lock() = None;
         let plan = session.plan(&self.load).await.map_err(|(setting, error)| match setting {
             "load" => error,
@@ -127,7 +128,7 @@ impl GroupLoad {
     }
 
     /// Finds the types of the captures without keeping the plan. False if the query has an error.
-    pub(crate) async fn find_key_types(&self, session: &mut Session) -> bool {
+    pub(crate) async fn find_key_types(&self, session: &mut OriginSession) -> bool {
         session.plan(&self.load).await.map(|plan| self.take_key_types(&plan)).is_ok()
     }
 
@@ -148,13 +149,15 @@ impl GroupLoad {
     ///
     /// # Errors
     /// Returns the error with the name of the setting that caused it.
-    pub(crate) async fn describe(
-        &self,
-        session: &mut Session,
-    ) -> Result<(Vec<LoadedColumn>, Plan), (&'static str, SessionError)> {
-        let plan = session.plan(&self.load).await?;
-        session.try_plan(&plan).await?;
-        Ok((session.columns(&plan).await.map_err(|error| ("load", error))?, plan))
+    pub fn describe<'a>(
+        &'a self,
+        session: &'a mut OriginSession,
+    ) -> BoxFuture<'a, Result<(Vec<LoadedColumn>, Plan), SettingError>> {
+        Box::pin(async move {
+            let plan = session.plan(&self.load).await?;
+            session.try_plan(&plan).await?;
+            Ok((session.columns(&plan).await.map_err(|error| ("load", error))?, plan))
+        })
     }
 
     /// The value of a key, when all its rows are read.

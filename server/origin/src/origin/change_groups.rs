@@ -14,12 +14,12 @@ use super::Origin;
 use super::parsed_config::group_load;
 use crate::config::OriginConfig;
 use crate::config::fault::Fault;
-use crate::derived::{DerivedGroups, Keying};
 use crate::group::faults::faults_of;
 use crate::group::served::{Groups, Queue, Rules, Served, Unfollowed};
 use crate::group::{Feed, GroupConfig, GroupId, Reads, WriteStrategy};
 use crate::load::batch::{Arrivals, BatchLimits, Batcher, Loader};
 use crate::load::shared::GroupLoad;
+use crate::rule::keying::{DerivedGroups, Keying};
 use crate::targets::AllowedTargets;
 use crate::write::batch::GroupWrites;
 

@@ -12,9 +12,9 @@ use crate::session::Connector;
 use crate::targets::Targets;
 
 /// A configuration with parsed URLs and statements. No database was queried for it.
-pub(crate) struct ParsedConfig {
-    pub(crate) targets: Targets,
-    pub(crate) loads: Vec<Arc<GroupLoad>>,
+pub struct ParsedConfig {
+    pub targets: Targets,
+    pub loads: Vec<Arc<GroupLoad>>,
 }
 
 impl ParsedConfig {
@@ -22,7 +22,7 @@ impl ParsedConfig {
     ///
     /// # Errors
     /// With all faults at once.
-    pub(crate) fn parse(config: &OriginConfig, groups: &[GroupConfig]) -> Result<Self, Vec<Fault>> {
+    pub fn parse(config: &OriginConfig, groups: &[GroupConfig]) -> Result<Self, Vec<Fault>> {
         let mut faults = config.faults();
         faults.extend(faults_of(config, groups));
         let connectors = connectors(config, groups.len(), &mut faults);

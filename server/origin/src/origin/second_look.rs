@@ -12,13 +12,13 @@ use crate::group::Shape;
 use crate::group::served::Served;
 use crate::load::results::Results;
 use crate::load::{TargetId, Value};
-use crate::session::{LoadQuery, MatchedKey, Session, SessionError};
+use crate::session::{LoadQuery, MatchedKey, OriginSession, SessionError};
 use crate::sql::placeholder::Query;
 
 /// The connection of an audit. It is opened by the first load, and keeps no prepared statement.
 #[derive(Debug, Default)]
 pub struct SecondLook {
-    session: Option<Session>,
+    session: Option<OriginSession>,
     /// The time of its logins and queries.
     pub took: Duration,
 }

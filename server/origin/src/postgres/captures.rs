@@ -8,8 +8,8 @@ use super::parameter::ParameterType;
 use super::plan::{Parameter, PostgresPlan};
 use super::session::PostgresSession;
 use super::spellings::{Reading, is_relative_time};
-use crate::feed::unhex;
 use crate::group::pattern::{Argument, NULL};
+use crate::rule::spelling::unhex;
 use crate::session::{MatchedKey, SessionError};
 
 /// A value for each parameter of a plan.

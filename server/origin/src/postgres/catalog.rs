@@ -14,7 +14,7 @@ use crate::sql::quoting::literal;
 /// An open connection. Each call is one message of the simple protocol and one transaction, so that
 /// it works through any pooler.
 #[derive(Debug)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     connection: PgConnection,
     /// The first statements of each message. They set the statement timeout and the other settings
     /// for the message's transaction, and return no rows.
@@ -23,7 +23,7 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     /// Connects to the primary. `timeout` limits the login and each statement.
-    pub(crate) async fn connect(url: &str, timeout: Duration) -> Result<Self, SessionError> {
+    pub async fn connect(url: &str, timeout: Duration) -> Result<Self, SessionError> {
         let database = Database::parse(url).map_err(|problem| SessionError::unfit(problem, ""))?;
         let login = database.log_in(Purpose::primary(timeout)).await.map_err(classified)?;
         let set = |(name, value): &(&str, String)| {
@@ -35,22 +35,22 @@ impl Catalog {
     }
 
     /// Adds statements to the start of each message. They must return no rows.
-    pub(crate) fn with(self, settings: &str) -> Self {
+    pub fn with(self, settings: &str) -> Self {
         Catalog { prelude: self.prelude + settings, ..self }
     }
 
     /// The rows of all statements.
-    pub(crate) async fn rows(&mut self, sql: &str) -> Result<Vec<PgRow>, SessionError> {
+    pub async fn rows(&mut self, sql: &str) -> Result<Vec<PgRow>, SessionError> {
         self.send(format!("{}{sql}", self.prelude)).await
     }
 
     /// The JSON in the last row of the statements.
-    pub(crate) async fn json<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
+    pub async fn json<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
         json_in(&self.rows(sql).await?)
     }
 
     /// As [`Self::json`], for statements whose changes are undone.
-    pub(crate) async fn json_and_roll_back<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
+    pub async fn json_and_roll_back<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T, SessionError> {
         let rows = self.send(format!("BEGIN READ WRITE; {}{sql}; ROLLBACK", self.prelude)).await;
         if rows.is_err() {
             // If this fails, the connection is gone, and its transaction with it.
@@ -63,7 +63,7 @@ impl Catalog {
         self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(message))).await.map_err(session_error)
     }
 
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         // The connection is gone in any case.
         let _closed = self.connection.close().await;
     }
@@ -76,7 +76,7 @@ fn json_in<T: DeserializeOwned>(rows: &[PgRow]) -> Result<T, SessionError> {
 }
 
 /// Classifies an error of sqlx by its cause.
-pub(crate) fn session_error(error: sqlx::Error) -> SessionError {
+pub fn session_error(error: sqlx::Error) -> SessionError {
     match &error {
         sqlx::Error::Database(database) => {
             let hint = database.try_downcast_ref::<PgDatabaseError>().and_then(PgDatabaseError::hint);

@@ -116,6 +116,6 @@ impl Type {
 }
 
 /// The position of `number` in the ascending list `used`, from 1.
-pub(crate) fn place_among(used: &[usize], number: usize) -> usize {
+pub fn place_among(used: &[usize], number: usize) -> usize {
     used.partition_point(|other| *other < number) + 1
 }

@@ -38,11 +38,11 @@ const TABLE: &str = "
     WHERE nspname = $1::text AND relname = $2::text ORDER BY attnum";
 
 /// A large table that each load reads completely.
-pub(crate) struct LargeScan {
-    pub(crate) table: TableName,
-    pub(crate) pages: u64,
+pub struct LargeScan {
+    pub table: TableName,
+    pub pages: u64,
     /// The columns without an index that the scan compares by `=`.
-    pub(crate) columns: Vec<String>,
+    pub columns: Vec<String>,
 }
 
 /// A node in the output of EXPLAIN.

@@ -238,7 +238,7 @@ pub(crate) fn is_printed_integer(text: &str) -> bool {
 }
 
 /// Postgres also reads a UUID in capitals, in braces, and without hyphens.
-pub(crate) fn printed_uuid(text: &str) -> Option<String> {
+pub fn printed_uuid(text: &str) -> Option<String> {
     let mut text = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text).to_ascii_lowercase();
     if text.len() == 32 && text.is_ascii() {
         for at in [8, 13, 18, 23] {

@@ -30,7 +30,7 @@ use crate::sql::quoting::quoted_name;
 /// The statements for a group's queries. They are right as long as Postgres describes the queries
 /// as in their signatures.
 #[derive(Debug)]
-pub(crate) struct PostgresPlan {
+pub struct PostgresPlan {
     pub(super) load: Load,
     /// Wraps `load` for one key.
     pub(super) single: Wrapped,

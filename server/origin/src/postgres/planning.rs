@@ -5,7 +5,7 @@ use super::describe::{Signature, place_among};
 use super::many;
 use super::plan::{self, Load, Parameter, PostgresPlan, Wrapped};
 use super::session::PostgresSession;
-use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError};
+use crate::session::{LoadQuery, LoadedColumn, ManyQuery, SessionError, SettingError};
 use crate::sql::placeholder::Query;
 
 /// The most attempts to make a plan while migrations change its tables.
@@ -16,9 +16,6 @@ const NO_SUBQUERY: [&str; 2] = ["42601", "0A000"];
 
 /// The oids of `smallint`, `integer` and `bigint`.
 const INTEGERS: [u32; 3] = [21, 23, 20];
-
-/// An error, with the name of the setting that has caused it.
-type SettingError = (&'static str, SessionError);
 
 impl PostgresSession {
     /// Makes the statements for the group's queries, and lets the database check them.

@@ -15,7 +15,7 @@ use crate::session::SessionError;
 use crate::sql::quoting::literal;
 
 /// An open connection.
-pub(crate) struct PostgresSession {
+pub struct PostgresSession {
     pub(super) wire: Wire,
     /// The time limit of each statement, unless an exchange has a shorter one.
     pub(super) timeout: Duration,
@@ -83,7 +83,7 @@ impl PostgresSession {
         Ok(self.exchange(&[]).await.map(drop)?)
     }
 
-    pub(crate) async fn close(mut self) {
+    pub async fn close(mut self) {
         let mut message = BytesMut::new();
         frontend::terminate(&mut message);
         // The connection is gone in any case.

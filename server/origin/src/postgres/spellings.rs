@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 
 use super::parameter::{ParameterType, printed_uuid};
-use crate::feed::unhex;
+use crate::rule::spelling::unhex;
 
 /// The words whose meaning depends on the present time.
 const RELATIVE_TIMES: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];

@@ -34,18 +34,18 @@ const WIDTH: usize = "$999::interval".len();
 type Casts = BTreeMap<usize, String>;
 
 /// A query that Postgres can prepare.
-pub(crate) struct TypedQuery {
-    pub(crate) sql: String,
+pub struct TypedQuery {
+    pub sql: String,
     /// The SQL name of each parameter's type.
-    pub(crate) types: Vec<String>,
+    pub types: Vec<String>,
     /// A value for each parameter, in JSON.
-    pub(crate) examples: Vec<&'static str>,
-    pub(crate) has_new_casts: bool,
+    pub examples: Vec<&'static str>,
+    pub has_new_casts: bool,
 }
 
 impl PostgresSession {
     /// The placeholders of `query` must have no gaps. Types are guessed only for the `free` ones.
-    pub(crate) async fn add_types(&mut self, query: &Query, free: &[usize]) -> Result<TypedQuery, SessionError> {
+    pub async fn add_types(&mut self, query: &Query, free: &[usize]) -> Result<TypedQuery, SessionError> {
         let mut casts = Casts::new();
         if let Some(error) = self.objection(&with_casts(query, &casts, 0)).await? {
             let known = self.types_of_later_uses(query).await?;

@@ -10,7 +10,7 @@ use super::exchange::{Answer, Step};
 use super::session::{PostgresSession, milliseconds};
 use super::write_errors::{LOCKED, write_failure};
 use super::write_statements::{CLOCK, GATE, LOCK_TIMEOUT, Statements, WriteStatement};
-use crate::session::SessionError;
+use crate::session::{SessionError, SettingError};
 use crate::snapshot::{Snapshot, Xid};
 use crate::sql::placeholder::Query;
 use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WriteQueries};
@@ -64,10 +64,7 @@ impl PostgresWrites {
 
 impl PostgresSession {
     /// Makes a group's statements for writes, and lets the database check them.
-    pub(crate) async fn plan_writes(
-        &mut self,
-        queries: &WriteQueries,
-    ) -> Result<PostgresWrites, (&'static str, SessionError)> {
+    pub(crate) async fn plan_writes(&mut self, queries: &WriteQueries) -> Result<PostgresWrites, SettingError> {
         let captures = queries.captures;
         let save = self.plan_write(queries.save.as_ref(), captures).await.map_err(|error| ("save", error))?;
         let remove = self.plan_write(queries.remove.as_ref(), captures).await.map_err(|error| ("remove", error))?;

@@ -9,7 +9,7 @@ use crate::config::look_alike::LookAlike;
 
 /// A query and the positions of its placeholders.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Query {
+pub struct Query {
     /// The text without a semicolon, blanks and comments at the end.
     text: String,
     placeholders: Vec<(Range<usize>, usize)>,
@@ -17,7 +17,7 @@ pub(crate) struct Query {
 
 /// The error of a text that is not a single query.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum QueryError {
+pub enum QueryError {
     #[error("it is empty")]
     Empty,
     #[error("the {what} that begins at character {position} has no end")]
@@ -36,7 +36,7 @@ pub(crate) enum QueryError {
 
 impl Query {
     /// Parses a query.
-    pub(crate) fn parse(text: &str) -> Result<Self, QueryError> {
+    pub fn parse(text: &str) -> Result<Self, QueryError> {
         let mut scanner = Scanner { text, at: 0 };
         let mut placeholders = Vec::new();
         let mut end = 0;
@@ -62,7 +62,7 @@ impl Query {
 
     /// The names, strings and placeholders of the query, and each other character, without blanks
     /// and comments.
-    pub(crate) fn tokens(&self) -> Vec<&str> {
+    pub fn tokens(&self) -> Vec<&str> {
         let mut scanner = Scanner { text: &self.text, at: 0 };
         // There is no error, because the text was parsed before.
         let pieces = std::iter::from_fn(|| scanner.next_piece().ok().flatten());
@@ -70,12 +70,12 @@ impl Query {
     }
 
     /// True if the first word is `keyword`.
-    pub(crate) fn begins_with(&self, keyword: &str) -> bool {
+    pub fn begins_with(&self, keyword: &str) -> bool {
         self.tokens().first().is_some_and(|first| first.eq_ignore_ascii_case(keyword))
     }
 
     /// The highest number of a placeholder. 0 without placeholders.
-    pub(crate) fn highest(&self) -> usize {
+    pub fn highest(&self) -> usize {
         self.placeholders.iter().map(|(_, number)| *number).max().unwrap_or(0)
     }
 
@@ -90,7 +90,7 @@ impl Query {
     }
 
     /// The numbers of the placeholders, ascending and without repetitions.
-    pub(crate) fn used(&self) -> Vec<usize> {
+    pub fn used(&self) -> Vec<usize> {
         let mut numbers: Vec<usize> = self.occurrences().collect();
         numbers.sort_unstable();
         numbers.dedup();
@@ -99,7 +99,7 @@ impl Query {
 
     /// The query on one line, with one space for each sequence of blanks, line ends and comments.
     /// Strings and quoted names stay as they are, even if they contain line ends.
-    pub(crate) fn on_one_line(&self) -> String {
+    pub fn on_one_line(&self) -> String {
         let mut line = String::with_capacity(self.text.len());
         let mut scanner = Scanner { text: &self.text, at: 0 };
         // There is no error, because the text was parsed before.
@@ -114,7 +114,7 @@ impl Query {
     }
 
     /// Replaces each placeholder by the result of `with` for its number.
-    pub(crate) fn replace(&self, mut with: impl FnMut(usize) -> String) -> String {
+    pub fn replace(&self, mut with: impl FnMut(usize) -> String) -> String {
         let mut replaced = String::with_capacity(self.text.len() + 16 * self.placeholders.len());
         let mut from = 0;
         for (range, number) in &self.placeholders {
@@ -128,13 +128,13 @@ impl Query {
 }
 
 /// As [`Query::tokens`], for any number of statements, and with their blanks and comments.
-pub(crate) fn pieces(text: &str) -> Result<Vec<&str>, QueryError> {
+pub fn pieces(text: &str) -> Result<Vec<&str>, QueryError> {
     let mut scanner = Scanner { text, at: 0 };
     std::iter::from_fn(|| scanner.next_piece().transpose()).map(|piece| Ok(&text[piece?.range])).collect()
 }
 
 /// True for one of the [`pieces`] that is white space or a comment.
-pub(crate) fn is_blank(piece: &str) -> bool {
+pub fn is_blank(piece: &str) -> bool {
     piece.trim().is_empty() || piece.starts_with("--") || piece.starts_with("/*")
 }
 

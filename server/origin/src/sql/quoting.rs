@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Writes a name as in SQL, with double quotes where its characters need them. A keyword gets no
 /// quotes, so use [`quoted_name`] where Postgres would read one.
-pub(crate) struct Name<'n>(pub(crate) &'n str);
+pub struct Name<'n>(pub &'n str);
 
 impl fmt::Display for Name<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -15,19 +15,19 @@ impl fmt::Display for Name<'_> {
 }
 
 /// A name in double quotes, for Postgres and SQLite.
-pub(crate) fn quoted_name(name: &str) -> String {
+pub fn quoted_name(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A text as a literal for Postgres. It is valid with any `standard_conforming_strings`.
-pub(crate) fn literal(text: &str) -> String {
+pub fn literal(text: &str) -> String {
     let escaped = text.replace('\'', "''");
     if escaped.contains('\\') { format!("E'{}'", escaped.replace('\\', "\\\\")) } else { format!("'{escaped}'") }
 }
 
 /// A text as a literal in a command of the replication protocol. These commands have no `E'…'`, and
 /// a backslash is an ordinary character in them.
-pub(crate) fn replication_literal(text: &str) -> String {
+pub fn replication_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// The file that a connection has open.
 #[derive(Debug)]
-pub(crate) struct OpenFile {
+pub struct OpenFile {
     path: PathBuf,
     /// Device and inode. The system does not reuse them while the file is open.
     identity: Option<(u64, u64)>,
@@ -14,12 +14,12 @@ pub(crate) struct OpenFile {
 impl OpenFile {
     /// Call it before connecting. A replacement in between then costs one more connection, instead
     /// of going unnoticed.
-    pub(crate) fn at(path: &Path) -> OpenFile {
+    pub fn at(path: &Path) -> OpenFile {
         OpenFile { path: path.to_owned(), identity: identity(path) }
     }
 
     /// True if the path leads to another file now.
-    pub(crate) fn is_replaced(&self) -> bool {
+    pub fn is_replaced(&self) -> bool {
         identity(&self.path).is_some_and(|now| Some(now) != self.identity)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use sqlx::{AssertSqlSafe, Executor, SqlSafeStr, SqlStr};
 
 use super::{SqliteSession, integer, primary_code, session_error};
-use crate::session::SessionError;
+use crate::session::{SessionError, SettingError};
 use crate::sql::placeholder::Query;
 use crate::write::plan::{Failure, PreparedWrite, WriteQueries};
 use crate::write::{WriteError, Written};
@@ -41,10 +41,7 @@ impl SqliteWrites {
 
 impl SqliteSession {
     /// Prepares a group's statements for writes.
-    pub(crate) async fn plan_writes(
-        &mut self,
-        queries: &WriteQueries,
-    ) -> Result<SqliteWrites, (&'static str, SessionError)> {
+    pub(crate) async fn plan_writes(&mut self, queries: &WriteQueries) -> Result<SqliteWrites, SettingError> {
         let save = self.plan_write(queries.save.as_ref()).await.map_err(|error| ("save", error))?;
         let remove = self.plan_write(queries.remove.as_ref()).await.map_err(|error| ("remove", error))?;
         Ok(SqliteWrites { captures: queries.captures, save, remove })

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -13,7 +14,7 @@ use crate::connect::Purpose;
 use crate::load::TargetId;
 use crate::logging::failures::Failures;
 use crate::logging::text::on_one_line;
-use crate::session::{Connector, Session, SessionError};
+use crate::session::{Connector, OriginSession, SessionError};
 use crate::status::{TargetRole, TargetStatus};
 use crate::targets::breaker::{Admission, Breaker, BreakerState, Pass};
 use crate::targets::latency::Latency;
@@ -36,7 +37,7 @@ const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration
 
 /// One database.
 #[derive(Debug)]
-pub(crate) struct Target {
+pub struct Target {
     pub(super) id: TargetId,
     pub(super) shown_url: String,
     pub(super) connector: Connector,
@@ -91,7 +92,7 @@ pub(super) struct State {
 /// A session and its age.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    pub(crate) session: Session,
+    pub(crate) session: OriginSession,
     pub(super) opened_at: Instant,
     pub(super) idle_since: Instant,
     /// The end of its life, if it leads to a standby in place of the primary.
@@ -101,20 +102,20 @@ pub(crate) struct Connection {
 }
 
 impl Target {
-    pub(crate) fn role(&self) -> TargetRole {
+    pub fn role(&self) -> TargetRole {
         if self.id.0 == 0 { TargetRole::Primary } else { TargetRole::Replica }
     }
 
     /// The URL without its password.
-    pub(crate) fn shown_url(&self) -> &str {
+    pub fn shown_url(&self) -> &str {
         &self.shown_url
     }
 
     /// Opens a connection without checking the limit on connections. The connections of a
     /// [`Lease`](super::Lease) stay within the limit. Connections for checks of groups may exceed
     /// it.
-    pub(crate) async fn connect(&self) -> Result<Session, SessionError> {
-        self.connector.connect(self.purpose()).await
+    pub fn connect(&self) -> BoxFuture<'_, Result<OriginSession, SessionError>> {
+        Box::pin(async move { self.connector.connect(self.purpose()).await })
     }
 
     fn purpose(&self) -> Purpose<'static> {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::group::{GroupConfig, Shape};
 use crate::load::shared::GroupLoad;
-use crate::session::{MatchedKey, Session, SessionError};
+use crate::session::{MatchedKey, OriginSession, SessionError, SettingError};
 use crate::sql::placeholder::{Query, QueryError};
 use crate::targets::{AllowedTargets, Targets};
 use crate::write::plan::{Failure, PreparedWrite, WriteLimits, WritePlan, WriteQueries};
@@ -33,7 +34,7 @@ const GRACE: Duration = Duration::from_millis(100);
 
 /// The write side of one group.
 #[derive(Debug)]
-pub(crate) struct GroupWrites {
+pub struct GroupWrites {
     /// The type of the group's values.
     shape: Shape,
     queries: WriteQueries,
@@ -66,7 +67,7 @@ pub(crate) type WriteResults = Vec<Result<Written, WriteError>>;
 
 impl GroupWrites {
     /// `None` for a group that has no statement for writes.
-    pub(crate) fn of(group: &GroupConfig) -> Result<Option<Arc<Self>>, QueryError> {
+    pub fn of(group: &GroupConfig) -> Result<Option<Arc<Self>>, QueryError> {
         let captures = group.key.names().len();
         let read = |sql: &Option<String>| sql.as_deref().map(Query::parse).transpose();
         let (save, remove) = (read(&group.save)?, read(&group.remove)?);
@@ -82,14 +83,16 @@ impl GroupWrites {
 
     /// Prepares each statement without remembering the plan. Returns the errors, each with its
     /// setting.
-    pub(crate) async fn describe(&self, session: &mut Session) -> Vec<(&'static str, SessionError)> {
-        let WriteQueries { save, remove, captures } = self.queries.clone();
-        let alone = [WriteQueries { save, remove: None, captures }, WriteQueries { save: None, remove, captures }];
-        let mut wrong = Vec::new();
-        for queries in alone {
-            wrong.extend(session.plan_writes(&queries).await.err());
-        }
-        wrong
+    pub fn describe<'a>(&'a self, session: &'a mut OriginSession) -> BoxFuture<'a, Vec<SettingError>> {
+        Box::pin(async move {
+            let WriteQueries { save, remove, captures } = self.queries.clone();
+            let alone = [WriteQueries { save, remove: None, captures }, WriteQueries { save: None, remove, captures }];
+            let mut wrong = Vec::new();
+            for queries in alone {
+                wrong.extend(session.plan_writes(&queries).await.err());
+            }
+            wrong
+        })
     }
 
     /// The error of a change that sets only unknown fields. `None` also if the database does not
@@ -204,7 +207,7 @@ impl GroupWrites {
     /// Sends the writes with the known plan, and once more with a new plan if it was outdated.
     async fn write_by(
         &self,
-        session: &mut Session,
+        session: &mut OriginSession,
         load: &GroupLoad,
         part: &[PreparedWrite],
         limits: WriteLimits,
@@ -229,7 +232,7 @@ impl GroupWrites {
 
     async fn send(
         &self,
-        session: &mut Session,
+        session: &mut OriginSession,
         load: &GroupLoad,
         plan: &Planned,
         part: &[PreparedWrite],
@@ -255,7 +258,7 @@ impl GroupWrites {
         Sent { results, failure: unanswered.or(sent.failure) }
     }
 
-    async fn new_plan(&self, session: &mut Session) -> Result<Arc<Planned>, SessionError> {
+    async fn new_plan(&self, session: &mut OriginSession) -> Result<Arc<Planned>, SessionError> {
         let statements = session.plan_writes(&self.queries).await.map_err(|(_, error)| error)?;
         self.fields.doubt_columns();
         let plan = Arc::new(Planned { at: Instant::now(), statements });
@@ -295,7 +298,7 @@ impl Sent {
 /// security. Then the batch is split in half. With a limit for locks, the savepoints also let the
 /// batch skip locked rows.
 async fn write_all_or_parts(
-    session: &mut Session,
+    session: &mut OriginSession,
     plan: &WritePlan,
     writes: &[PreparedWrite],
     limits: WriteLimits,

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::group::Shape;
 use crate::load::results::{Found, Results};
 use crate::load::shared::GroupLoad;
-use crate::session::{MatchedKey, Session, SessionError};
+use crate::session::{MatchedKey, OriginSession, SessionError};
 use crate::write::plan::{Failure, PreparedWrite, WriteQueries};
 use crate::write::saved_fields::SavedFields;
 use crate::write::{WriteError, Written};
@@ -45,7 +45,7 @@ impl KnownFields {
     /// before a write is refused, because a column may be new.
     pub(crate) async fn refusals(
         &self,
-        session: &mut Session,
+        session: &mut OriginSession,
         load: &GroupLoad,
         writes: &[PreparedWrite],
     ) -> Result<Vec<Option<WriteError>>, SessionError> {
@@ -55,7 +55,11 @@ impl KnownFields {
         Ok(writes.iter().map(|write| self.refusal(&write.set_fields)).collect())
     }
 
-    pub(crate) async fn learn_columns(&self, session: &mut Session, load: &GroupLoad) -> Result<(), SessionError> {
+    pub(crate) async fn learn_columns(
+        &self,
+        session: &mut OriginSession,
+        load: &GroupLoad,
+    ) -> Result<(), SessionError> {
         let plan = load.current_plan(session).await?;
         let loaded = session.columns(&plan).await?;
         let mut columns: HashSet<String> = loaded.into_iter().map(|column| column.name).collect();
@@ -93,7 +97,7 @@ impl KnownFields {
 /// When the database does not answer the load, so that the session must be closed. The writes are
 /// committed, and keep their results.
 pub(crate) async fn refuse_unsaved(
-    session: &mut Session,
+    session: &mut OriginSession,
     load: &GroupLoad,
     writes: &[PreparedWrite],
     results: &mut [Result<Written, WriteError>],
@@ -128,7 +132,7 @@ pub(crate) async fn refuse_unsaved(
 
 /// The keys for which `load` finds no value.
 async fn absent<'k>(
-    session: &mut Session,
+    session: &mut OriginSession,
     load: &GroupLoad,
     keys: &'k [MatchedKey],
     until: Instant,

@@ -1,6 +1,7 @@
 //! The faults that `forebay check` finds.
 
-use forebay_origin::{OriginConfig, check, parse_groups};
+use forebay_advisor::check;
+use forebay_origin::{OriginConfig, parse_groups};
 
 use crate::shop;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use forebay_origin::{BreakerState, NewValue, Origin, OriginConfig, Seen, WriteError, Written, Xid};
+use forebay_feed::Seen;
+use forebay_origin::{BreakerState, NewValue, Origin, OriginConfig, WriteError, Written, Xid};
 use forebay_test_postgres::TestPostgres;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -131,7 +132,7 @@ async fn writes_and_loads_leave_a_reader_when_the_name_leads_to_the_primary_agai
         .parse()
         .unwrap());
     primary.catch_up(&standby).await;
-    let visibility = loading.visibility().unwrap();
+    let visibility = forebay_feed::Visibility::of(&loading).unwrap();
     assert_eq!(visibility.wait_briefly(committed).await, Seen::NotYet, "a reader does not answer for the primary");
 
     endpoint.server.send_replace(primary.port());

@@ -19,10 +19,8 @@ mod server;
 
 use std::time::{Duration, Instant};
 
-use forebay_origin::{
-    AffectedKeys, ChangeFeed, Feed, FeedChange, FeedConfig, FeedEvent, FeedMemory, FeedState, Gap, GroupConfig, Origin,
-    OriginConfig, ReplicaIdentity, Snapshot, Xid, parse_groups,
-};
+use forebay_feed::{AffectedKeys, ChangeFeed, FeedChange, FeedConfig, FeedEvent, FeedMemory, FeedState, Gap};
+use forebay_origin::{Feed, GroupConfig, Origin, OriginConfig, ReplicaIdentity, Snapshot, Xid, parse_groups};
 use forebay_test_postgres::{TestPostgres, program};
 
 use crate::connection_gate::ConnectionGate;
@@ -105,7 +103,7 @@ impl Shop {
     }
 
     pub(crate) fn follow(&self, config: FeedConfig) -> ChangeFeed {
-        self.origin.follow(Feed::Wal, config).expect("Postgres has a log")
+        forebay_feed::follow(&self.origin, Feed::Wal, config).expect("Postgres has a log")
     }
 
     /// A feed that has just started, and its checkpoint.
@@ -179,7 +177,7 @@ pub(crate) async fn change_of(feed: &mut ChangeFeed, key: &str) -> FeedChange {
 
 /// The keys of a change, or the group's name and `*` for all keys.
 pub(crate) fn keys(change: &FeedChange) -> Vec<String> {
-    let of = |affected: &forebay_origin::Affected| match &affected.keys {
+    let of = |affected: &forebay_feed::Affected| match &affected.keys {
         AffectedKeys::All => vec![format!("{} *", affected.group)],
         AffectedKeys::These(keys) => keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
         other => panic!("the groups have neither parts nor joins: {other:?}"),
@@ -187,7 +185,7 @@ pub(crate) fn keys(change: &FeedChange) -> Vec<String> {
     change.affected.iter().flat_map(of).collect()
 }
 
-pub(crate) async fn wait_until(what: &str, feed: &ChangeFeed, holds: impl Fn(&forebay_origin::FeedStatus) -> bool) {
+pub(crate) async fn wait_until(what: &str, feed: &ChangeFeed, holds: impl Fn(&forebay_feed::FeedStatus) -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !holds(&feed.status()) {
         assert!(Instant::now() < deadline, "timed out waiting until {what}: {:#?}", feed.status());
@@ -475,7 +473,7 @@ async fn transactions_that_affect_no_group_need_no_confirmation() {
     let (feed, _) = shop.start_feed().await;
     shop.wait_until_followed(&feed).await;
     shop.sql("INSERT INTO unrelated SELECT generate_series(1, 10000)").await;
-    let end: forebay_origin::FeedPosition = shop.sql("SELECT pg_current_wal_lsn()").await.parse().unwrap();
+    let end: forebay_feed::FeedPosition = shop.sql("SELECT pg_current_wal_lsn()").await.parse().unwrap();
     wait_until("the position is confirmed", &feed, |status| status.confirmed >= end).await;
     feed.close().await;
 }
@@ -600,7 +598,7 @@ async fn problems_are_reported_with_a_solution() {
         ("owned(other)", "without the column `other`", "ALTER TABLE public.owned REPLICA IDENTITY FULL"),
     ] {
         let origin = shop::origin(shop::long_timeout(&shop.postgres), groups(&text(table))).await;
-        let feed = origin.follow(Feed::Wal, config(1, None)).unwrap();
+        let feed = forebay_feed::follow(&origin, Feed::Wal, config(1, None)).unwrap();
         wait_until("the fault is reported", &feed, |status| {
             status.faults.iter().any(|fault| fault.problem.contains(problem) && fault.hint.contains(hint))
         })
@@ -632,7 +630,7 @@ async fn problems_are_reported_with_a_solution() {
         shop.sql(grants).await;
         let config = OriginConfig { url: as_weak.clone(), ..shop::long_timeout(&shop.postgres) };
         let origin = shop::origin(config, groups(&text("owned(id)"))).await;
-        let feed = origin.follow(Feed::Wal, self::config(1, None)).unwrap();
+        let feed = forebay_feed::follow(&origin, Feed::Wal, self::config(1, None)).unwrap();
         wait_until("the fault is reported", &feed, |status| {
             status.faults.iter().any(|fault| {
                 problem.split('|').any(|problem| fault.problem.contains(problem)) && fault.hint.contains(hint)
@@ -650,7 +648,7 @@ async fn a_wal_level_below_logical_is_reported_with_a_solution() {
     postgres.sql("postgres", shop::TABLES).await;
     postgres.sql("postgres", MORE_TABLES).await;
     let origin = shop::origin(shop::long_timeout(&postgres), groups(GROUPS)).await;
-    let feed = origin.follow(Feed::Wal, config(1, None)).unwrap();
+    let feed = forebay_feed::follow(&origin, Feed::Wal, config(1, None)).unwrap();
     wait_until("the fault is reported", &feed, |status| {
         status.faults.iter().any(|fault| {
             fault.problem.contains("wal_level is replica") && fault.hint.contains("ALTER SYSTEM SET wal_level")

@@ -1,6 +1,7 @@
 //! The check that a list of `invalidated_by` covers all rows and columns that `load` reads.
 
-use forebay_origin::{CheckReport, Fault, Feed, examine};
+use forebay_advisor::{CheckReport, examine};
+use forebay_origin::{Fault, Feed};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
 
 use crate::{feed, shop};
@@ -196,7 +197,7 @@ async fn other_spellings_are_marked_or_invalidated_if_the_query_has_no_cast() {
         let loaded = origin.load(origin.group_of(key.as_bytes()).unwrap(), key.to_owned().into()).await.unwrap();
         assert!(loaded.value.is_some() && loaded.is_other_spelling, "{key}");
     }
-    let mut changes = origin.follow(Feed::Notify, feed::config(1, None)).unwrap();
+    let mut changes = forebay_feed::follow(&origin, Feed::Notify, feed::config(1, None)).unwrap();
     feed::gap(&mut changes).await;
     postgres.sql("postgres", "UPDATE users SET boss = 1").await;
     let mut keys = feed::keys(&feed::change(&mut changes).await);

@@ -1,6 +1,7 @@
 //! Passwords, for loads and for the replication connection.
 
-use forebay_origin::{ChangeFeed, Feed, FeedState, Origin};
+use forebay_feed::{ChangeFeed, FeedState};
+use forebay_origin::{Feed, Origin};
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{self, Shop};
@@ -23,7 +24,7 @@ pub(crate) async fn reload(postgres: &TestPostgres) {
 pub(crate) async fn assert_follows(postgres: &TestPostgres, changes: &mut ChangeFeed) {
     feed::wait_until("the feed is following", changes, |status| status.state == FeedState::Following).await;
     postgres.sql("postgres", "UPDATE products SET price = price + 1 WHERE id = 2").await;
-    while !matches!(feed::next(changes).await, forebay_origin::FeedEvent::Change(change) if feed::keys(&change) == ["product:2"])
+    while !matches!(feed::next(changes).await, forebay_feed::FeedEvent::Change(change) if feed::keys(&change) == ["product:2"])
     {
     }
 }
@@ -31,7 +32,7 @@ pub(crate) async fn assert_follows(postgres: &TestPostgres, changes: &mut Change
 /// Asserts that a load and the feed `wal` work.
 pub(crate) async fn assert_loads_and_follows(postgres: &TestPostgres, origin: Origin) {
     assert_eq!(text(&origin, "product:1").await.as_deref(), Some("product 1"));
-    let mut changes = origin.follow(Feed::Wal, feed::config(1, None)).unwrap();
+    let mut changes = forebay_feed::follow(&origin, Feed::Wal, feed::config(1, None)).unwrap();
     assert_follows(postgres, &mut changes).await;
     changes.close().await;
     origin.close().await;
@@ -76,7 +77,7 @@ async fn the_password_file_is_read_again_for_each_connection() {
 
     std::fs::write(&file, "first\n").unwrap();
     shop::wait_until_loadable(&origin, "product:1").await;
-    let mut changes = origin.follow(Feed::Wal, feed::config(1, None)).unwrap();
+    let mut changes = forebay_feed::follow(&origin, Feed::Wal, feed::config(1, None)).unwrap();
     assert_follows(&shop.postgres, &mut changes).await;
 
     shop.sql("ALTER ROLE ann PASSWORD 'second'").await;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use forebay_origin::{GroupConfig, LoadError, Loaded, OriginConfig, Value, check, parse_groups};
+use forebay_advisor::check;
+use forebay_origin::{GroupConfig, LoadError, Loaded, OriginConfig, Value, parse_groups};
 
 use crate::shop::{self, calls, group, load, load_together, text};
 use crate::snapshots;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use forebay_origin::{GroupConfig, LoadError, Origin, OriginConfig, WriteError, check, serve_tables};
+use forebay_advisor::{check, serve_tables};
+use forebay_origin::{GroupConfig, LoadError, Origin, OriginConfig, WriteError};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
 use futures_util::future::join_all;
 

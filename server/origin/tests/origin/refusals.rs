@@ -1,6 +1,7 @@
 //! Which writes are refused for good, which are tried again, and which succeed without a row.
 
-use forebay_origin::{GroupConfig, NewValue, Origin, OriginConfig, WriteError, Written, examine};
+use forebay_advisor::examine;
+use forebay_origin::{GroupConfig, NewValue, Origin, OriginConfig, WriteError, Written};
 use forebay_test_postgres::TestPostgres;
 
 use crate::shop;

@@ -5,7 +5,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use forebay_origin::{LoadError, OriginConfig, Value, check};
+use forebay_advisor::check;
+use forebay_origin::{LoadError, OriginConfig, Value};
 use futures_util::future::join_all;
 
 use crate::shop::{self, fields, group, load, text};

@@ -1,6 +1,7 @@
 //! `--tables` with a real database.
 
-use forebay_origin::{OriginConfig, TablesError, TablesWatch, serve_tables};
+use forebay_advisor::{TablesError, TablesWatch, serve_tables};
+use forebay_origin::OriginConfig;
 use forebay_test_postgres::TestPostgres;
 
 #[tokio::test]

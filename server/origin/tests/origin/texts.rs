@@ -73,7 +73,7 @@ async fn columns_of_all_common_types_have_the_text_that_psql_prints() {
         let shape = ["string", "list"][at % 2];
         groups.push(group(&format!("c{at}"), &format!("c{at}:{{id}}"), &load, shape));
     }
-    assert_eq!(forebay_origin::check(shop::long_timeout(&postgres), groups.clone()).await, []);
+    assert_eq!(forebay_advisor::check(shop::long_timeout(&postgres), groups.clone()).await, []);
     let origin = shop::origin(shop::long_timeout(&postgres), groups).await;
     let printed = postgres.sql("postgres", &all.replace("$1", "1")).await;
     let hash: Vec<String> = fields(&origin, "hash:1").await.into_iter().map(|(_, value)| value).collect();

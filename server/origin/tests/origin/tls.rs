@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use forebay_origin::{Feed, FeedState, FeedStatus, LoadError, OriginConfig};
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{Feed, LoadError, OriginConfig};
 use forebay_test_postgres::{TestPostgres, program};
 
 use crate::feed;
@@ -59,7 +60,7 @@ async fn a_feed_uses_the_certificate_and_the_password_of_the_url() {
         let url = format!("{url}?sslmode=verify-full&sslrootcert={}", certificate.display());
         let origin =
             shop::origin(OriginConfig { url, ..shop::long_timeout(&postgres) }, feed::groups(feed::GROUPS)).await;
-        let feed = origin.follow(Feed::Wal, feed::config(1, None)).unwrap();
+        let feed = forebay_feed::follow(&origin, Feed::Wal, feed::config(1, None)).unwrap();
         (origin, feed)
     };
     let (origin, mut changes) = follow("Geheim%3A%2F%2525", "server.crt").await;

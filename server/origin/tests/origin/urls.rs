@@ -1,6 +1,7 @@
 //! The parameters of a URL, and the settings of the database and of the role.
 
-use forebay_origin::{LoadError, OriginConfig, examine};
+use forebay_advisor::examine;
+use forebay_origin::{LoadError, OriginConfig};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres};
 
 use crate::shop::{self, load, text};

@@ -373,7 +373,7 @@ async fn a_replaced_statement_is_used_and_wrong_ones_are_found_by_check() {
         .replace("INSERT INTO docs (id, doc)", "INSERT INTO docs (id, dok)")
         .replace("DELETE FROM docs", "DELETE FROM dogs")
         .replace("INSERT INTO levels VALUES ($1, $2)", "INSERT INTO levels SELECT $1, abs($2::int4range)");
-    let faults = forebay_origin::check(shop::long_timeout(&postgres), groups(&wrong)).await;
+    let faults = forebay_advisor::check(shop::long_timeout(&postgres), groups(&wrong)).await;
     let places: Vec<&str> = faults.iter().map(|fault| fault.place.as_str()).collect();
     assert_eq!(places, ["group \"doc\".save", "group \"doc\".remove", "group \"level\".save"], "{faults:#?}");
     origin.close().await;

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
+use forebay_advisor::{CheckReport, ServedTables, serve_tables};
 use forebay_cluster::discovery::Seeds;
-use forebay_origin::{
-    CheckReport, DerivedGroups, Fault, GroupConfig, ServedTables, script_of, serve_tables, without_repeated_fixes,
-};
+use forebay_origin::{DerivedGroups, Fault, GroupConfig, script_of, without_repeated_fixes};
 
 use crate::app::config::{ClusterRole, Config};
 use crate::app::start::tables;
@@ -37,7 +36,7 @@ pub async fn check(config: &Config) -> Findings {
     let (served, table_faults) = list_tables(config).await;
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
     let mut checked = match &config.origin {
-        Some(origin) => forebay_origin::examine(origin.clone(), groups.clone()).await,
+        Some(origin) => forebay_advisor::examine(origin.clone(), groups.clone()).await,
         None => CheckReport::default(),
     };
     let (advice, feed_sql) = (std::mem::take(&mut checked.advice), std::mem::take(&mut checked.feed_sql));
@@ -50,7 +49,7 @@ pub async fn check(config: &Config) -> Findings {
     }
     faults.extend(checked.into_faults());
     if let Some(origin) = config.origin.as_ref().filter(|_| faults.is_empty()) {
-        faults.extend(forebay_origin::try_feeds(origin, &groups).await);
+        faults.extend(forebay_feed::try_feeds(origin, &groups).await);
     }
     Findings {
         has_origin: config.origin.is_some(),

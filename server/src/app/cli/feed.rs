@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use forebay_origin::{FeedObject, FootprintError, Inventory, ListedSlot, list_feed_objects, remove_feed_objects};
+use forebay_feed::{FeedObject, FootprintError, Inventory, ListedSlot, list_feed_objects, remove_feed_objects};
 
 use crate::app::config::{Config, FeedAction};
 

@@ -3,7 +3,8 @@
 
 use std::path::PathBuf;
 
-use forebay_origin::{Fault, GroupConfig, GroupsFile, OriginConfig, TableSelection, read_groups_file};
+use forebay_advisor::TableSelection;
+use forebay_origin::{Fault, GroupConfig, GroupsFile, OriginConfig, read_groups_file};
 
 use super::kafka::read_kafka;
 use super::origin_url::{with_default_user, with_password_file};

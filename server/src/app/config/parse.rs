@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use forebay_advisor::TableSelection;
 use forebay_cluster::NodeId;
 use forebay_cluster::discovery::Discovery;
 use forebay_cluster::state::{MAX_WEIGHT, Placement};
-use forebay_origin::{
-    KafkaTls, KafkaToken, Reads, ReplicaIdentity, SaslMechanism, TableSelection, is_feed_name, parse_duration,
-};
+use forebay_feed::is_feed_name;
+use forebay_origin::{KafkaTls, KafkaToken, Reads, ReplicaIdentity, SaslMechanism, parse_duration};
 use forebay_store::EvictionPolicy;
 
 use super::LogFormat;

@@ -2,7 +2,9 @@
 
 use std::time::Instant;
 
-use forebay_origin::{Fault, GroupConfig, examine, try_feeds};
+use forebay_advisor::examine;
+use forebay_feed::try_feeds;
+use forebay_origin::{Fault, GroupConfig};
 use tracing::warn;
 
 use super::error::StartError;

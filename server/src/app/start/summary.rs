@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use forebay_cluster::topology::address;
-use forebay_origin::{Feed, FeedState, Group, Shape};
+use forebay_feed::FeedState;
+use forebay_origin::{Feed, Group, Shape};
 use tracing::{info, warn};
 
 use super::app::Ports;

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use forebay_origin::{Fault, GroupConfig, OriginConfig, ServedTables, TableSelection, TablesError, serve_tables};
+use forebay_advisor::{ServedTables, TableSelection, TablesError, serve_tables};
+use forebay_origin::{Fault, GroupConfig, OriginConfig};
 use tracing::warn;
 
 use super::error::StartError;

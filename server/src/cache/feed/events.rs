@@ -16,9 +16,8 @@ use bytes::Bytes;
 use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
-use forebay_origin::{
-    Barrier, DerivedGroups, Feed, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Unfollowed, Visibility, Xid,
-};
+use forebay_feed::{Barrier, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility};
+use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
@@ -89,8 +88,8 @@ impl EventHandler {
     pub(super) fn new(driver: &CacheDriver) -> EventHandler {
         EventHandler {
             driver: driver.clone(),
-            visibility: driver.cache.origin.as_ref().and_then(|origin| origin.visibility()),
-            lookups: driver.cache.origin.as_ref().and_then(|origin| origin.lookups()),
+            visibility: driver.cache.origin.as_deref().and_then(Visibility::of),
+            lookups: driver.cache.origin.as_deref().and_then(Lookups::of),
             reports: Semaphore::new(MAX_REPORTS),
             rosters: Default::default(),
             confirmed: Default::default(),

@@ -15,7 +15,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_origin::{ChangeFeed, Feed, FeedEvent, FeedMemory};
+use forebay_feed::{ChangeFeed, FeedEvent, FeedMemory};
+use forebay_origin::Feed;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -77,10 +78,10 @@ impl Follower {
             origin.set_upgraded(member.membership.state().borrow().level() >= HORIZONS);
         }
         loop {
-            let mut config = origin.feed_config(self.term, self.checkpoint());
+            let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());
             config.sends_marks = true;
             config.max_bytes = budget::QUEUE.up_to(config.max_bytes);
-            match origin.follow(feed, config) {
+            match forebay_feed::follow(origin, feed, config) {
                 Ok(followed) => {
                     cache.freshness.follows(feed, Some(followed.view()));
                     handle_all(&self.handler, feed, followed).await;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use forebay_cluster::state::{StateChange, Subject};
-use forebay_origin::{Feed, FeedMemory, Origin};
+use forebay_feed::FeedMemory;
+use forebay_origin::{Feed, Origin};
 use tracing::warn;
 
 use crate::cache::Cache;
@@ -28,7 +29,7 @@ pub(super) async fn remove_unwanted(cache: Arc<Cache>, memory: Option<FeedMemory
     let Some(origin) = &cache.origin else { return };
     loop {
         if uses_agreed_groups(&cache, origin)
-            && let Ok(leftover) = origin.remove_unwanted_feeds(memory.clone()).await
+            && let Ok(leftover) = forebay_feed::remove_unwanted_feeds(origin, memory.clone()).await
         {
             cache.freshness.set_leftover_bytes(leftover.retained);
             if leftover.is_empty {
@@ -52,7 +53,7 @@ pub(crate) async fn remove_at_the_end(cache: &Cache) {
     let has_followed = !cache.freshness.feeds().is_empty();
     let Some(origin) = cache.origin.as_ref().filter(|_| has_followed && is_alone(cache)) else { return };
     let limit = (LIMIT + TIME_PER_GROUP * origin.groups().len() as u32).min(LONGEST_REMOVAL);
-    let reason = match tokio::time::timeout(limit, origin.remove_feeds()).await {
+    let reason = match tokio::time::timeout(limit, forebay_feed::remove_feeds(origin)).await {
         Ok(Ok(())) => return forget_checkpoints(cache).await,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "they are in use".to_owned(),

@@ -16,7 +16,8 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, Origin, Unfollowed};
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{Feed, GroupConfig, Origin, Unfollowed};
 use tracing::{error, info};
 
 use super::events::EventHandler;

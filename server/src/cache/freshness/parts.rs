@@ -31,7 +31,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use forebay_cluster::{SLOT_COUNT, slot_of};
-use forebay_origin::{MAX_KEYS_OF_TRANSACTION, Rules, Xid, is_wide_part, roster_of};
+use forebay_feed::MAX_KEYS_OF_TRANSACTION;
+use forebay_origin::{Rules, Xid, is_wide_part, roster_of};
 use forebay_resp::Reply;
 use forebay_store::Key;
 

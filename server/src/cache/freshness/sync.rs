@@ -4,7 +4,7 @@
 //! which the primary had acknowledged before the call.*
 //!
 //! 1. The feed leader requests a barrier from each feed. The feed sends it after the events of all
-//!    these commits ([`forebay_origin::FeedView::barrier`]).
+//!    these commits ([`forebay_feed::FeedView::barrier`]).
 //! 2. The feed leader passes the barrier when the earlier events are applied. By then, the owners
 //!    and their replicas have removed the changed keys.
 //!    The fences keep older loads out ([`super`]).

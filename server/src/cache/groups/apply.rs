@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use forebay_advisor::CheckReport;
 use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, GroupsError};
 use forebay_cluster::membership::{Membership, ProposeError};
 use forebay_cluster::state::{Applied, ClusterState, Refusal, StateChange};
-use forebay_origin::{CheckReport, Fault, GroupConfig, MAX_GROUPS, parse_groups, script_of};
+use forebay_origin::{Fault, GroupConfig, MAX_GROUPS, parse_groups, script_of};
 use tracing::info;
 
 use super::history::History;
@@ -148,7 +149,7 @@ impl GroupsService {
             return Err(refused("this node has no origin where the groups' SQL could be prepared", hint));
         };
         let CheckReport { faults, primary_unreachable, replicas_unreachable, advice, .. } =
-            origin.check(groups.to_vec()).await;
+            forebay_advisor::check_groups(origin, groups.to_vec()).await;
         if !faults.is_empty() {
             return Err(GroupsError::Faults(faults.iter().map(ToString::to_string).collect()));
         }

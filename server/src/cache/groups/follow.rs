@@ -206,7 +206,7 @@ async fn invalidate(cache: &Cache, origin: &Origin, generations: HashMap<String,
 
 /// Logs the faults that this node's databases find in the groups. Loads of such groups will fail.
 async fn check(cache: Arc<Cache>, origin: Arc<Origin>, version: u64, groups: Vec<GroupConfig>) {
-    let faults = origin.check(groups).await.faults;
+    let faults = forebay_advisor::check_groups(&origin, groups).await.faults;
     for fault in &faults {
         warn!(version, "a group cannot be loaded here: {}", one_line(fault));
     }

@@ -12,8 +12,10 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use crc::{CRC_64_XZ, Crc};
+use forebay_advisor::{Following, ServedTables};
 use forebay_cluster::state::{ClusterState, StateChange, Subject};
-use forebay_origin::{Fault, Feed, FeedPosition, FeedState, Following, GroupConfig, Origin, Reads, ServedTables};
+use forebay_feed::{FeedPosition, FeedState};
+use forebay_origin::{Fault, Feed, GroupConfig, Origin, Reads};
 use tracing::{info, warn};
 
 use super::Sources;
@@ -40,7 +42,7 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
     let Some(origin) = cache.origin.as_ref().filter(|_| cache.groups.tables.is_some()) else {
         return std::future::pending().await;
     };
-    let (mut watch, mut listed, mut last_fault) = (origin.watch_tables(), None, None);
+    let (mut watch, mut listed, mut last_fault) = (forebay_advisor::TablesWatch::new(&origin.config().url), None, None);
     let (mut pause, mut checked_at, mut held) = (INTERVAL, [None; 2], BTreeMap::new());
     loop {
         tokio::time::sleep(pause).await;
@@ -134,7 +136,8 @@ async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) ->
     let Some(selection) = &cache.groups.tables else { return Ok(ServedTables::default()) };
     let mut selection = selection.lock().await;
     let own = cache.groups.sources.lock().await.own.clone();
-    let served = origin.serve_tables(&selection, &own).await.map_err(|error| error.into_faults())?;
+    let served =
+        forebay_advisor::serve_tables(origin.config(), &selection, &own).await.map_err(|error| error.into_faults())?;
     *selection = selection.after(&served);
     if announced.is_none() && cache.core.may_hold_tables() {
         let keys = |group: &GroupConfig| (group.key.to_string(), group.key_types.clone());

@@ -3,13 +3,14 @@
 
 use std::time::Instant;
 
-use forebay_origin::{Groups, NearMiss, Origin, Rules, Xid};
+use forebay_origin::{Groups, NearMiss, Rules, Xid};
 use forebay_store::{Key, Keyspace, Presence, ReadOptions};
 use serde_json::{Map, json};
 
 use super::Facts;
 use super::preview::Preview;
 use crate::base::error::CommandError;
+use crate::cache::Cache;
 use crate::cache::freshness::memory::KeyHistory;
 use crate::cache::groups::warnings;
 use crate::command::call::Call;
@@ -55,7 +56,7 @@ impl Facts {
         }
         let groups = origin.groups();
         match groups.rules_of(key.bytes()) {
-            Some(rules) => self.group(origin, rules),
+            Some(rules) => self.group(&call.node.cache, rules),
             None if call
                 .node
                 .cache
@@ -74,7 +75,7 @@ impl Facts {
         }
     }
 
-    fn group(&mut self, origin: &Origin, rules: &Rules) {
+    fn group(&mut self, cache: &Cache, rules: &Rules) {
         let group = &rules.group;
         self.text("group", group.name.as_str());
         self.text("as", group.as_.as_str());
@@ -82,7 +83,7 @@ impl Facts {
         if let Some(many) = &group.load_many {
             self.text("query_for_many", many.as_str());
         }
-        for (name, lines) in [("rules", rules.sentences()), ("warnings", warnings(origin, rules))] {
+        for (name, lines) in [("rules", rules.sentences()), ("warnings", warnings(cache, rules))] {
             if !lines.is_empty() {
                 self.text(name, lines.iter().map(|line| line.trim_end_matches(';')).collect::<Vec<_>>().join("; "));
             }

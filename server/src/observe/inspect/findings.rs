@@ -6,8 +6,9 @@ mod membership;
 use std::time::Duration;
 
 use forebay_cluster::NodeNumber;
+use forebay_feed::FeedState;
 use forebay_journal::dead_letters;
-use forebay_origin::{Fault, FeedState, Origin, TargetRole};
+use forebay_origin::{Fault, Origin, TargetRole};
 use serde::{Deserialize, Serialize};
 
 use super::{Silence, SilentMember};
@@ -196,7 +197,7 @@ impl Findings {
         let faults: Vec<&Fault> = feeds.iter().flat_map(|(_, status)| &status.faults).collect();
         self.emptied_groups(node, origin, &faults);
         let (others, mut solvable): (Vec<&Fault>, _) = faults.into_iter().partition(|fault| fault.fix.is_empty());
-        let scans = if feeds.is_empty() { Vec::new() } else { origin.missing_indexes() };
+        let scans = if feeds.is_empty() { Vec::new() } else { node.cache.warnings.missing_indexes() };
         solvable.extend(&scans);
         self.script(&solvable);
         for fault in others {

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 
-use forebay_origin::{Origin, Rules, UsageCounts};
+use forebay_origin::{Rules, UsageCounts};
 use serde::{Deserialize, Serialize};
 
 use super::{Answers, Question, SilentMember, ask_all, ask_any};
+use crate::cache::Cache;
 use crate::cache::groups::warnings;
 use crate::keyspace::census;
 use crate::keyspace::census::CachedEntries;
@@ -89,7 +90,7 @@ pub async fn definitions(node: &Node) -> Option<Vec<GroupDefinition>> {
 
 pub(super) fn definitions_here(node: &Node) -> Vec<GroupDefinition> {
     let Some(origin) = &node.cache.origin else { return Vec::new() };
-    origin.groups().rules().map(|rules| GroupDefinition::of(origin, rules)).collect()
+    origin.groups().rules().map(|rules| GroupDefinition::of(&node.cache, rules)).collect()
 }
 
 pub(super) fn activity_here(node: &Node) -> NodeActivity {
@@ -112,7 +113,7 @@ pub(super) fn activity_here(node: &Node) -> NodeActivity {
 }
 
 impl GroupDefinition {
-    fn of(origin: &Origin, rules: &Rules) -> GroupDefinition {
+    fn of(cache: &Cache, rules: &Rules) -> GroupDefinition {
         let group = &rules.group;
         GroupDefinition {
             name: group.name.clone(),
@@ -126,7 +127,7 @@ impl GroupDefinition {
             ttl_ms: rules.ttl().map(|ttl| ttl.as_millis() as u64),
             feed: group.change_feed().map(|feed| feed.as_str().to_owned()),
             rules: rules.sentences(),
-            warnings: warnings(origin, rules),
+            warnings: warnings(cache, rules),
         }
     }
 }

@@ -6,9 +6,8 @@ mod families;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{
-    BATCH_SIZE_BOUNDS, BreakerState, Feed, FeedState, FeedStatus, GroupStatus, OriginStatus, TargetRole, TargetStatus,
-};
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{BATCH_SIZE_BOUNDS, BreakerState, Feed, GroupStatus, OriginStatus, TargetRole, TargetStatus};
 use prometheus::proto::{Histogram, LabelPair};
 use prometheus::{Encoder, TextEncoder};
 

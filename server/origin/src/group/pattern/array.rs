@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use super::KeyPattern;
 
 /// Stands for NULL among texts. No text of Postgres has a zero byte.
-pub(crate) const NULL: &str = "\0";
+pub const NULL: &str = "\0";
 
 /// One element of the array, as the key spells it. Numbers keep all their digits.
 #[derive(Debug, Clone, Copy)]

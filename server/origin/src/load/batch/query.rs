@@ -9,7 +9,7 @@ use super::keys::{Batch, Part};
 use super::loader::Loader;
 use crate::load::results::{Found, KeyProblem, KeyResult, Oversize, Results};
 use crate::load::{Loaded, TargetId};
-use crate::session::{MatchedKey, Plan, Session, SessionError};
+use crate::session::{MatchedKey, OriginSession, Plan, SessionError};
 use crate::targets::{AllowedTargets, Lease};
 
 /// A query may run for this time after its deadline before its connection is closed. So the
@@ -131,7 +131,7 @@ impl Loader {
     async fn query_on(
         &self,
         query: &mut Query<'_>,
-        session: &mut Session,
+        session: &mut OriginSession,
         lease: &Lease,
     ) -> Result<Answered<'_>, QueryError> {
         let mut new_plans = 0;
@@ -179,7 +179,7 @@ impl Loader {
         &self,
         query: &Query<'_>,
         plan: &Plan,
-        session: &mut Session,
+        session: &mut OriginSession,
         lease: &Lease,
     ) -> Result<(Results<'_>, Duration), SessionError> {
         let (keys, began) = (query.keys(), Instant::now());
@@ -240,7 +240,7 @@ impl<'q> Query<'q> {
 
 /// Finds out whether a key has caused the error. The SQLSTATE is not enough, because a cast or a
 /// function can raise any. The keys are the cause if the query works without them.
-async fn classify(error: SessionError, query: &Query<'_>, plan: &Plan, session: &mut Session) -> QueryError {
+async fn classify(error: SessionError, query: &Query<'_>, plan: &Plan, session: &mut OriginSession) -> QueryError {
     let needs_trial = query.part.len() > 1 || plan.is_batched() && error.may_be_schema_change();
     match error {
         SessionError::TooLarge(size) => QueryError::TooLarge { largest: query.part[size.largest.0], size },

@@ -1,7 +1,8 @@
 //! Feeds while an administrator alters tables, the publication, or the server. If a feed may have
 //! missed changes, it reports a *gap*. The node that reads a feed is the *feed leader*.
 
-use forebay_origin::{Feed, FeedEvent, OriginConfig, Xid};
+use forebay_feed::FeedEvent;
+use forebay_origin::{Feed, OriginConfig, Xid};
 
 use crate::feed::{GROUPS, Shop, change, config, gap, gap_behind_changes, groups, keys, next, wait_until};
 use crate::shop;
@@ -121,14 +122,14 @@ async fn inheriting_tables_and_generated_columns_are_reported() {
             // This version publishes generated columns.
             continue;
         }
-        let checked = forebay_origin::examine(shop::long_timeout(&shop.postgres), text(tables)).await;
+        let checked = forebay_advisor::examine(shop::long_timeout(&shop.postgres), text(tables)).await;
         let faults = [checked.faults, checked.advice].concat();
         assert!(
             faults.iter().any(|fault| fault.problem.contains(problem) && fault.hint.contains(hint)),
             "{tables}: {faults:#?}"
         );
     }
-    let faults = forebay_origin::check(shop::long_timeout(&shop.postgres), text("'base(id)', 'heir(id)'")).await;
+    let faults = forebay_advisor::check(shop::long_timeout(&shop.postgres), text("'base(id)', 'heir(id)'")).await;
     assert!(!faults.iter().any(|fault| fault.problem.contains("return rows of")), "{faults:#?}");
 }
 
@@ -172,7 +173,7 @@ async fn a_promoted_standby_is_a_gap_without_a_snapshot() {
     assert_eq!(standby.sql("postgres", "SELECT pg_promote()").await, "t");
     let url = standby.url("postgres");
     let origin = shop::origin(OriginConfig { url, ..shop::long_timeout(&standby) }, groups(GROUPS)).await;
-    let mut feed = origin.follow(Feed::Wal, config(2, Some(memory))).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Wal, config(2, Some(memory))).unwrap();
     let received = gap(&mut feed).await;
     assert_eq!(
         (received.reason.as_str(), &received.after, received.groups.len()),
@@ -187,7 +188,7 @@ async fn a_promoted_standby_is_a_gap_without_a_snapshot() {
     feed.confirm(received.position.unwrap());
     wait_until("the position is confirmed", &feed, |status| Some(status.confirmed) >= received.position).await;
     feed.close().await;
-    let mut feed = origin.follow(Feed::Wal, config(3, Some(memory))).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Wal, config(3, Some(memory))).unwrap();
     standby.sql("postgres", "UPDATE products SET name = 'y' WHERE id = 3").await;
     assert_eq!(keys(&change(&mut feed).await), ["product:3"], "a further feed leader has no gap");
     feed.close().await;

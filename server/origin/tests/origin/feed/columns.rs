@@ -1,7 +1,8 @@
 //! Groups that name the columns whose updates invalidate an entry, as in
 //! `products(id; name, price)`.
 
-use forebay_origin::{Feed, examine};
+use forebay_advisor::examine;
+use forebay_origin::Feed;
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{change, config, gap, groups, keeping_identities, keys};
@@ -29,7 +30,7 @@ async fn an_update_of_other_columns_invalidates_nothing() {
         postgres.sql("postgres", SCHEMA).await;
         postgres.sql("postgres", "ALTER TABLE pages REPLICA IDENTITY FULL").await;
         let origin = shop::origin(shop::long_timeout(&postgres), groups(&pages(feed.as_str()))).await;
-        let mut events = origin.follow(feed, config(1, None)).unwrap();
+        let mut events = forebay_feed::follow(&origin, feed, config(1, None)).unwrap();
         gap(&mut events).await;
         for (sql, expected) in [
             ("UPDATE pages SET title = 'new' WHERE id = 1", vec!["list *", "page:1"]),
@@ -59,7 +60,7 @@ async fn every_update_invalidates_if_the_log_lacks_old_values() {
         advice.iter().any(|fault| fault.problem.contains(reason) && fault.hint.contains("REPLICA IDENTITY FULL"));
     assert!(has_reason, "{advice:#?}");
     let origin = shop::origin(shop::long_timeout(&postgres), groups).await;
-    let mut events = origin.follow(Feed::Wal, config(1, None)).unwrap();
+    let mut events = forebay_feed::follow(&origin, Feed::Wal, config(1, None)).unwrap();
     gap(&mut events).await;
     postgres.sql("postgres", "UPDATE pages SET views = 1 WHERE id = 1").await;
     assert_eq!(keys(&change(&mut events).await), ["list *", "page:1"]);

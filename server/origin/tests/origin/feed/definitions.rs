@@ -38,7 +38,7 @@ async fn an_altered_object_is_a_gap_for_the_groups_that_use_it() {
         let text = group("user", "SELECT *, \"Outer\"(id) FROM shown", "users")
             + &group("other", "SELECT * FROM others", "others");
         let origin = shop::origin(shop::long_timeout(&postgres), groups(&text)).await;
-        let mut feed = origin.follow(kind, config(1, None)).unwrap();
+        let mut feed = forebay_feed::follow(&origin, kind, config(1, None)).unwrap();
         gap_behind_changes(&mut feed).await;
         let switched_off = match kind {
             Feed::Wal => {

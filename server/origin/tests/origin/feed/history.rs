@@ -3,7 +3,8 @@
 
 mod failover_slots;
 
-use forebay_origin::{ChangeFeed, Feed, FeedEvent};
+use forebay_feed::{ChangeFeed, FeedEvent};
+use forebay_origin::Feed;
 
 use crate::feed::{GROUPS, Shop, change_of, config, gap, gap_behind_changes, next};
 
@@ -25,7 +26,7 @@ async fn a_crash_is_a_gap_for_each_feed() {
     for kind in [Feed::Wal, Feed::Notify] {
         let text = GROUPS.replace("as = ", &format!("feed = \"{}\"\nas = ", kind.as_str()));
         let mut shop = Shop::open_with(&text).await;
-        let mut feed = shop.origin.follow(kind, config(1, None)).unwrap();
+        let mut feed = forebay_feed::follow(&shop.origin, kind, config(1, None)).unwrap();
         gap(&mut feed).await;
         let slot = shop.sql(SLOT).await;
         shop.postgres.crash_backend().await;

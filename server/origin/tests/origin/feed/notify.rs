@@ -1,7 +1,9 @@
 //! The `notify` feed, whose triggers append changes to a table. If the feed may have missed
 //! changes, it reports a *gap*.
 
-use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedState, Origin, OriginConfig, Snapshot, check, feed_sql};
+use forebay_advisor::check;
+use forebay_feed::{ChangeFeed, FeedConfig, FeedState, feed_sql};
+use forebay_origin::{Feed, Origin, OriginConfig, Snapshot};
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{GROUPS, MORE_TABLES, change, config, gap, groups, keys, wait_until};
@@ -21,7 +23,7 @@ async fn postgres() -> TestPostgres {
 
 async fn start_feed(postgres: &TestPostgres) -> (Origin, ChangeFeed) {
     let origin = shop::origin(shop::long_timeout(postgres), groups(&notifying())).await;
-    let mut feed = origin.follow(Feed::Notify, config(1, None)).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config(1, None)).unwrap();
     assert_eq!(gap(&mut feed).await.groups.len(), 3, "a new feed reports a gap for all groups");
     (origin, feed)
 }
@@ -75,7 +77,7 @@ async fn a_user_who_may_not_create_triggers_gets_the_sql_for_them() {
     let weak = OriginConfig { url, ..shop::long_timeout(&postgres) };
     let groups = groups(&notifying());
     let origin = shop::origin(weak.clone(), groups.clone()).await;
-    let mut feed = origin.follow(Feed::Notify, FeedConfig { ..config(1, None) }).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, FeedConfig { ..config(1, None) }).unwrap();
     wait_until("the fault is reported", &feed, |status| {
         status.faults.iter().any(|fault| fault.hint.contains("the SQL that `forebay check` prints"))
     })

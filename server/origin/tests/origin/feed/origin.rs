@@ -1,6 +1,8 @@
 //! Change feeds behind a pooler, and with the rights that hosted databases give.
 
-use forebay_origin::{Feed, FeedState, FeedStatus, GroupConfig, OriginConfig, Xid, examine, serve_tables};
+use forebay_advisor::{examine, serve_tables};
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{Feed, GroupConfig, OriginConfig, Xid};
 use forebay_test_postgres::{PoolMode, TestPgBouncer, TestPostgres, program};
 
 use crate::feed::{self, Shop};
@@ -21,7 +23,7 @@ async fn assert_refused(pooler: &TestPgBouncer, kind: Feed) {
     let faults = examine(config.clone(), groups(kind)).await.into_faults();
     assert!(faults.iter().any(names_remedy), "{kind:?}: {faults:#?}");
     let origin = shop::origin(config, groups(kind)).await;
-    let changes = origin.follow(kind, feed::config(1, None)).unwrap();
+    let changes = forebay_feed::follow(&origin, kind, feed::config(1, None)).unwrap();
     let is_refused = |status: &FeedStatus| {
         assert_ne!(status.state, FeedState::Following);
         status.faults.iter().any(names_remedy)
@@ -34,10 +36,10 @@ async fn assert_refused(pooler: &TestPgBouncer, kind: Feed) {
 async fn assert_followed(postgres: &TestPostgres, config: OriginConfig, kind: Feed) {
     assert_eq!(examine(config.clone(), groups(kind)).await.into_faults(), []);
     let origin = shop::origin(config, groups(kind)).await;
-    let mut changes = origin.follow(kind, feed::config(1, None)).unwrap();
+    let mut changes = forebay_feed::follow(&origin, kind, feed::config(1, None)).unwrap();
     assert_follows(postgres, &mut changes).await;
     changes.close().await;
-    origin.remove_feeds().await.unwrap();
+    forebay_feed::remove_feeds(&origin).await.unwrap();
     origin.close().await;
 }
 
@@ -50,7 +52,7 @@ async fn feeds_refuse_a_pooler_that_shares_sessions() {
         assert_refused(&pooler, Feed::Notify).await;
         let origin = shop::origin(shop::long_timeout_at(&pooler.url("postgres")), Vec::new()).await;
         assert!(
-            origin.remove_unwanted_feeds(None).await.unwrap().is_empty,
+            forebay_feed::remove_unwanted_feeds(&origin, None).await.unwrap().is_empty,
             "a node without feeds does not try again and again"
         );
         origin.close().await;
@@ -91,7 +93,10 @@ async fn feeds_use_the_feed_origin_beside_a_pooler() {
     }
     let origin = shop::origin(config, Vec::new()).await;
     let committed = Xid(shop.sql("SELECT pg_current_xact_id()").await.parse().unwrap());
-    assert_eq!(origin.visibility().unwrap().wait_briefly(committed).await, forebay_origin::Seen::Visible);
+    assert_eq!(
+        forebay_feed::Visibility::of(&origin).unwrap().wait_briefly(committed).await,
+        forebay_feed::Seen::Visible
+    );
     origin.close().await;
 }
 

@@ -1,6 +1,6 @@
 //! The publication never makes an update of the application fail, and misses no change.
 
-use forebay_origin::examine;
+use forebay_advisor::examine;
 
 use crate::feed::{Shop, change_of, config, gap, gap_behind_changes, groups, keeping_identities, keys, wait_until};
 use crate::shop;

@@ -1,7 +1,8 @@
 //! Rows as Postgres sends them: each replica identity, large values, large transactions and
 //! subtransactions.
 
-use forebay_origin::{AffectedKeys, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION, Xid};
+use forebay_feed::{AffectedKeys, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION};
+use forebay_origin::Xid;
 
 use crate::feed::{Shop, change, keys};
 

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use forebay_origin::{ChangeFeed, Feed, FeedConfig, FeedEvent, Origin, OriginConfig, feed_sql};
+use forebay_feed::{ChangeFeed, FeedConfig, FeedEvent, feed_sql};
+use forebay_origin::{Feed, Origin, OriginConfig};
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{GROUPS, MORE_TABLES, Shop, change, config, gap, groups, keys, next, wait_until};
@@ -55,7 +56,7 @@ async fn listening_with(schema: &str, text: &str, config: FeedConfig) -> (TestPo
     let postgres = TestPostgres::start_with(&[("max_prepared_transactions", "5")]).await;
     postgres.sql("postgres", schema).await;
     let origin = shop::origin(shop::long_timeout(&postgres), groups(text)).await;
-    let mut feed = origin.follow(Feed::Notify, config).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config).unwrap();
     gap(&mut feed).await;
     (postgres, origin, feed)
 }
@@ -74,7 +75,7 @@ async fn former_triggers_of_an_administrator_work_with_a_warning_until_the_scrip
     let weak =
         OriginConfig { url: postgres.url("postgres").replace("postgres@", "weak@"), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(weak.clone(), groups(&text)).await;
-    let mut feed = origin.follow(Feed::Notify, config(2, None)).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config(2, None)).unwrap();
     for (id, warnings) in [(1, 1), (2, 0)] {
         gap(&mut feed).await;
         postgres.sql("postgres", &format!("INSERT INTO users VALUES ({id})")).await;
@@ -96,7 +97,7 @@ async fn former_triggers_that_the_feed_may_not_drop_are_reported() {
     let app =
         OriginConfig { url: postgres.url("postgres").replace("postgres@", "app@"), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(app, groups(&text)).await;
-    let mut feed = origin.follow(Feed::Notify, config(2, None)).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config(2, None)).unwrap();
     gap(&mut feed).await;
     assert!(feed.status().faults[0].hint.ends_with("DROP FUNCTION public.forebay_users() CASCADE;"));
     assert_eq!(
@@ -257,7 +258,7 @@ async fn triggers_of_release_0_1_that_an_administrator_created_are_used() {
     let url = postgres.url("postgres").replace("postgres@", "weak@");
     let config_of_weak = OriginConfig { url, ..shop::long_timeout(&postgres) };
     let origin = shop::origin(config_of_weak.clone(), groups(&group("user", "users(id)", "notify"))).await;
-    let mut feed = origin.follow(Feed::Notify, config(1, None)).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Notify, config(1, None)).unwrap();
     gap(&mut feed).await;
     postgres.sql("postgres", "INSERT INTO users VALUES (1)").await;
     assert_eq!(keys(&change(&mut feed).await), ["user:1"]);
@@ -277,7 +278,7 @@ async fn functions_and_triggers_of_the_application_are_kept() {
     postgres.sql("postgres", "INSERT INTO users VALUES (1)").await;
     assert_eq!(keys(&change(&mut feed).await), ["user:1"]);
     feed.close().await;
-    origin.remove_feeds().await.unwrap();
+    forebay_feed::remove_feeds(&origin).await.unwrap();
     postgres.sql("postgres", "INSERT INTO users VALUES (2)").await;
     assert_eq!(postgres.sql("postgres", "SELECT count(*) FROM log").await, "2");
     assert_eq!(postgres.sql("postgres", FOOTPRINT).await, "0|0|1|1");
@@ -338,13 +339,13 @@ async fn only_objects_that_feeds_have_created_are_removed() {
     postgres.sql("postgres", MORE_TABLES).await;
     let text = GROUPS.replacen("as = \"string\"", "as = \"string\"\nfeed = \"notify\"", 1);
     let origin = shop::origin(shop::long_timeout(&postgres), groups(&text)).await;
-    let mut feeds = [Feed::Wal, Feed::Notify].map(|feed| origin.follow(feed, config(1, None)).unwrap());
+    let mut feeds = [Feed::Wal, Feed::Notify].map(|feed| forebay_feed::follow(&origin, feed, config(1, None)).unwrap());
     for feed in &mut feeds {
         gap(feed).await;
     }
     assert_eq!(postgres.sql("postgres", FOOTPRINT).await, "1|1|2|4");
     feeds.into_iter().for_each(drop);
-    origin.remove_feeds().await.unwrap();
+    forebay_feed::remove_feeds(&origin).await.unwrap();
     assert_eq!(postgres.sql("postgres", FOOTPRINT).await, "0|0|0|0");
 
     for publication in [
@@ -356,7 +357,7 @@ async fn only_objects_that_feeds_have_created_are_removed() {
             .sql("postgres", "DROP PUBLICATION IF EXISTS forebay; GRANT CREATE ON DATABASE postgres TO PUBLIC")
             .await;
         postgres.sql("postgres", publication).await;
-        origin.remove_feeds().await.unwrap();
+        forebay_feed::remove_feeds(&origin).await.unwrap();
         assert_eq!(postgres.sql("postgres", "SELECT count(*) FROM pg_publication").await, "1", "{publication}");
     }
     origin.close().await;
@@ -368,10 +369,10 @@ async fn unneeded_objects_are_removed_unless_another_node_uses_them() {
     let (feed, _) = shop.start_feed().await;
     shop.wait_until_followed(&feed).await;
     let other = shop::origin(shop::long_timeout(&shop.postgres), vec![shop::names()]).await;
-    assert!(!other.remove_unwanted_feeds(None).await.unwrap().is_empty);
+    assert!(!forebay_feed::remove_unwanted_feeds(&other, None).await.unwrap().is_empty);
     assert_eq!(shop.sql(FOOTPRINT).await, "1|1|0|0", "the feed uses them");
     feed.close().await;
-    while !other.remove_unwanted_feeds(None).await.unwrap().is_empty {}
+    while !forebay_feed::remove_unwanted_feeds(&other, None).await.unwrap().is_empty {}
     assert_eq!(shop.sql(FOOTPRINT).await, "0|0|0|0");
     other.close().await;
 }

@@ -1,6 +1,8 @@
 //! The feed `wal` does not delay commits, fill the disk, or keep an idle server busy.
 
-use forebay_origin::{Feed, FeedConfig, FeedState, OriginConfig, examine};
+use forebay_advisor::examine;
+use forebay_feed::{FeedConfig, FeedState};
+use forebay_origin::{Feed, OriginConfig};
 use forebay_test_postgres::TestPostgres;
 
 use crate::feed::{GROUPS, MORE_TABLES, Shop, change_of, config, gap, gap_behind_changes, groups, wait_until};
@@ -94,7 +96,7 @@ async fn the_slot_in_a_renamed_database_is_dropped_and_other_slots_are_only_list
     postgres.sql("postgres", "SELECT pg_create_logical_replication_slot('forebay_0000beef', 'pgoutput')").await;
     let origin_config = OriginConfig { url: postgres.url("shop"), ..shop::long_timeout(&postgres) };
     let origin = shop::origin(origin_config.clone(), groups(GROUPS)).await;
-    let mut feed = origin.follow(Feed::Wal, config(1, None)).unwrap();
+    let mut feed = forebay_feed::follow(&origin, Feed::Wal, config(1, None)).unwrap();
     gap(&mut feed).await;
     postgres.sql("postgres", "ALTER DATABASE shop ALLOW_CONNECTIONS false").await;
     postgres
@@ -134,7 +136,7 @@ async fn a_text_without_a_form_in_utf8_does_not_stop_a_feed() {
         let origin =
             shop::origin(OriginConfig { url: postgres.url("old"), ..shop::long_timeout(&postgres) }, groups(&text))
                 .await;
-        let mut feed = origin.follow(kind, config(1, None)).unwrap();
+        let mut feed = forebay_feed::follow(&origin, kind, config(1, None)).unwrap();
         gap(&mut feed).await;
         postgres.sql("old", r"INSERT INTO users VALUES (1, E'\x81')").await;
         match encoding {
@@ -187,10 +189,10 @@ async fn triggers_and_checks_work_where_the_end_of_the_log_cannot_be_read() {
     .await;
     let faults = examine(shop::long_timeout(&shop.postgres), groups(GROUPS)).await.faults;
     assert!(matches!(&faults[..], [fault] if fault.problem.contains("wal_level is replica")), "{faults:#?}");
-    let mut feed = shop.origin.follow(Feed::Notify, config(1, None)).unwrap();
+    let mut feed = forebay_feed::follow(&shop.origin, Feed::Notify, config(1, None)).unwrap();
     gap(&mut feed).await;
     shop.sql("UPDATE products SET name = 'x' WHERE id = 1").await;
     change_of(&mut feed, "product:1").await;
-    assert!(shop.origin.remove_unwanted_feeds(None).await.unwrap().is_empty);
+    assert!(forebay_feed::remove_unwanted_feeds(&shop.origin, None).await.unwrap().is_empty);
     feed.close().await;
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use forebay_origin::{Affected, AffectedKeys, Feed, FeedChange, Lookup, Seen, Xid, is_plain_part};
+use forebay_feed::{Affected, AffectedKeys, FeedChange, Seen};
+use forebay_origin::{Feed, Lookup, Xid, is_plain_part};
 use forebay_resp::{bulks, take_number};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -170,7 +171,7 @@ impl EventHandler {
         if found == AffectedKeys::All {
             counts.failed_lookups.fetch_add(1, Relaxed);
         }
-        counts.most_joins.fetch_max(lookup.joins(), Relaxed);
+        counts.most_joins.fetch_max(lookup.joins, Relaxed);
         counts.lookups.fetch_add(1, Relaxed);
         found
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use forebay_origin::{FeedChange, GroupUsage};
+use forebay_feed::FeedChange;
+use forebay_origin::GroupUsage;
 
 use super::EventHandler;
 use crate::base::telemetry::commits::AppliedCommit;

@@ -8,7 +8,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use forebay_origin::{AffectedKeys, FeedChange, Xid};
+use forebay_feed::{AffectedKeys, FeedChange};
+use forebay_origin::Xid;
 use parking_lot::Mutex;
 
 use sampler::{SampledChange, Sampler};

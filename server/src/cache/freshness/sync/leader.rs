@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BarrierError, Feed, WriteStrategy};
+use forebay_feed::BarrierError;
+use forebay_origin::{Feed, WriteStrategy};
 use futures_util::future::join;
 
 use super::{RETRY_PAUSE, SYNC_SINCE, Scope, SyncError};

@@ -3,7 +3,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use forebay_origin::{BreakerState, FeedState, OriginStatus, TargetRole};
+use forebay_feed::FeedState;
+use forebay_origin::{BreakerState, OriginStatus, TargetRole};
 
 use super::Report;
 use crate::cache::freshness::Freshness;

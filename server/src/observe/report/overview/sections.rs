@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use forebay_cluster::topology::address;
 use forebay_cluster::{NodeNumber, SLOT_COUNT, TopologyNode as MemberNode};
-use forebay_origin::{BreakerState, Feed, FeedState, FeedStatus, Group, GroupStatus, TargetRole, TargetStatus};
+use forebay_feed::{FeedState, FeedStatus};
+use forebay_origin::{BreakerState, Feed, Group, GroupStatus, TargetRole, TargetStatus};
 
 use super::{Cell, Section, in_words};
 use crate::base::memory;

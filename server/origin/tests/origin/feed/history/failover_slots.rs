@@ -1,6 +1,6 @@
 //! From PostgreSQL 17 on, a standby can copy the feed's slot, so that the slot survives a failover.
 
-use forebay_origin::{ChangeFeed, FeedState};
+use forebay_feed::{ChangeFeed, FeedState};
 use forebay_test_postgres::TestPostgres;
 
 use super::{SLOT, assert_begins_anew, change_product};

@@ -3,10 +3,8 @@
 use std::io;
 use std::io::Write;
 
-use forebay_origin::{
-    OriginConfig, Queries, SuggestedGroups, TableSelection, TablesError, examine, script_of, serve_tables,
-    suggest_groups,
-};
+use forebay_advisor::{Queries, SuggestedGroups, TableSelection, TablesError, examine, serve_tables, suggest_groups};
+use forebay_origin::{OriginConfig, script_of};
 
 use super::read;
 use crate::app::cli::administer::AdministerError;

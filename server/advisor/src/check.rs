@@ -1,0 +1,254 @@
+//! `forebay check`: connects to the databases to find the faults of a configuration.
+
+pub(crate) mod feed_origin;
+
+use std::sync::Arc;
+
+use forebay_feed::{ReviewFindings, review};
+use forebay_origin::internals::{
+    GroupLoad, GroupWrites, LargeScan, LoadedColumn, OriginSession, ParsedConfig, SessionError, Target, create_index,
+    preloaded_keys,
+};
+use forebay_origin::{DerivedGroups, Fault, GroupConfig, Origin, OriginConfig, TargetId, TargetRole, WriteStrategy};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+/// The result of a check in the databases.
+#[derive(Debug, Default)]
+pub struct CheckReport {
+    /// Faults that would prevent a node from starting, or make some of its loads, writes or change
+    /// feeds fail.
+    pub faults: Vec<Fault>,
+    /// Advice on change feeds that work, but invalidate more keys than necessary, or can make other
+    /// applications' writes fail. Also advice on write strategies.
+    pub advice: Vec<Fault>,
+    /// Groups that a node serves with a warning, although some of their keys are never invalidated.
+    pub stale_keys: Vec<Fault>,
+    /// The SQL that prepares the primary for the change feeds. Steps that are already done are
+    /// listed as comments. Empty if no group uses a feed, or if the primary cannot be checked.
+    pub feed_sql: String,
+    /// The rules of the groups with `invalidated_by = "auto"`.
+    pub derived: DerivedGroups,
+    /// Set if no connection to the primary can be opened.
+    pub primary_unreachable: Option<Fault>,
+    /// One fault for each replica to which no connection can be opened.
+    pub replicas_unreachable: Vec<Fault>,
+    /// True if the primary was checked.
+    has_primary: bool,
+}
+
+/// As [`examine`], but returns only the faults.
+pub fn check(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, Vec<Fault>> {
+    async move { examine(config, groups).await.into_faults() }.boxed()
+}
+
+impl CheckReport {
+    fn add_review(&mut self, found: Result<ReviewFindings, SessionError>) {
+        match found {
+            Ok(ReviewFindings { other_spellings, warnings }) => {
+                self.stale_keys = other_spellings;
+                self.advice.extend(warnings);
+            }
+            Err(error) => {
+                let problem = format!("its columns could not be compared with the queries: {error}");
+                self.advice.push(Fault::unplaced("invalidated_by", problem, "run the check again"));
+            }
+        }
+    }
+
+    /// All faults. Databases that cannot be reached come first.
+    pub fn into_faults(self) -> Vec<Fault> {
+        let unreachable = self.primary_unreachable.into_iter().chain(self.replicas_unreachable);
+        unreachable.chain(self.faults).chain(self.stale_keys).collect()
+    }
+}
+
+/// Connects to every target, prepares every group's statements there, and checks the requirements
+/// of the change feeds. Databases that cannot be reached are reported separately from faults,
+/// because they may accept a connection a moment later.
+pub fn examine(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
+    async move {
+        let mut checked = prepare(config.clone(), groups.clone()).await;
+        if checked.has_primary {
+            checked.add_review(review(&config.url, &groups, |_| true).await);
+        }
+        checked
+    }
+    .boxed()
+}
+
+/// Checks groups with the databases of a running origin, without serving them.
+pub fn check_groups(origin: &Origin, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
+    prepare(OriginConfig { replica_identity: origin.replica_identity(), ..origin.config().clone() }, groups)
+}
+
+/// As [`examine`], without the findings that a running node logs itself ([`crate::Warnings`]).
+fn prepare(config: OriginConfig, groups: Vec<GroupConfig>) -> BoxFuture<'static, CheckReport> {
+    async move {
+        let mut checked = CheckReport::default();
+        let parsed = match ParsedConfig::parse(&config, &groups) {
+            Ok(parsed) => parsed,
+            Err(faults) => return CheckReport { faults, ..checked },
+        };
+        let mut reported = Vec::new();
+        for id in 0..parsed.targets.len() as u16 {
+            let target = parsed.targets.target(TargetId(id));
+            let faults = match (check_target(target, &groups, &parsed.loads).await, target.role()) {
+                (Ok(found), TargetRole::Replica) => found.faults,
+                (Ok(CheckReport { mut faults, advice, .. }), TargetRole::Primary) => {
+                    match forebay_feed::examine(&config, &groups).await {
+                        Ok(examined) => {
+                            faults.extend(examined.faults);
+                            (checked.advice, checked.feed_sql) = (examined.advice, examined.sql);
+                            checked.derived = examined.derived;
+                        }
+                        Err(error) => faults.push(Fault::unplaced("feed", error.to_string(), "")),
+                    }
+                    checked.advice.extend(advice);
+                    checked.has_primary = true;
+                    for group in &groups {
+                        if group.preload.is_some() {
+                            faults.extend(preloaded_keys(&config.url, group, 0).await.err());
+                        }
+                    }
+                    faults
+                }
+                (Err(unreachable), TargetRole::Primary) => {
+                    checked.primary_unreachable = Some(unreachable);
+                    continue;
+                }
+                (Err(unreachable), TargetRole::Replica) => {
+                    checked.replicas_unreachable.push(unreachable);
+                    continue;
+                }
+            };
+            for fault in faults {
+                add(&mut reported, fault, target);
+            }
+        }
+        checked.advice.extend(config.url_warnings());
+        checked.advice.extend(feed_origin::difference(&config).await);
+        checked.faults = reported.into_iter().map(ReportedFault::into_fault).collect();
+        checked
+    }
+    .boxed()
+}
+
+/// The warnings about groups with derived rules whose loads scan a large table of the primary.
+pub(crate) async fn scans(config: &OriginConfig, groups: &[GroupConfig]) -> Vec<Fault> {
+    let groups: Vec<GroupConfig> = groups.iter().filter(|it| it.is_auto && !it.is_of_table).cloned().collect();
+    let (Ok(parsed), false) = (ParsedConfig::parse(config, &groups), groups.is_empty()) else { return Vec::new() };
+    let checked = check_target(parsed.targets.target(TargetId(0)), &groups, &parsed.loads).await;
+    checked.into_iter().flat_map(|found| found.advice).filter(|fault| fault.place.ends_with(".load")).collect()
+}
+
+/// A fault that one or more databases report. It is listed once.
+struct ReportedFault {
+    fault: Fault,
+    /// The URLs of the replicas that report it. Empty if the primary reports it, because the
+    /// fault's text then names no database.
+    replicas: Vec<String>,
+}
+
+impl ReportedFault {
+    fn into_fault(self) -> Fault {
+        match self.replicas.is_empty() {
+            true => self.fault,
+            false => {
+                Fault { problem: format!("on {}: {}", self.replicas.join(", "), self.fault.problem), ..self.fault }
+            }
+        }
+    }
+}
+
+/// Adds a fault that `target` reports. The primary's faults must be added first.
+fn add(reported: &mut Vec<ReportedFault>, fault: Fault, target: &Target) {
+    let url = target.shown_url().to_owned();
+    let is_same =
+        |known: &&mut ReportedFault| (&known.fault.place, &known.fault.problem) == (&fault.place, &fault.problem);
+    match reported.iter_mut().find(is_same) {
+        None => {
+            let replicas = if target.role() == TargetRole::Replica { vec![url] } else { Vec::new() };
+            reported.push(ReportedFault { fault, replicas });
+        }
+        Some(known) if known.replicas.is_empty() || known.replicas.contains(&url) => {}
+        Some(known) => known.replicas.push(url),
+    }
+}
+
+/// Prepares every group's statements in one database.
+///
+/// # Errors
+/// When no connection to the database can be opened.
+async fn check_target(target: &Target, groups: &[GroupConfig], loads: &[Arc<GroupLoad>]) -> Result<CheckReport, Fault> {
+    let mut session = match target.connect().await {
+        Ok(session) => session,
+        Err(error) => {
+            let place = match target.role() {
+                TargetRole::Primary => "origin",
+                TargetRole::Replica => "origin replica",
+            };
+            let problem = format!("{} cannot be reached: {error}", target.shown_url());
+            return Err(Fault::unplaced(place, problem, "is it up, and are host, port, user and password right?"));
+        }
+    };
+    let mut found = CheckReport::default();
+    for (group, load) in groups.iter().zip(loads) {
+        check_group(group, load, &mut session, &mut found).await;
+    }
+    session.close().await;
+    Ok(found)
+}
+
+async fn check_group(group: &GroupConfig, load: &GroupLoad, session: &mut OriginSession, found: &mut CheckReport) {
+    match load.describe(session).await {
+        Ok((columns, plan)) => {
+            found.advice.extend(advice_on_normalised(group, &columns));
+            // The group of a table selects by its primary key, and a group without captures has one key.
+            if !group.is_of_table && group.key.names().len() > 0 {
+                found.advice.extend(session.large_scans(&plan).await.iter().map(|scan| advice_on_scan(group, scan)));
+            }
+        }
+        Err((setting, error)) => found.faults.push(statement_fault(group, setting, error)),
+    }
+    // A statement that cannot be parsed was reported when the groups were read.
+    if let Ok(Some(writes)) = GroupWrites::of(group) {
+        for (setting, error) in writes.describe(session).await {
+            found.faults.push(statement_fault(group, setting, error));
+        }
+    }
+}
+
+fn advice_on_scan(group: &GroupConfig, LargeScan { table, pages, columns }: &LargeScan) -> Fault {
+    let problem = format!("each miss reads all {pages} pages of `{table}`");
+    if columns.is_empty() {
+        return group.fault("load", problem, "run EXPLAIN on the query, and create an index for its conditions");
+    }
+    let statement = create_index(table, columns, false);
+    group.fault("load", problem, format!("run: {statement};")).fixed_by(vec![statement])
+}
+
+/// With `through` and `behind`, the cache keeps the text that a client has written. A load may
+/// return another text for the same value.
+fn advice_on_normalised(group: &GroupConfig, columns: &[LoadedColumn]) -> Option<Fault> {
+    let named = |column: &LoadedColumn| Some(format!("\"{}\" ({})", column.name, column.normalising_type.as_ref()?));
+    let normalised: Vec<String> = columns.iter().filter_map(named).collect();
+    if normalised.is_empty() || !matches!(group.write, WriteStrategy::Through | WriteStrategy::Behind) {
+        return None;
+    }
+    let problem = format!(
+        "after a write, reads return the client's text, but Postgres may print another text for {}",
+        normalised.join(", ")
+    );
+    Some(group.fault("write", problem, "if reads must return Postgres' text, use write = \"around\""))
+}
+
+fn statement_fault(group: &GroupConfig, setting: &'static str, error: SessionError) -> Fault {
+    let (problem, hint) = match error {
+        SessionError::Statement { message, hint, .. } => (message, hint),
+        SessionError::Unfit { problem, hint } => (problem, hint),
+        other => (other.to_string(), String::new()),
+    };
+    group.fault(setting, problem, hint)
+}

@@ -1,0 +1,23 @@
+//! Makes groups from a database's tables and queries, and checks groups with it. No request runs here.
+//!
+//! | module | content |
+//! |---|---|
+//! | `check` | checks a configuration with the databases |
+//! | `warnings` | reviews the groups of a running node |
+//! | `tables` | groups for the tables of a database, without a groups file |
+//! | `workload` | groups for the queries of an application |
+
+#![forbid(unsafe_code)]
+
+mod check;
+mod tables;
+mod warnings;
+mod workload;
+
+pub use check::feed_origin::identify;
+pub use check::{CheckReport, check, check_groups, examine};
+pub use tables::{
+    Following, SelectionError, ServedTables, TableSelection, TablesError, TablesWatch, UNFOLLOWED_TTL, serve_tables,
+};
+pub use warnings::Warnings;
+pub use workload::{Queries, SuggestedGroups, suggest_groups};

@@ -1,0 +1,57 @@
+//! Reviews the groups that a node serves, and keeps the findings for its reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_feed::{ReviewFindings, review};
+use forebay_origin::{Fault, GroupConfig, GroupsWatch, Origin, OriginConfig};
+use forebay_tasks::Tasks;
+use tokio::sync::watch;
+
+use crate::check::{self, feed_origin};
+
+/// The pause before a node tries the review again, while the primary cannot be reached.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The findings of the latest review.
+#[derive(Debug, Default)]
+pub struct Warnings(watch::Sender<Vec<Fault>>);
+
+impl Warnings {
+    /// Starts the tasks that review the origin's URLs, and each version of its groups.
+    pub fn watch(&self, origin: &Origin, tasks: &mut Tasks) {
+        tasks.keep("origin-checks", origin.config(), feed_origin::warn);
+        let state = (origin.config().clone(), origin.watch_groups(), self.0.clone());
+        tasks.keep("origin-checks", &state, |(config, groups, found)| warn(config, groups, found));
+    }
+
+    /// The problems that the latest review has found in a group's `load` and `invalidated_by`.
+    pub fn of(&self, group: &GroupConfig) -> Vec<Fault> {
+        self.0.borrow().iter().filter(|fault| group.has_fault(fault)).cloned().collect()
+    }
+
+    /// The warnings about loads that lack an index.
+    pub fn missing_indexes(&self) -> Vec<Fault> {
+        self.0.borrow().iter().filter(|fault| !fault.fix.is_empty()).cloned().collect()
+    }
+}
+
+/// Logs the new findings for the first groups, and for each later version of them. `found` gets all.
+async fn warn(config: OriginConfig, mut watch: GroupsWatch, found: watch::Sender<Vec<Fault>>) {
+    loop {
+        let groups = Arc::clone(&watch.borrow_and_update());
+        let is_wanted = |group: &GroupConfig| group.change_feed().is_some() || group.is_secured;
+        let Ok(ReviewFindings { other_spellings, warnings }) = review(&config.url, &groups, is_wanted).await else {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            continue;
+        };
+        let faults = [other_spellings, warnings, check::scans(&config, &groups).await].concat();
+        for fault in faults.iter().filter(|fault| !found.borrow().contains(fault)) {
+            tracing::warn!("{}", fault.as_log_line());
+        }
+        found.send_replace(faults);
+        if watch.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Opens the connections of change feeds.
+//!
+//! A feed keeps state in its sessions: locks, settings, prepared statements and LISTEN. So it
+//! refuses a pooler that shares sessions between clients, before it has changed a session.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_origin::internals::{Database, Login, Purpose, SessionError, Wire, classified, session_error};
+use sqlx::postgres::{PgConnection, PgListener};
+
+/// The settings of each session. With the first four, every server prints values in the same way.
+/// With the next one, a role that is read-only by default can create publications and triggers.
+/// The feed's statements must not make serializable transactions fail. The last two keep queries of the catalog fast: Postgres would compile some of them, and would
+/// read all of `pg_inherits` once for each partition.
+const SETTINGS: [(&str, &str); 8] = [
+    ("datestyle", "ISO"),
+    ("intervalstyle", "postgres"),
+    ("bytea_output", "hex"),
+    ("extra_float_digits", "3"),
+    ("default_transaction_read_only", "off"),
+    ("default_transaction_isolation", "read committed"),
+    ("jit", "off"),
+    ("enable_seqscan", "off"),
+];
+
+/// The time limit for the login at one host. A serverless database needs some seconds to wake up.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The number of prepared statements that a connection caches. A feed has a few dozen.
+const STATEMENTS: usize = 100;
+
+/// How often two connections compare their backends. An idle pooler is found in the first round.
+/// A busy one would have to keep the two apart by chance in every round.
+const POOLER_ROUNDS: usize = 4;
+
+/// The SQLSTATE of the refusal of a pooler: "SQL client unable to establish SQL connection". Servers
+/// do not send it.
+const POOLED: &str = "08001";
+
+/// The hint for all problems with poolers.
+pub(super) const USE_FEED_ORIGIN: &str =
+    "give the database's direct URL as --feed-origin; --origin can stay at the pooler";
+
+/// The database of a feed, for ordinary connections and for the replication connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Address {
+    database: Arc<Database>,
+    /// The `application_name` of [`Address::connect`].
+    name: String,
+    pub(super) user: String,
+}
+
+impl Address {
+    /// Reads a `postgres://` URL. `name` is the `application_name` of the connections.
+    pub(crate) fn parse(url: &str, name: &str) -> Result<Self, String> {
+        let database = Database::parse(url)?;
+        Ok(Address { user: database.user().to_owned(), name: name.to_owned(), database: Arc::new(database) })
+    }
+
+    /// Opens an ordinary connection with further `settings`, such as `lock_timeout`.
+    pub(super) async fn connect(&self, settings: &[(&'static str, String)]) -> Result<PgConnection, SessionError> {
+        self.connect_as(&self.name, settings).await
+    }
+
+    /// As [`Address::connect`], with another `application_name`.
+    pub(super) async fn connect_as(
+        &self,
+        name: &str,
+        settings: &[(&'static str, String)],
+    ) -> Result<PgConnection, SessionError> {
+        let mut login = self.own_session(name).await?;
+        configure(&mut login, &[settings, &[unread_limit()]].concat()).await?;
+        login.into_connection(STATEMENTS).await
+    }
+
+    /// Opens an ordinary connection, but not to a standby. After a failover, the primary's name can
+    /// lead to one for some seconds, and the connection would stay there.
+    pub(super) async fn connect_to_primary(&self) -> Result<PgConnection, SessionError> {
+        let login = self.own_session(&self.name).await?;
+        match login.server.is_standby {
+            true => Err(SessionError::Unreachable("the server is a standby".to_owned())),
+            false => login.into_connection(STATEMENTS).await,
+        }
+    }
+
+    /// Opens a connection that listens on `channel`.
+    pub(super) async fn listen(&self, name: &str, channel: &str) -> Result<PgListener, SessionError> {
+        let mut login = self.own_session(name).await?;
+        login.configure(&[unread_limit()]).await?;
+        let mut listener = login.into_listener().await?;
+        listener.listen(channel).await.map_err(session_error)?;
+        Ok(listener)
+    }
+
+    /// Opens a replication connection.
+    pub(super) async fn replicate(&self, name: &str) -> Result<Wire, SessionError> {
+        let login = self.database.log_in(Purpose::replication(name, LOGIN_TIMEOUT)).await;
+        let mut login = login.map_err(|error| match error {
+            SessionError::Statement { code, message, .. } if is_of_pooler(&code, &message) => {
+                pooled(format!("a pooler such as PgBouncer refuses the feed's replication connection: {message}"))
+            }
+            other => other,
+        })?;
+        configure(&mut login, &[]).await?;
+        Ok(login.into_wire())
+    }
+
+    /// Fails if a pooler refuses replication connections. Other refusals are left to the checks of
+    /// the server and of the role, which have better hints.
+    pub(super) async fn refuse_pooled_replication(&self) -> Result<(), SessionError> {
+        self.replicate(&self.name).await.err().filter(is_pooled).map_or(Ok(()), Err)
+    }
+
+    /// A session that no other client gets.
+    async fn own_session(&self, name: &str) -> Result<Login, SessionError> {
+        let log_in = async || self.database.log_in(Purpose::feed(name, LOGIN_TIMEOUT)).await.map_err(classified);
+        let mut login = log_in().await?;
+        if login.server.is_proxied && are_shared(&mut login, &mut log_in().await?).await? {
+            return Err(pooled(
+                "the feed's connection goes through a pooler that shares sessions between clients, such as PgBouncer \
+                 in transaction mode, so the feed would miss changes",
+            ));
+        }
+        Ok(login)
+    }
+}
+
+/// True if the error says that the address leads to a pooler which the feed cannot use.
+pub(super) fn is_pooled(error: &SessionError) -> bool {
+    matches!(error, SessionError::Statement { code, .. } if code == POOLED)
+}
+
+/// With this setting, a server on Linux ends a session whose node has stopped reading.
+fn unread_limit() -> (&'static str, String) {
+    ("tcp_user_timeout", "60s".to_owned())
+}
+
+async fn configure(login: &mut Login, more: &[(&'static str, String)]) -> Result<(), SessionError> {
+    let usual = SETTINGS.map(|(name, value)| (name, value.to_owned()));
+    login.configure(&[&usual, more].concat()).await
+}
+
+/// True if two connections get the same backend, or if the backend of a connection changes. The
+/// first happens if a pooler reuses its newest backend, and the second if it takes them in turn.
+async fn are_shared(one: &mut Login, other: &mut Login) -> Result<bool, SessionError> {
+    let backends = [one.backend().await?, other.backend().await?];
+    for _ in 0..POOLER_ROUNDS {
+        let now = [one.backend().await?, one.backend().await?, other.backend().await?];
+        if now[0] == now[2] || now != [&*backends[0], &*backends[0], &*backends[1]] {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// True if a pooler has refused the parameter `replication`. PgBouncer reports a "protocol
+/// violation", and other poolers "feature not supported".
+fn is_of_pooler(code: &str, message: &str) -> bool {
+    ["08P01", "0A000"].contains(&code) && message.to_lowercase().contains("replication")
+}
+
+fn pooled(problem: impl Into<String>) -> SessionError {
+    SessionError::Statement { code: POOLED.to_owned(), message: problem.into(), hint: USE_FEED_ORIGIN.to_owned() }
+}

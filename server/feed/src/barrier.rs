@@ -1,0 +1,137 @@
+//! Barriers tell when the commits up to a moment have taken effect.
+//!
+//! **Invariant.** *A feed sends a [`Barrier`] after the events of all commits that the primary had
+//! acknowledged when the barrier was requested.* That includes the gaps of migrations. The receiver
+//! *passes* the barrier when it has applied all earlier events.
+//!
+//! Requests are numbered. A feed works on one barrier at a time, and that barrier answers all
+//! requests up to its start. So any number of concurrent callers cause two barriers at most.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_origin::internals::SessionError;
+use tokio::sync::watch;
+
+use super::status::{Health, count};
+
+/// The interval at which a waiting caller checks whether the feed has failed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+
+/// A mark among the events of a feed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Barrier {
+    /// The last request that it answers.
+    number: u64,
+    outcome: Result<(), BarrierError>,
+}
+
+/// The reason why a commit may not have taken effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BarrierError {
+    /// The feed cannot report the changes of these groups. The barrier holds for the other groups.
+    Excluded { groups: Vec<String>, reason: String },
+    /// The feed has failed, or the database has refused the barrier's query.
+    Down(String),
+    /// The feed was closed.
+    Closed,
+}
+
+/// The callers' side of a feed's barriers.
+#[derive(Debug, Clone)]
+pub(super) struct Barriers {
+    requested: watch::Sender<u64>,
+    passed: watch::Sender<Barrier>,
+    health: Arc<Health>,
+}
+
+/// The feed's side of its barriers.
+#[derive(Debug)]
+pub(super) struct BarrierRequests {
+    requested: watch::Receiver<u64>,
+    /// The number of the last barrier that was sent. If the feed starts again before it has sent a
+    /// barrier, the requests of that barrier are still open.
+    answered: u64,
+    health: Arc<Health>,
+}
+
+impl Barriers {
+    pub(super) fn new(health: &Arc<Health>) -> (Barriers, BarrierRequests) {
+        let (requested, received) = watch::channel(0);
+        let passed = watch::Sender::new(Barrier { number: 0, outcome: Ok(()) });
+        let requests = BarrierRequests { requested: received, answered: 0, health: Arc::clone(health) };
+        (Barriers { requested, passed, health: Arc::clone(health) }, requests)
+    }
+
+    /// Requests a barrier, and waits until it is passed.
+    pub(super) async fn wait(&self) -> Result<(), BarrierError> {
+        let mut number = 0;
+        self.requested.send_modify(|last| {
+            *last += 1;
+            number = *last;
+        });
+        let mut passed = self.passed.subscribe();
+        loop {
+            if self.requested.is_closed() {
+                return Err(BarrierError::Closed);
+            }
+            if let Some(failure) = self.health.failure() {
+                return Err(BarrierError::Down(failure));
+            }
+            let passing = passed.wait_for(|barrier| barrier.number >= number);
+            if let Ok(Ok(barrier)) = tokio::time::timeout(CHECK_INTERVAL, passing).await {
+                return barrier.outcome.clone();
+            }
+        }
+    }
+
+    pub(super) fn pass(&self, barrier: Barrier) {
+        self.passed.send_replace(barrier);
+    }
+}
+
+impl BarrierRequests {
+    /// Waits for an open request, and returns the number of the latest one. Dropping the future
+    /// loses nothing.
+    pub(super) async fn next(&mut self) -> u64 {
+        let answered = self.answered;
+        match self.requested.wait_for(|last| *last > answered).await.map(|last| *last).ok() {
+            Some(number) => number,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns the barrier for the requests up to `number`. The feed must send it as its next event.
+    pub(super) fn answer(&mut self, number: u64, refusal: Option<SessionError>) -> Barrier {
+        self.answered = number;
+        count(&self.health.counters.barriers);
+        let outcome = match (refusal, self.health.exclusion()) {
+            (Some(error), _) => Err(BarrierError::Down(error.to_string())),
+            (None, Some((groups, reason))) => Err(BarrierError::Excluded { groups, reason }),
+            (None, None) => Ok(()),
+        };
+        Barrier { number, outcome }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt, poll};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_barrier_answers_only_the_requests_before_its_start() {
+        let (barriers, mut requests) = Barriers::new(&Arc::default());
+        let [mut first, mut second, mut late] = [(); 3].map(|()| barriers.wait().boxed());
+        assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+        let begun = requests.next().await;
+        assert!(poll!(&mut late).is_pending());
+        barriers.pass(requests.answer(begun, None));
+        assert_eq!((first.await, second.await), (Ok(()), Ok(())));
+        assert!(poll!(&mut late).is_pending());
+        assert_eq!(requests.next().await, begun + 1);
+        drop(requests);
+        assert_eq!(late.await, Err(BarrierError::Closed));
+    }
+}

@@ -1,0 +1,282 @@
+//! Decides when a feed looks up its tables again. Postgres reports no change of a definition, and a
+//! [`Survey`] takes several queries. So cheaper queries first show whether anything was altered.
+//!
+//! 1. A prepared statement depends on the tables that it names as `regclass` constants, without
+//!    locking them. Postgres analyses it again after any acknowledged change of their definitions,
+//!    or of the search path. The *glance* is such a statement. It returns the time of its analysis,
+//!    and reads no block.
+//! 2. After a commit, [`OTHERS`] compares the few catalog rows that the glance does not cover.
+//! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the
+//!    glance.
+//! 4. If no row is new, but a partitioned table has changed, its groups are in doubt ([`Parents`]).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use forebay_origin::Snapshot;
+use forebay_origin::internals::{SessionError, session_error};
+use sqlx::postgres::PgConnection;
+use sqlx::{AssertSqlSafe, Row};
+
+use super::change::FeedMemory;
+use super::definitions::Definitions;
+use super::parents::Parents;
+use super::server_state::snapshot_of;
+use super::tables::Survey;
+
+/// If the database has committed anything, the tables are looked up after this many checks, because
+/// [`VERSIONS`] does not show all changes. For example, it omits a role's rights.
+const CHECKS_PER_SURVEY: u32 = 10;
+
+/// A feed reads no changes during a survey. So without an alteration, the next one waits at least
+/// this many times as long as the last one took. With thousands of tables, a survey takes seconds.
+const WAIT_PER_SURVEY: u32 = 100;
+
+/// The same for a survey whose work was unfinished, because it has waited for a lock in vain.
+const WAIT_PER_UNFINISHED: u32 = 5;
+
+/// A busy database gets its next survey after this many waits, unless a group has a problem.
+const WAITS_IF_BUSY: u32 = 6;
+
+/// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
+/// The query uses indexes, so its time does not depend on the number of other objects.
+const VERSIONS: &str = "
+    WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
+    SELECT concat_ws(' ', current_schemas(false), count(*), sum(xmin::text::int8)) FROM (
+        SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE c.oid = ANY (oids)
+        UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE relname = ANY (names) AND relpersistence <> 't'
+        UNION ALL SELECT a.xmin FROM asked, pg_catalog.pg_attribute a WHERE attrelid = ANY (oids) AND attnum > 0
+        UNION ALL SELECT i.xmin FROM asked, pg_catalog.pg_inherits i WHERE inhparent = ANY (oids)
+        UNION ALL SELECT i.xmin FROM asked, pg_catalog.pg_index i WHERE indrelid = ANY (oids)
+        UNION ALL SELECT t.xmin FROM asked, pg_catalog.pg_trigger t WHERE tgrelid = ANY (oids)
+        UNION ALL SELECT r.xmin FROM asked, pg_catalog.pg_rewrite r WHERE ev_class = ANY (oids)
+        UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_policy p WHERE polrelid = ANY (oids)
+        UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE p.oid = ANY (oids)
+        UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE proname = ANY (names)
+        UNION ALL SELECT e.xmin FROM asked, pg_catalog.pg_enum e WHERE enumtypid = ANY (oids)
+        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_namespace s WHERE nspname = ANY (names || current_schemas(false))
+        UNION ALL SELECT r.xmin FROM asked, pg_catalog.pg_publication_rel r WHERE prrelid = ANY (oids)
+        UNION ALL SELECT xmin FROM pg_catalog.pg_publication
+    ) versions";
+
+/// Writes a query like [`VERSIONS`] for publications, functions and enums, and for the names that a
+/// new function or table could take over. It has only the parts that find rows.
+const OTHERS: &str = "
+    WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
+    SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication'
+        || coalesce(string_agg(format(' UNION ALL SELECT xmin FROM pg_catalog.%s = ANY (%L)', part, list), ''), '') || ')::text'
+    FROM asked, LATERAL (VALUES
+        ('pg_proc WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_proc WHERE oid = ANY (oids))),
+        ('pg_enum WHERE enumtypid', ARRAY(SELECT DISTINCT enumtypid::text FROM pg_catalog.pg_enum WHERE enumtypid = ANY (oids))),
+        ('pg_proc WHERE pronamespace > 11 AND proname', ARRAY(SELECT DISTINCT proname::text FROM pg_catalog.pg_proc WHERE proname = ANY (names))),
+        ('pg_class WHERE relpersistence <> ''t'' AND relname', ARRAY(SELECT relname::text FROM pg_catalog.pg_class c
+            JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
+            WHERE relname = ANY (names) AND nspname = ANY ((current_schemas(false))[2:])))
+    ) parts(part, list) WHERE list <> '{}'";
+
+/// Watches the catalog rows of the objects that the last [`Survey`] has found.
+#[derive(Debug)]
+pub(super) struct CatalogWatch {
+    definitions: Arc<Definitions>,
+    glance_query: Arc<str>,
+    /// The result of [`OTHERS`] for these definitions.
+    others_query: Option<Arc<str>>,
+    checked: Option<Checked>,
+    /// As they were before the last query of [`VERSIONS`].
+    parents: Option<Parents>,
+    /// The result of [`VERSIONS`] before its last change. A partition that one check has seen can
+    /// be gone before that check's survey, and this result then returns.
+    former_versions: String,
+    /// True until the next survey if a partition may have come and gone.
+    doubts_partitions: bool,
+    /// The start of the survey that is under way.
+    began: Option<Instant>,
+    /// The time of the next survey, if there is a reason for one besides an alteration.
+    next: Instant,
+    /// The same while the database keeps committing.
+    next_if_busy: Instant,
+    usual_wait: Duration,
+    /// The last check that has found a transaction ended since the last survey.
+    last_commit: Option<Instant>,
+    /// True if the feed could not finish its work after the last survey.
+    is_unfinished: bool,
+    /// True if any new table may solve a problem.
+    has_faults: bool,
+}
+
+/// The database's state at one moment.
+#[derive(Debug, Clone)]
+pub(super) struct Glance {
+    pub(super) snapshot: Snapshot,
+    analysed_at: Vec<u8>,
+    /// The result of [`CatalogWatch::others_query`], if a later statement has included it.
+    pub(super) others: Option<String>,
+}
+
+/// The results of the last check.
+#[derive(Debug)]
+struct Checked {
+    glance: Glance,
+    others: String,
+    versions: String,
+    /// Snapshots see a commit a moment before it renews the glance. So one more check follows.
+    has_commits: bool,
+}
+
+impl CatalogWatch {
+    /// `watch_every` is the interval of the feed's checks.
+    pub(super) fn new(survey: &Survey, watch_every: Duration) -> CatalogWatch {
+        let mut watch = CatalogWatch {
+            definitions: Arc::default(),
+            glance_query: Arc::default(),
+            others_query: None,
+            checked: None,
+            parents: None,
+            former_versions: String::new(),
+            doubts_partitions: false,
+            began: None,
+            next: Instant::now(),
+            next_if_busy: Instant::now(),
+            usual_wait: watch_every * CHECKS_PER_SURVEY,
+            last_commit: None,
+            is_unfinished: false,
+            has_faults: false,
+        };
+        watch.surveyed(survey);
+        watch
+    }
+
+    pub(super) fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+
+    pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {
+        let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.glance_query)));
+        let row = query.fetch_one(control).await.map_err(session_error)?;
+        Ok(Glance { snapshot: snapshot_of(&row)?, analysed_at: row.try_get(1).map_err(session_error)?, others: None })
+    }
+
+    /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
+    pub(super) async fn is_due(&mut self, control: &mut PgConnection, now: &Snapshot) -> Result<bool, SessionError> {
+        if self.checked.as_ref().is_some_and(|it| it.glance.snapshot == *now && !it.has_commits) {
+            return Ok(self.begins_survey(false));
+        }
+        let glance = self.glance(control).await?;
+        self.is_due_at(control, glance).await
+    }
+
+    /// As [`Self::is_due`]. It is true if an alteration was acknowledged before the glance.
+    pub(super) async fn is_due_at(&mut self, control: &mut PgConnection, glance: Glance) -> Result<bool, SessionError> {
+        let before = self.checked.take();
+        let has_commits = before.as_ref().is_none_or(|before| before.glance.snapshot != glance.snapshot);
+        let others = match (&glance.others, &before) {
+            (Some(others), _) => others.clone(),
+            (None, Some(before)) if !has_commits => before.others.clone(),
+            _ => self.others(control).await?,
+        };
+        let is_same =
+            |before: &&Checked| (&before.glance.analysed_at, &before.others) == (&glance.analysed_at, &others);
+        let versions = match before.as_ref().filter(is_same) {
+            Some(before) if !(has_commits && self.has_faults) => before.versions.clone(),
+            _ => self.versions(control, before.as_ref()).await?,
+        };
+        let is_altered = self.doubts_partitions || before.is_none_or(|before| before.versions != versions);
+        self.checked = Some(Checked { glance, others, versions, has_commits });
+        self.last_commit = has_commits.then(Instant::now).or(self.last_commit);
+        Ok(self.begins_survey(is_altered))
+    }
+
+    /// True if a survey will be due even if the database commits nothing more.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.last_commit.is_some() || self.is_unfinished
+    }
+
+    /// Updates the checkpoint for the groups whose new definitions change no value, so that they
+    /// get no gap. Returns true if there are any. The groups whose partitions are in doubt get one.
+    /// Call it before [`Self::surveyed`].
+    pub(super) async fn carry_over(
+        &self,
+        control: &mut PgConnection,
+        survey: &Survey,
+        memory: &mut FeedMemory,
+    ) -> bool {
+        let harmless = survey.definitions.harmless_since(&self.definitions, control).await;
+        for (group, uses) in survey.uses.iter().filter(|_| self.doubts_partitions) {
+            if survey.definitions.has_parent(uses) {
+                memory.uncover(|other| other == group);
+            }
+        }
+        let mut has_changed = false;
+        for (group, uses) in survey.uses.iter().filter(|_| !harmless.is_empty()) {
+            let [old, new] = [survey.definitions.sum_before(uses, &harmless), survey.definitions.sum(uses)];
+            let mut lines = memory.covered.get_mut(group).into_iter().flatten();
+            if let Some(line) = lines.find(|line| old != new && **line == format!("{old:x}")) {
+                (*line, has_changed) = (format!("{new:x}"), true);
+            }
+        }
+        has_changed
+    }
+
+    /// Notes that the feed has looked up its tables.
+    pub(super) fn surveyed(&mut self, survey: &Survey) {
+        (self.definitions, self.others_query, self.doubts_partitions) = (Arc::clone(&survey.definitions), None, false);
+        let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
+        self.glance_query = Arc::from(format!(
+            "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now') \
+             WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL"
+        ));
+        (self.last_commit, self.has_faults) = (None, survey.covered.len() < survey.uses.len());
+        self.is_unfinished = survey.is_unfinished || survey.retry_after.is_some();
+        let took = self.began.take().map(|began| began.elapsed()).unwrap_or_default();
+        let wait = match survey.retry_after {
+            _ if survey.is_unfinished => took * WAIT_PER_UNFINISHED,
+            Some(pause) => pause.max(took * WAIT_PER_UNFINISHED),
+            None => self.usual_wait.max(took * WAIT_PER_SURVEY),
+        };
+        let may_wait = !self.is_unfinished && !self.has_faults;
+        self.next = Instant::now() + wait;
+        self.next_if_busy = Instant::now() + if may_wait { wait * WAITS_IF_BUSY } else { wait };
+    }
+
+    /// The query that must follow a glance with new commits.
+    pub(super) async fn others_query(&mut self, control: &mut PgConnection) -> Result<Arc<str>, SessionError> {
+        let query = match self.others_query.take() {
+            Some(query) => query,
+            None => self.ask(control, OTHERS).await?.into(),
+        };
+        Ok(Arc::clone(self.others_query.insert(query)))
+    }
+
+    fn begins_survey(&mut self, is_altered: bool) -> bool {
+        let is_busy = self.last_commit.is_some_and(|at| at.elapsed() < self.usual_wait / 2);
+        let is_due =
+            is_altered || self.is_waiting() && Instant::now() >= if is_busy { self.next_if_busy } else { self.next };
+        self.began = is_due.then(Instant::now);
+        is_due
+    }
+
+    async fn versions(&mut self, control: &mut PgConnection, before: Option<&Checked>) -> Result<String, SessionError> {
+        let parents = Parents::ask(control, &self.definitions.parents()).await.map_err(session_error)?;
+        let versions = self.ask(control, VERSIONS).await?;
+        let is_touched =
+            parents.as_ref().zip(self.parents.as_ref()).is_some_and(|(new, old)| new.are_touched_since(old));
+        if let Some(before) = before {
+            self.doubts_partitions |= is_touched && [&before.versions, &self.former_versions].contains(&&versions);
+            if before.versions != versions {
+                self.former_versions.clone_from(&before.versions);
+            }
+        }
+        self.parents = parents;
+        Ok(versions)
+    }
+
+    async fn others(&mut self, control: &mut PgConnection) -> Result<String, SessionError> {
+        let query = self.others_query(control).await?;
+        sqlx::query_scalar(AssertSqlSafe(query)).fetch_one(control).await.map_err(session_error)
+    }
+
+    async fn ask(&self, control: &mut PgConnection, sql: &'static str) -> Result<String, SessionError> {
+        let query = sqlx::query_scalar(sql).bind(self.definitions.oids()).bind(self.definitions.words());
+        query.fetch_one(control).await.map_err(session_error)
+    }
+}

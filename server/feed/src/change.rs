@@ -1,0 +1,523 @@
+//! The events of a feed: changes and gaps. One node, the *feed leader*, reads the feed. It sends
+//! each changed key to the key's *owner*, the node that loads this key from the database.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use forebay_origin::{Lookup, Snapshot, Xid};
+use serde::{Deserialize, Serialize};
+
+use super::barrier::Barrier;
+use super::history::Run;
+use super::kafka::TopicMemory;
+
+/// A [`FeedChange`] is sent as soon as it has this many keys, so a larger transaction is reported in
+/// parts. The keys of the last row may exceed the number.
+pub const MAX_KEYS_OF_CHANGE: usize = 4096;
+
+/// The largest number of keys of one group that a transaction reports. Above it, the transaction
+/// invalidates the whole group, because loading the group again costs less than applying so many
+/// changes. Each owner would also have to remember all these keys for a while.
+pub const MAX_KEYS_OF_TRANSACTION: usize = 65_536;
+
+/// The same limit for inserted rows. It is higher, because they leave the cached rows as they are.
+pub(super) const MAX_INSERTED_KEYS: usize = 1 << 20;
+
+/// A [`FeedChange`] is also sent as soon as its keys have this size in bytes. The keys of the last row
+/// may exceed it. A single longer key invalidates the whole group.
+pub const MAX_BYTES_OF_CHANGE: usize = 1 << 20;
+
+/// The most tables that a change names. Each changed row is compared with them.
+const MAX_NAMED_TABLES: usize = 16;
+
+/// The approximate memory for a key, besides its own bytes.
+const BYTES_BESIDE_KEY: usize = 64;
+
+/// An event of a feed. Changes arrive in the order of the commits, except from Kafka: there, only
+/// the messages of one partition are in order.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FeedEvent {
+    /// A transaction has changed rows.
+    Change(FeedChange),
+    /// Changes may have been missed.
+    Gap(Gap),
+    /// A new checkpoint, which covers only applied events. The cluster stores it for the next feed
+    /// leader, in place of the last checkpoint.
+    Remember(FeedMemory),
+    /// The answer to [`FeedView::barrier`](super::FeedView::barrier). Give it to
+    /// [`ChangeFeed::pass`](super::ChangeFeed::pass) when all earlier events are applied.
+    Barrier(Barrier),
+    /// The events of all commits before this moment have been sent. Unlike a barrier, a mark costs the database
+    /// nothing. It comes about once a second, except from Kafka.
+    Mark(Instant),
+}
+
+/// The changes of a transaction, or a part of them.
+///
+/// A change can arrive before other sessions see the transaction. A new feed leader may report the
+/// change again. An owner removes the entry of a key unless the entry's snapshot
+/// [sees](Snapshot::sees) `xid`. The owner also refuses to store a load whose snapshot does not see
+/// `xid`. If `xid` is `None`, the owner removes the entry in any case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FeedChange {
+    /// The transaction, if the feed knows it.
+    pub xid: Option<Xid>,
+    /// The time of the commit. If the database's clock is behind, the feeds of Postgres correct that.
+    pub committed_at: Option<SystemTime>,
+    /// The changed tables, for operators.
+    pub tables: Vec<Arc<str>>,
+    /// The outdated keys, by group.
+    pub affected: Vec<Affected>,
+    /// The position to confirm when this event and all earlier ones are applied. `None` if a later
+    /// event of the same transaction follows, whose position covers both.
+    pub position: Option<FeedPosition>,
+}
+
+/// Outdated keys of one group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Affected {
+    /// The group's name.
+    pub group: Arc<str>,
+    /// The keys.
+    pub keys: AffectedKeys,
+    /// The table of the last row that has added keys, or that has invalidated all of them.
+    pub table: Option<Arc<str>>,
+}
+
+/// A selection of a group's keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AffectedKeys {
+    /// All keys.
+    All,
+    /// These keys, without duplicates.
+    These(Vec<Bytes>),
+    /// The keys that belong to these parts ([`forebay_origin::Keying`]).
+    Parts(Vec<Bytes>),
+    /// The keys that a reverse query finds for these rows ([`super::Lookups`]). A zero byte separates
+    /// the values of a row.
+    Rows(Arc<Lookup>, Vec<Bytes>),
+}
+
+/// The meaning of a name that [`Gathered`] collects.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Route {
+    Key,
+    Part,
+    Row(Arc<Lookup>),
+}
+
+/// Changes may have been missed, so earlier entries may be outdated.
+///
+/// A cached entry that belongs to one of the `groups` is valid only if its snapshot
+/// [covers](Snapshot::covers) `after`. The same holds for loads that arrive later. A value without
+/// a snapshot is valid if it was loaded after this event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gap {
+    /// The names of the groups.
+    pub groups: Vec<Arc<str>>,
+    /// A snapshot that sees all missed changes, except changes of transactions that were still
+    /// open. `None` if the database may have gone back in time, because then older
+    /// snapshots cannot be compared with new ones. Then only values that were loaded after this
+    /// event are valid.
+    pub after: Option<Snapshot>,
+    /// The cause, for the log.
+    pub reason: String,
+    /// True if nothing has failed: the feed has just started to cover these groups, or a migration
+    /// has altered their tables. Also true for the second report of a gap, which the feed sends when
+    /// the transactions that were open at the first report have ended.
+    pub is_expected: bool,
+    /// The checkpoint to store when the gap is applied. A feed leader that starts without it
+    /// reports the gap again. `None` if another event of the same gap follows.
+    pub memory: Option<FeedMemory>,
+    /// The position to confirm when the gap is applied. `None` if the feed needs no confirmation.
+    pub position: Option<FeedPosition>,
+}
+
+/// A feed's checkpoint. With it, the next feed leader continues without a gap, except in the
+/// `notify` feed, which always begins with a gap. Only the feed reads the checkpoint's fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedMemory {
+    /// The replication slot in use.
+    #[serde(default)]
+    pub(crate) slot: String,
+    /// The publication that the slot reads, unless it has the feed's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) publication: Option<String>,
+    /// The groups that the feed covers, each with a description of its tables and of its key's
+    /// pattern.
+    #[serde(default)]
+    pub(crate) covered: BTreeMap<String, Vec<String>>,
+    /// The timeline of Postgres, for the feed `wal`. It changes when a standby takes over, and by a
+    /// point-in-time recovery.
+    #[serde(default)]
+    pub(crate) timeline: String,
+    /// The run of the server whose changes the feed has reported.
+    #[serde(default)]
+    pub(crate) run: Option<Run>,
+    /// The position in each Kafka topic up to which all messages are applied.
+    #[serde(default)]
+    pub(crate) topics: BTreeMap<String, TopicMemory>,
+}
+
+impl FeedMemory {
+    /// Returns the groups of `covered` that the feed has not covered yet, or has covered with
+    /// another description.
+    pub(crate) fn lacks(&self, covered: &BTreeMap<String, Vec<String>>) -> Vec<Arc<str>> {
+        let is_new = |(group, tables): &(&String, &Vec<String>)| self.covered.get(*group) != Some(*tables);
+        covered.iter().filter(is_new).map(|(group, _)| group.as_str().into()).collect()
+    }
+
+    /// True if the feed has not covered any of these groups before.
+    pub(crate) fn is_new_to(&self, groups: &[Arc<str>]) -> bool {
+        !groups.iter().any(|group| self.covered.contains_key(&**group))
+    }
+
+    /// Notes that changes may have been missed, for each group for which `is_missed` returns true.
+    /// The group stays in `covered` without its description, so [`lacks`](Self::lacks) returns it.
+    pub(crate) fn uncover(&mut self, is_missed: impl Fn(&str) -> bool) {
+        let missed = self.covered.iter_mut().filter(|(group, _)| is_missed(group));
+        missed.for_each(|(_, tables)| tables.clear());
+    }
+
+    /// A checkpoint with which the feed skips all changes so far, and reports a gap in their place.
+    pub fn without_position(mut self) -> FeedMemory {
+        self.uncover(|_| true);
+        FeedMemory { slot: String::new(), topics: BTreeMap::new(), ..self }
+    }
+
+    /// Encodes the checkpoint as text.
+    pub fn to_text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// Decodes a text of [`FeedMemory::to_text`]. `None` if the text is invalid.
+    pub fn from_text(text: &str) -> Option<Self> {
+        serde_json::from_str(text).ok()
+    }
+}
+
+/// A position in a feed: a byte offset in the write-ahead log, or the number of an event in other
+/// feeds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct FeedPosition {
+    /// The number of replication slots that the feed has replaced. All positions of a later era are
+    /// higher, even if a server with a shorter log has taken over.
+    era: u32,
+    at: u64,
+}
+
+impl FeedPosition {
+    pub(crate) const fn new(at: u64) -> Self {
+        FeedPosition { era: 0, at }
+    }
+
+    /// The byte offset in the log, or the number of the event.
+    pub(crate) fn at(self) -> u64 {
+        self.at
+    }
+
+    pub(crate) fn of_era(self, era: u32) -> Self {
+        FeedPosition { era, ..self }
+    }
+
+    /// The position without its era. `None` if it belongs to another era.
+    pub(crate) fn within_era(self, era: u32) -> Option<Self> {
+        (self.era == era).then_some(FeedPosition::new(self.at))
+    }
+}
+
+impl fmt::Display for FeedPosition {
+    /// Writes the position as Postgres does.
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:X}/{:X}", self.at >> 32, self.at as u32)
+    }
+}
+
+impl std::str::FromStr for FeedPosition {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (high, low) = text.split_once('/').unwrap_or(("0", text));
+        let half = |digits| u32::from_str_radix(digits, 16).map(u64::from);
+        Ok(FeedPosition::new(half(high)? << 32 | half(low)?))
+    }
+}
+
+/// Collects the keys that a transaction invalidates. A key occurs at most once in each part of the
+/// transaction.
+#[derive(Debug, Default)]
+pub(crate) struct Gathered {
+    by_group: BTreeMap<Arc<str>, GatheredKeys>,
+    tables: Vec<Arc<str>>,
+    /// The table whose row is being added, and the [`Affected::table`] of each group.
+    table: Option<Arc<str>>,
+    causes: BTreeMap<Arc<str>, Option<Arc<str>>>,
+    keys: usize,
+    bytes: usize,
+    /// For each group, the number of keys in earlier parts of the transaction, or [`EVERY_KEY`].
+    reported: HashMap<Arc<str>, usize>,
+}
+
+#[derive(Debug)]
+enum GatheredKeys {
+    All,
+    These { keys: Vec<(Route, Bytes)>, known: HashSet<(Route, Bytes)> },
+}
+
+const EVERY_KEY: usize = usize::MAX;
+
+impl Gathered {
+    /// Adds a key, or all keys if the transaction already has `limit` keys of the group.
+    pub(crate) fn add(&mut self, group: &Arc<str>, route: &Route, key: Vec<u8>, limit: usize) {
+        let reported = self.reported(group);
+        if reported == EVERY_KEY {
+            return;
+        }
+        if key.len() > MAX_BYTES_OF_CHANGE {
+            return self.add_all(group);
+        }
+        let empty = || GatheredKeys::These { keys: Vec::new(), known: HashSet::new() };
+        let GatheredKeys::These { keys, known } = self.by_group.entry(Arc::clone(group)).or_insert_with(empty) else {
+            return;
+        };
+        let key = (route.clone(), Bytes::from(key));
+        if !known.insert(key.clone()) {
+            return;
+        }
+        if reported + keys.len() >= limit {
+            return self.add_all(group);
+        }
+        self.bytes += weight(&key.1);
+        keys.push(key);
+        self.keys += 1;
+        self.causes.insert(Arc::clone(group), self.table.clone());
+    }
+
+    pub(crate) fn add_all(&mut self, group: &Arc<str>) {
+        if self.reported(group) == EVERY_KEY || matches!(self.by_group.get(group), Some(GatheredKeys::All)) {
+            return;
+        }
+        self.causes.insert(Arc::clone(group), self.table.clone());
+        if let Some(GatheredKeys::These { keys, .. }) = self.by_group.insert(Arc::clone(group), GatheredKeys::All) {
+            self.keys -= keys.len();
+            self.bytes -= keys.iter().map(|(_, key)| weight(key)).sum::<usize>();
+        }
+    }
+
+    pub(crate) fn add_table(&mut self, table: &Arc<str>) {
+        self.table = Some(Arc::clone(table));
+        if self.tables.len() < MAX_NAMED_TABLES && !self.tables.contains(table) {
+            self.tables.push(Arc::clone(table));
+        }
+    }
+
+    /// Takes the tables whose rows have added keys to this part.
+    pub(crate) fn take_tables(&mut self) -> Vec<Arc<str>> {
+        std::mem::take(&mut self.tables)
+    }
+
+    fn reported(&self, group: &Arc<str>) -> usize {
+        self.reported.get(group).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_group.is_empty()
+    }
+
+    /// True if the keys fill a part.
+    pub(crate) fn is_full(&self) -> bool {
+        self.keys >= MAX_KEYS_OF_CHANGE || self.bytes >= MAX_BYTES_OF_CHANGE
+    }
+
+    /// Prepares to collect the keys of another transaction.
+    pub(crate) fn begin(&mut self) {
+        self.reported.clear();
+        self.table = None;
+        if self.is_empty() {
+            self.tables.clear();
+        }
+    }
+
+    /// Takes the keys that were collected for this part.
+    pub(crate) fn take(&mut self) -> Vec<Affected> {
+        (self.keys, self.bytes) = (0, 0);
+        let by_group = std::mem::take(&mut self.by_group);
+        let affected = by_group.into_iter().flat_map(|(group, keys)| {
+            let reported = self.reported.entry(Arc::clone(&group)).or_default();
+            let keys = match keys {
+                GatheredKeys::All => {
+                    *reported = EVERY_KEY;
+                    vec![AffectedKeys::All]
+                }
+                GatheredKeys::These { keys, .. } => {
+                    *reported += keys.len();
+                    by_route(keys)
+                }
+            };
+            let table = self.causes.remove(&group).flatten();
+            keys.into_iter().map(move |keys| Affected { group: Arc::clone(&group), keys, table: table.clone() })
+        });
+        affected.collect()
+    }
+}
+
+fn by_route(mut names: Vec<(Route, Bytes)>) -> Vec<AffectedKeys> {
+    let mut affected = Vec::new();
+    while let Some((route, _)) = names.first().cloned() {
+        let own = names.extract_if(.., |(other, _)| *other == route).map(|(_, name)| name).collect();
+        affected.push(match route {
+            Route::Key => AffectedKeys::These(own),
+            Route::Part => AffectedKeys::Parts(own),
+            Route::Row(lookup) => AffectedKeys::Rows(lookup, own),
+        });
+    }
+    affected
+}
+
+fn weight(key: &Bytes) -> usize {
+    key.len() + BYTES_BESIDE_KEY
+}
+
+impl FeedChange {
+    /// The approximate memory for the event, in bytes.
+    pub fn weight(&self) -> usize {
+        let of = |affected: &Affected| match &affected.keys {
+            AffectedKeys::All => 0,
+            AffectedKeys::These(keys) | AffectedKeys::Parts(keys) | AffectedKeys::Rows(_, keys) => {
+                keys.iter().map(weight).sum()
+            }
+        };
+        BYTES_BESIDE_KEY + self.affected.iter().map(of).sum::<usize>()
+    }
+}
+
+impl Gap {
+    /// The approximate memory for the event, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        BYTES_BESIDE_KEY * (1 + self.groups.len())
+    }
+
+    /// Combines a gap that was not sent yet with a later one.
+    pub(crate) fn joined(earlier: Option<Gap>, later: Gap) -> Gap {
+        let Some(earlier) = earlier else { return later };
+        let mut groups = [earlier.groups, later.groups].concat();
+        groups.sort();
+        groups.dedup();
+        Gap {
+            groups,
+            // A snapshot that covers the later one also covers the earlier one.
+            after: earlier.after.and(later.after),
+            reason: format!("{}; {}", earlier.reason, later.reason),
+            is_expected: earlier.is_expected && later.is_expected,
+            memory: later.memory,
+            position: later.position,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_written_as_postgres_writes_them() {
+        for (text, position) in [("0/0", 0), ("0/16B3748", 0x16b_3748), ("A1/FFFFFFFF", 0xa1_ffff_ffff)] {
+            assert_eq!(text.parse(), Ok(FeedPosition::new(position)));
+            assert_eq!(FeedPosition::new(position).to_string(), text);
+        }
+        assert!("0/x".parse::<FeedPosition>().is_err() && "1/100000000".parse::<FeedPosition>().is_err());
+    }
+
+    #[test]
+    fn a_key_is_collected_once_and_omitted_if_all_keys_are_collected() {
+        let groups: [Arc<str>; 2] = ["a".into(), "b".into()];
+        let mut gathered = Gathered::default();
+        for key in ["a:2", "a:1", "a:2"] {
+            gathered.add(&groups[0], &Route::Key, key.into(), MAX_KEYS_OF_TRANSACTION);
+        }
+        gathered.add(&groups[1], &Route::Key, "b:1".into(), MAX_KEYS_OF_TRANSACTION);
+        gathered.add_all(&groups[1]);
+        gathered.add(&groups[1], &Route::Key, "b:2".into(), MAX_KEYS_OF_TRANSACTION);
+        assert_eq!(gathered.keys, 2);
+        let these = AffectedKeys::These(vec!["a:2".into(), "a:1".into()]);
+        let [a, b] = groups;
+        assert_eq!(
+            gathered.take(),
+            [
+                Affected { group: a, keys: these, table: None },
+                Affected { group: b, keys: AffectedKeys::All, table: None }
+            ]
+        );
+        assert!(gathered.is_empty() && gathered.keys == 0);
+    }
+
+    #[test]
+    fn a_transaction_above_the_limits_invalidates_the_whole_group() {
+        let group: Arc<str> = "a".into();
+        let mut gathered = Gathered::default();
+        let mut parts = Vec::new();
+        for key in 0..2 * MAX_KEYS_OF_TRANSACTION {
+            gathered.add(&group, &Route::Key, key.to_string().into(), MAX_KEYS_OF_TRANSACTION);
+            if gathered.is_full() {
+                parts.extend(gathered.take());
+            }
+        }
+        parts.extend(gathered.take());
+        let (last, earlier) = parts.split_last().unwrap();
+        assert_eq!(earlier.len(), MAX_KEYS_OF_TRANSACTION / MAX_KEYS_OF_CHANGE);
+        assert!(
+            earlier
+                .iter()
+                .all(|part| matches!(&part.keys, AffectedKeys::These(keys) if keys.len() == MAX_KEYS_OF_CHANGE))
+        );
+        assert_eq!(last.keys, AffectedKeys::All);
+        gathered.add_all(&group);
+        assert!(gathered.is_empty(), "all keys were reported already");
+        gathered.begin();
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE - BYTES_BESIDE_KEY], MAX_KEYS_OF_TRANSACTION);
+        assert!(gathered.is_full());
+        gathered.add(&group, &Route::Key, vec![b'x'; MAX_BYTES_OF_CHANGE + 1], MAX_KEYS_OF_TRANSACTION);
+        assert_eq!((gathered.keys, gathered.bytes), (0, 0));
+        assert_eq!(gathered.take(), [Affected { group, keys: AffectedKeys::All, table: None }]);
+    }
+
+    #[test]
+    fn joined_gaps_keep_the_groups_of_both() {
+        let gap = |group: &str, after: Option<&str>| Gap {
+            groups: vec![group.into()],
+            after: after.map(|text| text.parse().unwrap()),
+            reason: group.to_owned(),
+            is_expected: after.is_some(),
+            memory: None,
+            position: None,
+        };
+        let joined = Gap::joined(Some(gap("b", Some("5:5:"))), gap("a", Some("7:7:")));
+        assert_eq!((joined.groups, joined.after), (vec!["a".into(), "b".into()], Some("7:7:".parse().unwrap())));
+        assert_eq!((joined.reason.as_str(), joined.is_expected), ("b; a", true));
+        let joined = Gap::joined(Some(gap("a", None)), gap("a", Some("7:7:")));
+        assert_eq!((joined.after, joined.is_expected), (None, false));
+        assert_eq!(Gap::joined(None, gap("a", None)), gap("a", None));
+    }
+
+    #[test]
+    fn positions_of_a_later_era_are_higher() {
+        let (before, after) = (FeedPosition::new(900), FeedPosition::new(5).of_era(1));
+        assert!(before < after && before.within_era(1).is_none());
+        assert_eq!(after.within_era(1), Some(FeedPosition::new(5)));
+    }
+
+    #[test]
+    fn a_checkpoint_is_read_back() {
+        let covered = BTreeMap::from([("a".into(), vec!["t(id)".to_owned()])]);
+        let memory = FeedMemory { slot: "s".into(), covered, timeline: "00000001".into(), ..FeedMemory::default() };
+        assert_eq!(FeedMemory::from_text(&memory.to_text()), Some(memory.clone()));
+        let mut missed = memory.clone();
+        missed.uncover(|group| group == "a");
+        assert_eq!(missed.lacks(&memory.covered), ["a".into()]);
+        assert!(!missed.is_new_to(&["a".into()]) && missed.is_new_to(&["b".into()]));
+        assert_eq!(FeedMemory::from_text("nonsense"), None);
+    }
+}

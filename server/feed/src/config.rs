@@ -1,0 +1,90 @@
+//! The configuration of a feed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use forebay_origin::{KafkaConfig, Origin, OriginConfig, ReplicaIdentity};
+
+use super::change::FeedMemory;
+
+/// The configuration of a feed, and its limits.
+#[derive(Debug, Clone)]
+pub struct FeedConfig {
+    /// The name of the publication and of the NOTIFY channel, and the first part of the names of
+    /// slots, triggers and their functions. Two clusters that share a database need two names.
+    pub name: String,
+    /// The term of the feed leader, the node that reads the feed. Each new leader has a higher one,
+    /// and the leader with the highest term takes over the slot.
+    pub term: u64,
+    /// The last checkpoint of the feed, if there is one.
+    pub memory: Option<FeedMemory>,
+    /// The largest number of events that wait to be taken. At this limit the feed stops reading.
+    pub max_events: usize,
+    /// The same limit for their memory, in bytes. A larger event waits until it is the only one.
+    pub max_bytes: usize,
+    /// The largest size of the write-ahead log that the feed has not confirmed, in bytes.
+    /// Above it, the feed replaces its slot. Changes that it had not read yet are lost, so it
+    /// reports a [`Gap`](super::Gap).
+    pub max_retained: u64,
+    /// Whether the feed `wal` may alter the replica identity of tables.
+    pub replica_identity: ReplicaIdentity,
+    /// The brokers and topics of the feed `kafka`.
+    pub kafka: KafkaConfig,
+    /// The interval at which the feed checks the server's state.
+    pub watch_every: Duration,
+    /// The time limit for a response of the server.
+    pub timeout: Duration,
+    /// The pause after the first failure. It doubles with each further failure.
+    pub first_pause: Duration,
+    /// The longest pause between two attempts.
+    pub longest_pause: Duration,
+    /// The URL at which the feed analyses queries. [`crate::follow`] sets it.
+    pub url_of_loads: String,
+    /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
+    pub is_upgraded: Arc<AtomicBool>,
+    /// True if the feed sends [marks](super::FeedEvent::Mark).
+    pub sends_marks: bool,
+}
+
+impl FeedConfig {
+    /// The configuration of the feeds, for a node that is the feed leader with this term: see
+    /// [`crate::follow`].
+    pub fn of(origin: &Origin, term: u64, memory: Option<FeedMemory>) -> FeedConfig {
+        let OriginConfig { feed_name, feed_max_retained, kafka, .. } = origin.config();
+        let (name, kafka) = (feed_name.clone(), kafka.clone());
+        FeedConfig {
+            name,
+            max_retained: *feed_max_retained,
+            kafka,
+            replica_identity: origin.replica_identity(),
+            is_upgraded: origin.upgraded(),
+            ..FeedConfig::new(term, memory)
+        }
+    }
+
+    /// The default configuration for a feed leader of this term.
+    pub fn new(term: u64, memory: Option<FeedMemory>) -> Self {
+        FeedConfig {
+            name: "forebay".to_owned(),
+            term,
+            memory,
+            max_events: 1024,
+            max_bytes: 64 << 20,
+            max_retained: 4 << 30,
+            replica_identity: ReplicaIdentity::Keep,
+            kafka: KafkaConfig::default(),
+            watch_every: Duration::from_secs(1),
+            timeout: Duration::from_secs(30),
+            first_pause: Duration::from_millis(50),
+            longest_pause: Duration::from_secs(5),
+            url_of_loads: String::new(),
+            is_upgraded: Arc::new(true.into()),
+            sends_marks: false,
+        }
+    }
+
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Relaxed)
+    }
+}

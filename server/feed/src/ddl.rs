@@ -1,0 +1,64 @@
+//! Alters many tables, one in each transaction, so that a locked table delays only itself.
+
+use std::time::{Duration, Instant};
+
+use forebay_origin::TableName;
+use forebay_origin::internals::{SessionError, session_error};
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::PgConnection;
+
+/// How long a statement waits for a lock. The application's statements may queue behind it meanwhile.
+const LOCK_WAIT: Duration = Duration::from_millis(200);
+
+/// How long a step first waits for a lock that delays no query and no write. Autovacuum gives way to it
+/// after the default `deadlock_timeout`.
+const VACUUM_WAIT: Duration = Duration::from_millis(1200);
+
+/// After this many failures, the steps hardly wait for locks, because the feed reads nothing meanwhile.
+const PATIENCE: usize = 2;
+const IMPATIENT_WAIT: Duration = Duration::from_millis(1);
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A series of transactions, with their progress in the log.
+pub(super) struct Steps {
+    activity: &'static str,
+    total: usize,
+    done: usize,
+    failed: usize,
+    logged: Instant,
+}
+
+impl Steps {
+    pub(super) fn new(activity: &'static str, total: usize) -> Steps {
+        Steps { activity, total, done: 0, failed: 0, logged: Instant::now() }
+    }
+
+    /// Runs statements that alter `table`. The inner error is the database's refusal. Only the last commit waits
+    /// for the disk, because the feed checks its objects again after a crash.
+    pub(super) async fn run(
+        &mut self,
+        connection: &mut PgConnection,
+        table: Option<&TableName>,
+        statements: &str,
+    ) -> Result<Result<(), SessionError>, SessionError> {
+        let wait = if self.failed < PATIENCE { LOCK_WAIT } else { IMPATIENT_WAIT };
+        let flush = if self.done + self.failed + 1 == self.total { "local" } else { "off" };
+        let [wait, vacuum_wait] = [wait, VACUUM_WAIT].map(|it| format!("SET LOCAL lock_timeout = {}", it.as_millis()));
+        let lock = |table| format!("{vacuum_wait}; LOCK TABLE ONLY {table} IN SHARE UPDATE EXCLUSIVE MODE");
+        let lock = table.filter(|_| self.failed < PATIENCE).map(lock).unwrap_or_default();
+        // Statements that are sent together are one transaction.
+        let sql = format!("SET LOCAL synchronous_commit = {flush}; {lock}; {wait}; {statements}");
+        let result = sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).await.map(drop).map_err(session_error);
+        match &result {
+            Ok(()) => self.done += 1,
+            Err(SessionError::Statement { .. }) => self.failed += 1,
+            Err(error) => return Err(error.clone()),
+        }
+        if self.done > 0 && (self.done + self.failed == self.total || self.logged.elapsed() >= PROGRESS_INTERVAL) {
+            tracing::info!("the change feed {}: {} of {} done", self.activity, self.done, self.total);
+            self.logged = Instant::now();
+        }
+        Ok(result)
+    }
+}

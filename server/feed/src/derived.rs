@@ -1,0 +1,39 @@
+//! Derives the rules of `invalidated_by` from a group's query.
+//!
+//! The analysis reads the query as Postgres has parsed it. It does not read a plan, which omits
+//! pruned partitions and removed joins, and changes with the statistics.
+//!
+//! | module | content |
+//! |---|---|
+//! | `analyst`, `schema` | get the query's tree, and the tables, views and functions that it names |
+//! | `tree`, `constant` | the format of a tree; pure |
+//! | `walk`, `term`, `operator`, `facts` | the uses of tables, and the conditions that select their rows; pure |
+//! | `paths` | the way from each use to the captures, with the proof; pure |
+//! | `rules` | the paths as rules for the feeds, and in words; pure |
+//! | `kinds` | breaks kinds of rules, for tests |
+//! | `deriver` | derives the rules again after a migration |
+//! | `lists` | compares a list by hand with the analysis; pure |
+//! | `review` | the findings for `forebay check` and for the log |
+
+mod analyst;
+mod constant;
+mod deriver;
+mod facts;
+mod kinds;
+mod lists;
+mod operator;
+mod paths;
+mod review;
+mod rules;
+mod schema;
+mod term;
+mod tree;
+mod walk;
+
+pub use kinds::RuleKind;
+
+pub use analyst::Analyst;
+pub use deriver::is_blind_spot;
+pub(crate) use deriver::{Deriver, is_passing};
+pub use lists::ReviewFindings;
+pub use review::review;

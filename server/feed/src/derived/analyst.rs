@@ -1,0 +1,118 @@
+//! Gets the tree of a group's query from Postgres, and walks through it.
+//!
+//! Postgres shows a tree only for a stored query. So the query becomes a temporary view, in a
+//! transaction that is rolled back. The query is not run, and no plan is made. Each message leaves
+//! the session as it was, because a pooler may share it.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use forebay_origin::GroupConfig;
+use forebay_origin::internals::{Catalog, Query, SessionError, Spelling, place_among};
+use futures_util::future::BoxFuture;
+use serde::Deserialize;
+
+use super::rules::Analysis;
+use super::schema::{COLLATIONS, Schema};
+use super::walk::{CAPTURES, CaptureType, Parsed, Use, Walked, walk};
+
+/// The time limit for the login, and for one group.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// A feed reads no changes while it derives rules, so it does not wait long for a migration.
+const SETTINGS: &str = "SET LOCAL lock_timeout = 100; SET LOCAL jit = off; ";
+
+/// A session at the primary, with the role and the search path of the loads.
+pub struct Analyst {
+    session: Catalog,
+    schema: Schema,
+}
+
+/// The type of a parameter. For an array, `name` and `is_enum` describe its elements.
+#[derive(Deserialize)]
+struct ParameterType {
+    sql: String,
+    /// The name in `pg_type`.
+    name: String,
+    /// Also true for a domain over an enum.
+    is_enum: bool,
+    is_list: bool,
+}
+
+impl Analyst {
+    pub async fn connect(url: &str) -> Result<Analyst, SessionError> {
+        Ok(Analyst { session: Catalog::connect(url, TIME_LIMIT).await?.with(SETTINGS), schema: Schema::default() })
+    }
+
+    pub async fn close(self) {
+        self.session.close().await;
+    }
+
+    /// # Errors
+    /// When Postgres does not answer or refuses the query, and when the query is too complex.
+    pub(super) async fn walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
+        let late = |_| SessionError::Unreachable(format!("no answer within {TIME_LIMIT:?}"));
+        tokio::time::timeout(TIME_LIMIT, self.ask_and_walk(group)).await.map_err(late)?
+    }
+
+    /// The rules of a query, and the parts that make its result depend on the role or the session.
+    pub fn assess<'a>(
+        &'a mut self,
+        group: &'a GroupConfig,
+    ) -> BoxFuture<'a, Result<(Analysis, BTreeSet<String>), SessionError>> {
+        Box::pin(async move {
+            let walked = self.walk(group).await?;
+            Ok((Analysis::of(group, &walked), walked.of_session))
+        })
+    }
+
+    async fn ask_and_walk(&mut self, group: &GroupConfig) -> Result<Walked, SessionError> {
+        let query = Query::parse(&group.load).map_err(|error| SessionError::unfit(error.to_string(), ""))?;
+        let types = self.parameter_types(&query).await?;
+        let captures = || (1..=group.key.names().len()).map(|number| (number, types.get(&number)));
+        let nulls =
+            captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.sql)));
+        let sql = format!(
+            "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
+             SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
+             FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
+            nulls.collect::<Vec<_>>().join(", "),
+            query.replace(|number| format!("{CAPTURES}.__forebay_c{number}")),
+        );
+        let (tree, role, collations) = self.session.json_and_roll_back(&sql).await?;
+        self.schema.complete(&mut self.session, &tree).await?;
+        self.schema.collations = collations;
+        let captures = captures().map(|(_, of)| CaptureType {
+            spelling: of.map_or(Spelling::Ambiguous, |of| Spelling::of(&of.name, of.is_enum)),
+            is_enum: of.is_some_and(|of| of.is_enum),
+            is_list: of.is_some_and(|of| of.is_list),
+            is_in_array: group.key.is_array(),
+        });
+        let parsed = Parsed { tree, captures: captures.collect(), role };
+        // Such a group works with a function as a blind spot, so the function must not stop its
+        // feed.
+        let accepts_blind_spots = group.ttl.is_some() || group.is_of_table;
+        let is_risky = |usage: &Use| usage.is_in_function && !usage.tables.iter().all(|table| table.is_easy_to_follow);
+        match walk(&parsed, &self.schema, true) {
+            Ok(walked) if !(accepts_blind_spots && walked.uses.iter().any(is_risky)) => Ok(walked),
+            _ => walk(&parsed, &self.schema, false).map_err(|reason| SessionError::unfit(reason, "")),
+        }
+    }
+
+    /// The type of each capture that the query uses, by its number from 1.
+    async fn parameter_types(&mut self, query: &Query) -> Result<HashMap<usize, ParameterType>, SessionError> {
+        let used = query.used();
+        let numbered = query.replace(|number| format!("${}", place_among(&used, number)));
+        // A cancelled transaction can leave its statement in the session, so no name is used twice.
+        let name = format!("forebay_{:016x}", rand::random::<u64>());
+        let sql = format!(
+            "PREPARE {name} AS {numbered}\n; \
+             SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), e.typname, e.typcategory = 'E', e.oid <> t.oid) \
+             FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid \
+             JOIN pg_catalog.pg_type e ON e.oid = CASE WHEN t.typcategory = 'A' AND t.typelem <> 0 THEN t.typelem ELSE t.oid END \
+             ORDER BY n)) \
+             FROM pg_catalog.pg_prepared_statements WHERE name = '{name}'; DEALLOCATE {name}"
+        );
+        Ok(used.iter().copied().zip(self.session.json::<Vec<ParameterType>>(&sql).await?).collect())
+    }
+}

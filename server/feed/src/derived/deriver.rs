@@ -1,0 +1,187 @@
+//! Keeps the rules of a feed's groups with `invalidated_by = "auto"` up to date.
+//!
+//! **Invariant.** *A feed covers such a group only with rules that were derived after the last
+//! change of the group's definitions.* Each attempt is stamped with the sum of the definitions from
+//! before it. If a migration comes in between, the next sum differs, and the rules are derived
+//! again.
+
+use std::collections::HashMap;
+
+use forebay_origin::internals::{Name, SessionError};
+use forebay_origin::{Derived, Fault, GroupConfig, Keying, TableName};
+
+use super::analyst::Analyst;
+use super::rules::{Analysis, hides_all_rows};
+
+/// The SQLSTATEs "insufficient privilege" and "lock not available".
+const NO_PRIVILEGE: &str = "42501";
+const LOCKED: &str = "55P03";
+
+const BLIND: &str = "the result can change without a change of its tables, because of";
+const BY_HAND: &str = "name the tables in a list, such as invalidated_by = [\"products(id)\"]";
+
+/// The latest rules of each group.
+#[derive(Debug)]
+pub(crate) struct Deriver {
+    /// The URL of the loads.
+    url: String,
+    attempts: HashMap<String, Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    group: GroupConfig,
+    sum: u64,
+    /// After a failure, these are the former rules. So the feed keeps its triggers and tables.
+    analysis: Analysis,
+    failure: Option<SessionError>,
+}
+
+impl Deriver {
+    pub(crate) fn new(url: &str) -> Deriver {
+        Deriver { url: url.to_owned(), attempts: HashMap::new() }
+    }
+
+    /// Forgets the groups that are not among `groups`.
+    pub(crate) fn retain(&mut self, groups: &[&GroupConfig]) {
+        let autos: HashMap<&String, _> = groups.iter().filter(|it| it.is_auto).map(|it| (&it.name, *it)).collect();
+        self.attempts.retain(|name, attempt| autos.get(name).is_some_and(|group| group.is_defined_as(&attempt.group)));
+    }
+
+    /// The group with its derived rules as `invalidated_by`.
+    pub(crate) fn with_rules(&self, group: &GroupConfig) -> GroupConfig {
+        // Former rules are of no use after a lasting failure.
+        let analysis = self.analysis(group).filter(|_| self.failure(group).is_none_or(is_passing));
+        let invalidated_by = analysis.map_or(&group.invalidated_by, |analysis| &analysis.rules).clone();
+        GroupConfig { invalidated_by, ..group.clone() }
+    }
+
+    /// The part of the rules that every node needs, for a result of [`Self::with_rules`]. `remarks`
+    /// are the feed's problems with the group.
+    pub(crate) fn derived<'f>(&self, group: &GroupConfig, remarks: impl Iterator<Item = &'f Fault>) -> Derived {
+        let mut keying = Keying::default();
+        for rule in &group.invalidated_by {
+            if group.key.is_array() && !rule.is_of_whole_group() {
+                keying.of_arrays.insert((rule.open, rule.refinement.folds.clone()));
+            } else if !rule.refinement.folds.is_empty() {
+                keying.folded.insert((rule.open, rule.refinement.folds.clone()));
+            } else if !rule.open.is_empty() {
+                keying.parts.insert(rule.open);
+            }
+        }
+        let Some(Analysis { forms, sentences, blind_spots, .. }) = self.analysis(group) else {
+            return Derived { keying, ..Derived::default() };
+        };
+        let remark = |Fault { problem, hint, .. }: &Fault| {
+            if hint.is_empty() { problem.clone() } else { format!("{problem}; {hint}") }
+        };
+        let sentences = if self.failure(group).is_none() { sentences.clone() } else { Vec::new() };
+        Derived {
+            keying: Keying { forms: forms.clone(), ..keying },
+            sentences,
+            remarks: remarks.map(remark).collect(),
+            is_complete: blind_spots.is_empty(),
+        }
+    }
+
+    fn analysis(&self, group: &GroupConfig) -> Option<&Analysis> {
+        self.attempts.get(&group.name).map(|attempt| &attempt.analysis)
+    }
+
+    /// True if the last attempt was made with these definitions.
+    pub(crate) fn has_tried(&self, group: &GroupConfig, sum: u64) -> bool {
+        self.attempts.get(&group.name).is_some_and(|attempt| attempt.sum == sum)
+    }
+
+    pub(crate) fn failure(&self, group: &GroupConfig) -> Option<&SessionError> {
+        self.attempts.get(&group.name)?.failure.as_ref()
+    }
+
+    /// Derives the rules of each group. The sum of its definitions must have been computed before.
+    pub(crate) async fn derive(&mut self, groups: &[(&GroupConfig, u64)]) {
+        let mut analyst = Analyst::connect(&self.url).await;
+        for (group, sum) in groups {
+            let walked = match &mut analyst {
+                Ok(analyst) => analyst.walk(group).await,
+                Err(error) => Err(error.clone()),
+            };
+            let former = self.attempts.remove(&group.name).map(|attempt| attempt.analysis).unwrap_or_default();
+            let (analysis, failure) = match walked {
+                Ok(walked) => (Analysis::of(group, &walked), None),
+                Err(error) => (former, Some(error)),
+            };
+            if let Some(error @ SessionError::Unreachable(_)) = &failure {
+                analyst = Err(error.clone());
+            }
+            self.attempts.insert(group.name.clone(), Attempt { group: (*group).clone(), sum: *sum, analysis, failure });
+        }
+        if let Ok(analyst) = analyst {
+            analyst.close().await;
+        }
+    }
+
+    /// The reason why no feed can cover the group.
+    pub(crate) fn obstacle(&self, group: &GroupConfig) -> Option<Fault> {
+        let Attempt { analysis, failure, .. } = self.attempts.get(&group.name)?;
+        let (problem, hint) = match failure {
+            Some(SessionError::Statement { code, message, .. }) if code == NO_PRIVILEGE && message.contains("temp") => {
+                (
+                    format!("the rules cannot be derived from the query: {message}"),
+                    format!("run: GRANT TEMPORARY ON DATABASE … TO …; or {BY_HAND}"),
+                )
+            }
+            Some(error) => (format!("the rules cannot be derived from the query: {error}"), String::new()),
+            None if !analysis.blind_spots.is_empty() && group.ttl.is_none() && !group.is_of_table => {
+                (blind_spots(analysis), format!("give the group a `ttl`, or {BY_HAND}"))
+            }
+            None if analysis.rules.is_empty() => (
+                "the query itself reads no table".to_owned(),
+                format!("leave invalidated_by out and set a `ttl`, or {BY_HAND}"),
+            ),
+            None => return None,
+        };
+        Some(group.fault("invalidated_by", problem, hint))
+    }
+
+    /// The reasons why the group's rules are costly or incomplete. `missing_index` returns the
+    /// statement for an index, unless one of the columns has one.
+    pub(crate) fn advice(
+        &self,
+        group: &GroupConfig,
+        missing_index: impl Fn(&TableName, &[String]) -> Option<String>,
+    ) -> Vec<Fault> {
+        let Some(analysis) = self.analysis(group) else { return Vec::new() };
+        let indexes = analysis.searched.iter().filter_map(|(table, columns)| {
+            let statement = missing_index(table, columns)?;
+            let columns = columns.iter().map(|column| Name(column).to_string()).collect::<Vec<_>>().join(", ");
+            let problem = format!("`{table}` has no index on {columns}, so each reverse query reads the whole table");
+            Some(group.fault("invalidated_by", problem, format!("run: {statement};")).fixed_by(vec![statement]))
+        });
+        let is_blind = !analysis.blind_spots.is_empty() && group.is_of_table;
+        let hint = "if its result changes, write a group with a `ttl` for this table";
+        let hidden = analysis.hidden.iter().map(|table| hides_all_rows(group, table));
+        indexes
+            .chain(hidden)
+            .chain(is_blind.then(|| group.fault("invalidated_by", blind_spots(analysis), hint)))
+            .collect()
+    }
+}
+
+/// True if the same attempt can succeed a moment later.
+pub(crate) fn is_passing(failure: &SessionError) -> bool {
+    match failure {
+        SessionError::Statement { code, .. } => code == LOCKED || code.starts_with("53") || code.starts_with("57"),
+        SessionError::Unreachable(_) | SessionError::TooSlow => true,
+        SessionError::Unfit { .. } | SessionError::TooLarge(_) => false,
+    }
+}
+
+/// True for the advice that a query depends on something whose changes no feed reports.
+pub fn is_blind_spot(advice: &Fault) -> bool {
+    advice.problem.starts_with(BLIND)
+}
+
+fn blind_spots(analysis: &Analysis) -> String {
+    let spots: Vec<&str> = analysis.blind_spots.iter().map(String::as_str).collect();
+    format!("{BLIND} {}", spots.join(" and "))
+}

@@ -1,0 +1,146 @@
+//! The facts that decide whether a table may get `REPLICA IDENTITY FULL`. The query locks no table.
+
+use forebay_origin::internals::{SessionError, session_error};
+use serde::Deserialize;
+use sqlx::AssertSqlSafe;
+use sqlx::postgres::PgConnection;
+use sqlx::types::Json;
+
+use super::record;
+use crate::wal::publication::MARK;
+use crate::wal::server::version;
+
+/// With `FULL`, each update logs the row's TOASTed values, even if they stay the same. A table is left
+/// alone if they take more than a page for each row, and more than this in total.
+const TOAST_BYTES_OF_ROW: f64 = 8192.0;
+const TOAST_BYTES_OF_TABLE: f64 = 1_048_576.0;
+
+/// The first version in which a publication can name a schema.
+const FIRST_WITH_SCHEMAS: i32 = 150_000;
+
+const BY_SCHEMA: &str = "EXISTS (SELECT FROM pg_catalog.pg_publication_namespace n JOIN pg_catalog.pg_class up \
+                         ON up.relnamespace = n.pnnspid WHERE n.pnpubid = p.oid AND up.oid = ANY (lineage))";
+
+/// The tables `$1` and their partitions, the deepest first. `$2` is the feed's name, `$3` the mark of
+/// feeds' publications, and `$4` the schema of the record. A row of a TOAST table has 2,000 bytes.
+const MEMBERS: &str = "
+    WITH RECURSIVE tree AS (
+        SELECT oid AS root, oid, relkind, 0 AS depth FROM pg_catalog.pg_class WHERE oid = ANY ($1::int8[]::oid[])
+        UNION ALL SELECT root, part.oid, part.relkind, depth + 1 FROM tree JOIN pg_catalog.pg_inherits h ON h.inhparent = tree.oid
+        JOIN pg_catalog.pg_class part ON part.oid = h.inhrelid WHERE tree.relkind = 'p'
+    )
+    SELECT jsonb_build_object(
+        'table', root::int8, 'oid', c.oid::int8, 'name', format('%s.%I', c.relnamespace::regnamespace, c.relname),
+        'is_full', c.relreplident = 'f', 'is_owned', pg_has_role(c.relowner, 'USAGE'), 'is_foreign', c.relkind = 'f',
+        'is_keyless_parent', depth = 0 AND c.relkind = 'p'
+            AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary),
+        'may_record', coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_catalog.pg_namespace WHERE nspname = $4),
+            has_database_privilege(current_database(), 'CREATE')),
+        'rows', greatest(c.reltuples, pg_stat_get_live_tuples(c.oid), 1),
+        'toast_bytes', coalesce((SELECT 2000 * greatest(reltuples, pg_stat_get_live_tuples(oid))
+            FROM pg_catalog.pg_class WHERE oid = c.reltoastrelid), 0),
+        'generated', ARRAY(SELECT json_build_array(attname, attgenerated = 'v') FROM pg_catalog.pg_attribute
+            WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped),
+        'publications', ARRAY(SELECT json_build_object('name', pubname, 'has_table', has_table, 'has_list', has_list IS TRUE,
+                'is_of_feed', pubname = $2 OR obj_description(p.oid, 'pg_publication') IS NOT DISTINCT FROM $3,
+                'omits_generated', coalesce(to_jsonb(p) ->> 'pubgencols' <> 's', false))
+            FROM pg_catalog.pg_publication p, LATERAL (
+                SELECT count(*) > 0 OR puballtables OR BY_SCHEMA AS has_table, bool_or(to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_list
+                FROM pg_catalog.pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = ANY (lineage)
+            ) entries WHERE has_table OR split_part(pubname, '-', 1) = $2))
+    FROM tree JOIN pg_catalog.pg_class c USING (oid),
+        LATERAL (SELECT c.oid || ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_ancestors(c.oid)) AS lineage) l
+    ORDER BY depth DESC, c.oid";
+
+/// A table, or one of its partitions.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Member {
+    /// The oid of the table that was looked up.
+    pub(super) table: i64,
+    pub(super) oid: i64,
+    /// With its schema, as SQL writes it.
+    pub(crate) name: String,
+    pub(super) is_full: bool,
+    is_owned: bool,
+    is_foreign: bool,
+    /// True for a partitioned table without a primary key. Partitions do not inherit `FULL`, and
+    /// Postgres refuses updates of a published one that has no identity.
+    is_keyless_parent: bool,
+    may_record: bool,
+    rows: f64,
+    toast_bytes: f64,
+    /// The generated columns, each with true if it is virtual.
+    generated: Vec<(String, bool)>,
+    /// Those that have the table, and the feed's own.
+    publications: Vec<Publisher>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Publisher {
+    name: String,
+    has_table: bool,
+    /// True if it lists columns of the table.
+    has_list: bool,
+    is_of_feed: bool,
+    /// Always false before PostgreSQL 18, where generated columns make no update fail.
+    omits_generated: bool,
+}
+
+impl Member {
+    pub(super) async fn look_up(
+        connection: &mut PgConnection,
+        feed_name: &str,
+        tables: &[i64],
+    ) -> Result<Vec<Member>, SessionError> {
+        if tables.is_empty() {
+            return Ok(Vec::new());
+        }
+        let by_schema = if version(connection).await? >= FIRST_WITH_SCHEMAS { BY_SCHEMA } else { "false" };
+        let query = sqlx::query_scalar(AssertSqlSafe(MEMBERS.replace("BY_SCHEMA", by_schema)));
+        let query = query.bind(tables).bind(feed_name).bind(MARK).bind(record::schema(feed_name));
+        let members: Vec<Json<Member>> = query.fetch_all(connection).await.map_err(session_error)?;
+        Ok(members.into_iter().map(|member| member.0).collect())
+    }
+
+    pub(crate) fn statement(&self) -> String {
+        format!("ALTER TABLE {} REPLICA IDENTITY FULL", self.name)
+    }
+
+    /// The name of a publication that has the table.
+    pub(crate) fn publication(&self) -> Option<&str> {
+        self.publications.iter().find(|it| it.has_table).map(|it| it.name.as_str())
+    }
+
+    /// The reason why Postgres refuses updates of the table with `FULL`.
+    pub(crate) fn harm(&self) -> Option<String> {
+        let omits_generated = self.publications.iter().any(|it| it.omits_generated);
+        let unpublished = self.generated.iter().find(|(_, is_virtual)| *is_virtual || omits_generated);
+        let cause = match self.publications.iter().find(|it| it.has_list) {
+            Some(publication) => format!("the column list of the publication {}", publication.name),
+            None => format!("the unpublished generated column `{}`", unpublished?.0),
+        };
+        Some(format!("{cause} makes updates of {} fail with it", self.name))
+    }
+
+    /// Any other reason to leave the table alone.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let Member { name, rows, toast_bytes, .. } = self;
+        Some(match self.publications.iter().find(|it| !it.is_of_feed) {
+            Some(other) => {
+                format!("{name} is in the publication {}, whose readers would get the old rows, too", other.name)
+            }
+            None if *toast_bytes > TOAST_BYTES_OF_TABLE.max(rows * TOAST_BYTES_OF_ROW) => {
+                format!("each update of {name} would log about {:.0} kB of TOASTed values", toast_bytes / rows / 1024.0)
+            }
+            None if self.is_keyless_parent => {
+                format!("{name} has no primary key, so each new partition would refuse updates until it has FULL")
+            }
+            None if self.is_foreign => format!("{name} is a foreign table"),
+            None if !self.is_owned => format!("its role does not own {name}"),
+            None if !self.may_record => {
+                "its role may not create the schema that records the former identity".to_owned()
+            }
+            None => return None,
+        })
+    }
+}

@@ -1,0 +1,52 @@
+//! The `kafka` feed: reads topics with a message for each changed row, as Debezium and other tools
+//! write them.
+//!
+//! | module | content |
+//! |---|---|
+//! | `follow` | reads the topics, reports changes, and reconnects after errors |
+//! | `attach` | finds the brokers that lead the partitions, and the partitions that cannot be read |
+//! | `check` | finds problems of the topics and the tables, for `forebay check` |
+//! | `config` | the addresses, the topics, TLS and the credentials |
+//! | `offsets` | tracks which offsets were read, and which are applied |
+//! | `lag` | measures how far the feed is behind |
+//! | `message`, `row`, `tombstones` | parse messages, and find the keys that a changed row invalidates |
+//! | `publications` | the partitions of partitioned tables, and how they are published |
+//! | `broker`, `requests`, `records`, `wire`, `sasl`, `token` | the part of Kafka's protocol that reading needs |
+//!
+//! The protocol is implemented here, because the existing crates do not fit. One wraps a C library.
+//! The other (rskafka 0.6) supports TLS only with aws-lc-rs, stops at the first transaction of a
+//! producer (influxdata/rskafka#297), and decompresses without a limit.
+
+mod attach;
+mod broker;
+mod check;
+mod follow;
+mod lag;
+mod message;
+mod offsets;
+mod publications;
+mod records;
+mod requests;
+mod row;
+mod token;
+mod tombstones;
+mod wire;
+
+pub(super) use check::{check_tables, check_topics};
+pub(crate) use offsets::TopicMemory;
+
+use forebay_origin::GroupsWatch;
+
+use super::address::Address;
+use super::config::FeedConfig;
+use super::handle::ChangeFeed;
+use super::outlet::Outlet;
+
+/// Follows the topics, which report changes of the database at `url`.
+///
+/// # Errors
+/// When the URL is invalid.
+pub(super) fn follow(url: &str, config: FeedConfig, groups: GroupsWatch) -> Result<ChangeFeed, String> {
+    let address = Address::parse(url, &config.name)?;
+    Ok(Outlet::open(config, groups, |outlet| follow::run(address, outlet)))
+}

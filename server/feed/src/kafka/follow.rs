@@ -1,0 +1,283 @@
+//! Finds the offsets to continue at, reports gaps, and reconnects after errors. The module `pump`
+//! reads the topics.
+
+mod backlog;
+mod pump;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Instant;
+
+use forebay_origin::internals::SessionError;
+use forebay_origin::{Fault, Feed};
+use parking_lot::Mutex;
+use sqlx::postgres::PgConnection;
+
+use super::attach::{Attached, KafkaCluster};
+use super::lag::Lag;
+use super::offsets::{Logs, Offsets, Ranges, TopicMemory, ends_of, from_memory, resume_offsets, to_memory};
+use super::publications::partitions;
+use super::row::{Tables, describe_old_rows};
+use super::tombstones::Deletes;
+use crate::address::Address;
+use crate::attempts::{Source, follow_until_closed};
+use crate::catalog_watch::CatalogWatch;
+use crate::change::{FeedEvent, FeedMemory, FeedPosition, Gap};
+use crate::history::Run;
+use crate::log_once::LogOnce;
+use crate::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
+use crate::pace::Pace;
+use crate::server_state::{ServerState, ask};
+use crate::settling::Settling;
+use crate::status::FeedState;
+use crate::tables::Survey;
+use pump::{Collected, Following};
+
+/// The task of the feed.
+struct Follower {
+    address: Address,
+    outlet: Outlet,
+    memory: FeedMemory,
+    cluster: KafkaCluster,
+    logs: Logs,
+    offsets: Offsets,
+    /// The numbers of the last event and of the last gap. A gap is an event, too: it reports that
+    /// changes may have been missed.
+    last_event: u64,
+    last_gap: u64,
+    /// The reason why the database may have gone back in time, until a gap has reported it.
+    other_history: Option<&'static str>,
+    /// The reason why reading has to start again at the end of the topics.
+    missed: Option<String>,
+    remembered: BTreeMap<String, TopicMemory>,
+    /// The transactions that the last gaps wait for.
+    settling: Option<Settling>,
+    deletes: Deletes,
+    /// The reasons why topics or partitions cannot be read.
+    obstacles: Vec<Fault>,
+    lag: Arc<Mutex<Lag>>,
+    /// The schemas and names of the followed tables and of their partitions.
+    counted_tables: Vec<(String, String)>,
+    /// While partitions cannot be read: the lowest difference between changed rows and read rows.
+    least_unread: Option<i64>,
+    logged: LogOnce,
+}
+
+/// Runs until the feed is closed.
+pub(super) async fn run(address: Address, outlet: Outlet) {
+    let memory = outlet.config.memory.clone().unwrap_or_default();
+    let (next, logs) = from_memory(&memory.topics);
+    let mut offsets = Offsets::default();
+    offsets.resume(next);
+    let remembered = memory.topics.clone();
+    let lag = Arc::default();
+    let showing = backlog::show_lag(Arc::clone(&lag), Arc::clone(&outlet.health), outlet.confirmed.clone());
+    let follower = Follower {
+        cluster: KafkaCluster::new(&outlet.config.kafka, outlet.config.timeout),
+        address,
+        outlet,
+        memory,
+        logs,
+        offsets,
+        last_event: 0,
+        last_gap: 0,
+        other_history: None,
+        missed: None,
+        remembered,
+        settling: None,
+        deletes: Deletes::default(),
+        obstacles: Vec::new(),
+        lag,
+        counted_tables: Vec::new(),
+        least_unread: None,
+        logged: LogOnce::default(),
+    };
+    tokio::select! {
+        () = follow_until_closed(follower) => {}
+        never = showing => match never {},
+    }
+}
+
+impl Source for Follower {
+    fn outlet(&mut self) -> &mut Outlet {
+        &mut self.outlet
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, End> {
+        if !is_wanted(&self.outlet.groups.borrow(), Feed::Kafka) {
+            *self.lag.lock() = Lag::default();
+        }
+        self.outlet.wait_until_wanted(Feed::Kafka).await?;
+        if let Some(fault) = self.outlet.config.kafka.fault() {
+            return Err(self.outlet.refuse(fault));
+        }
+        let mut control = self.outlet.connect(&self.address).await?;
+        if let Some(reason) = self.memory.begin_run(Run::ask(&mut control).await?) {
+            // The transaction ids of the former run mean nothing any more.
+            (self.other_history, self.settling) = (Some(reason), None);
+        }
+        loop {
+            control = self.follow_layout(control).await?;
+        }
+    }
+
+    fn failed(&mut self, error: &SessionError) {
+        self.lag.lock().failed(Instant::now());
+        self.outlet.note_failure(error, Feed::Kafka, &self.address.user);
+    }
+}
+
+impl Follower {
+    /// Reads the partitions that can be read, until they or their leaders change.
+    async fn follow_layout(&mut self, mut control: PgConnection) -> Result<PgConnection, End> {
+        let (survey, tables) = self.prepare(&mut control).await?;
+        let Attached { readers, ranges, logs, lookout } = self.attach(&mut control).await?;
+        // The snapshot is taken after the ends of the topics were read. So the snapshot sees every
+        // transaction whose messages are before these ends, unless the transaction is still open.
+        // If `resume` reports a gap, the feed reports it again when the open transactions have
+        // ended.
+        let server = self.ask(&mut control).await?;
+        let now = server.snapshot.clone();
+        self.resume(&ranges, logs, &survey, server).await?;
+        match lookout.faults.first().filter(|_| lookout.has_stalled() || readers.is_empty()) {
+            Some(fault) => {
+                let error = SessionError::Unreachable(fault.problem.clone());
+                self.outlet.note_failure(&error, Feed::Kafka, &self.address.user);
+            }
+            None => self.outlet.follows(),
+        }
+        let mut following = Following {
+            control,
+            tables,
+            collected: Collected::default(),
+            now,
+            may_ask: true,
+            has_stalled: lookout.has_stalled(),
+            catalog: CatalogWatch::new(&survey, self.outlet.config.watch_every),
+            pace: Pace::default(),
+            remembered_at: Instant::now(),
+        };
+        let change = lookout.until_change(self.cluster.clone(), self.offsets.next.clone(), self.logs.clone());
+        self.pump(readers, change, &mut following).await?;
+        Ok(following.control)
+    }
+
+    async fn attach(&mut self, control: &mut PgConnection) -> Result<Attached, End> {
+        let attached = match self.cluster.attach(&self.offsets.next, &self.logs).await {
+            Ok(attached) => attached,
+            Err(fault) => {
+                self.report_obstacles(vec![fault.clone()]);
+                self.estimate_unreported(control).await?;
+                return Err(SessionError::Unreachable(fault.problem).into());
+            }
+        };
+        self.report_obstacles(attached.lookout.faults.clone());
+        let mut lag = self.lag.lock();
+        lag.attached(attached.existing_partitions(), Instant::now());
+        if !attached.lookout.has_stalled() {
+            (lag.unreported, self.least_unread) = (0, None);
+        }
+        Ok(attached)
+    }
+
+    async fn ask(&self, control: &mut PgConnection) -> Result<ServerState, SessionError> {
+        self.outlet.within(self.outlet.config.timeout, ask(control)).await
+    }
+
+    /// Looks up the tables of the present groups.
+    async fn prepare(&mut self, control: &mut PgConnection) -> Result<(Survey, Tables), End> {
+        let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
+        if !is_wanted(&groups, Feed::Kafka) {
+            self.outlet.health.update(|status| status.state = FeedState::Starting);
+            self.memory.covered.clear();
+            return Err(End::Lost("no group needs the feed".to_owned()));
+        }
+        let mut survey = self.outlet.survey(control, &groups, Feed::Kafka).await?;
+        describe_old_rows(&mut survey);
+        self.outlet.note_coverage(&groups, Feed::Kafka, &survey);
+        self.outlet.report_faults(survey.all_faults());
+        if survey.tables.is_empty() {
+            let fault =
+                Fault::unplaced("feed", "there is no table that the feed can follow", "see the errors of the groups");
+            return Err(self.outlet.refuse(fault));
+        }
+        self.show_obstacles(&[]);
+        let partitions = partitions(control, &survey).await?;
+        let named = survey.tables.keys().map(|table| (table.schema.clone().unwrap_or_default(), table.name.clone()));
+        self.counted_tables = named.chain(partitions.values().flatten().cloned()).collect();
+        let next_xid = self.ask(control).await?.snapshot.xmax();
+        let tables = Tables::of(&survey, &partitions, next_xid);
+        Ok((survey, tables))
+    }
+
+    /// Continues at the last offsets if no message was missed. Otherwise it starts at the end of
+    /// the topics, and reports a gap.
+    async fn resume(&mut self, ranges: &Ranges, logs: Logs, survey: &Survey, server: ServerState) -> Result<(), End> {
+        let from = match self.missed.take().or_else(|| self.logs.replaced_topic(&logs)) {
+            Some(reason) => Err(reason),
+            None => resume_offsets(&self.offsets.next, ranges),
+        };
+        self.logs.update(logs, ranges);
+        match from {
+            Ok(next) => {
+                self.offsets.resume(next);
+                self.report_missed(survey, FURTHER_TABLES, server).await
+            }
+            Err(reason) => {
+                // If the gap cannot be sent, the next attempt repeats it.
+                self.missed = Some(reason.clone());
+                self.memory.uncover(|_| true);
+                self.offsets.begin(ends_of(ranges), self.last_event + 1);
+                self.report_missed(survey, &reason, server).await?;
+                self.missed = None;
+                Ok(())
+            }
+        }
+    }
+
+    /// Reports a gap for the groups whose earlier changes the feed may have missed.
+    async fn report_missed(&mut self, survey: &Survey, reason: &str, server: ServerState) -> Result<(), End> {
+        let groups = self.memory.lacks(&survey.covered);
+        let is_expected = self.other_history.is_none() && (self.memory.is_new_to(&groups) || reason == FURTHER_TABLES);
+        self.memory.covered = survey.covered.clone();
+        if groups.is_empty() {
+            return Ok(());
+        }
+        self.settling = Settling::joined(self.settling.take(), Settling::of(server.snapshot.in_progress(), &groups));
+        let (reason, after) = match self.other_history.take() {
+            Some(reason) => (reason, None),
+            None => (reason, Some(server.snapshot)),
+        };
+        let memory = self.settling.is_none().then(|| self.memory_of(self.missed.is_some()));
+        self.report_gap(Gap { groups, after, reason: reason.to_owned(), is_expected, memory, position: None }).await
+    }
+
+    /// Returns the checkpoint. If reading restarts at the end of the topics, it has the offsets at
+    /// which reading starts. Otherwise it has the offsets up to which all changes are applied.
+    fn memory_of(&self, is_restart: bool) -> FeedMemory {
+        let offsets = if is_restart { &self.offsets.next } else { self.offsets.applied() };
+        FeedMemory { topics: to_memory(offsets, &self.logs), ..self.memory.clone() }
+    }
+
+    async fn report_gap(&mut self, gap: Gap) -> Result<(), End> {
+        self.outlet.count_gap();
+        let gap = Gap { position: Some(self.next_position()), ..gap };
+        self.last_gap = self.last_event;
+        self.send_event(gap.weight(), FeedEvent::Gap(gap)).await
+    }
+
+    /// Numbers the next event.
+    fn next_position(&mut self) -> FeedPosition {
+        self.last_event += 1;
+        self.lag.lock().sent(self.last_event, Instant::now());
+        FeedPosition::new(self.last_event)
+    }
+
+    /// Sends an event when there is room in the queue, without a time limit. Until then, the feed
+    /// reads nothing, and the brokers keep the messages.
+    async fn send_event(&self, weight: usize, event: FeedEvent) -> Result<(), End> {
+        self.outlet.queue.room_for(weight).await?.send(event);
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Change feeds: report which keys are outdated because rows in the database have changed.
+//!
+//! | module | content |
+//! |---|---|
+//! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
+//! | `barrier` | tells when the commits up to a moment have taken effect |
+//! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
+//! | `mapping` | from a changed row to keys; pure |
+//! | `lookup` | reverse queries, from a changed row to keys by joins |
+//! | `tables` | looks up the tables that groups name |
+//! | `definitions`, `storage`, `catalog_watch` | notice altered tables, views, functions and types |
+//! | `identity` | sets and restores the replica identity of tables |
+//! | `ddl`, `restores` | alter tables without disturbing the application or a restore |
+//! | `history` | notices that the database may have gone back in time |
+//! | `wal` | the feed that reads the write-ahead log |
+//! | `notify` | the feed of triggers and a change table |
+//! | `sqlite` | the same for SQLite |
+//! | `model` | the feed of the simulator's database |
+//! | `kafka` | the feed that reads Kafka topics |
+//! | `attempts`, `outlet`, `settling`, `lasting`, `log_once`, `pace`, `server_state` | shared by the feeds |
+//! | `visibility` | waits until new snapshots see a transaction |
+//! | `address` | opens the feeds' connections |
+//! | `footprint`, `usage` | removes the objects that feeds have created in the database, unless another node uses them |
+//! | `inventory` | lists and removes these objects for `forebay feed` |
+//! | `examine` | finds problems before a feed starts, and prints the SQL that solves them |
+
+#![forbid(unsafe_code)]
+
+mod address;
+mod attempts;
+mod barrier;
+mod catalog_watch;
+mod change;
+mod config;
+mod ddl;
+mod definitions;
+mod derived;
+mod examine;
+mod footprint;
+mod handle;
+mod history;
+mod identity;
+mod inventory;
+mod kafka;
+mod lasting;
+mod log_once;
+mod lookup;
+mod mapping;
+mod model;
+mod notify;
+mod outlet;
+mod pace;
+mod parents;
+mod restores;
+mod server_state;
+mod settling;
+mod sqlite;
+mod status;
+mod storage;
+mod tables;
+mod usage;
+mod visibility;
+mod wal;
+
+pub use barrier::{Barrier, BarrierError};
+pub use change::{
+    Affected, AffectedKeys, FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, MAX_BYTES_OF_CHANGE,
+    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
+};
+pub use config::FeedConfig;
+pub use derived::{Analyst, ReviewFindings, RuleKind, is_blind_spot, review};
+pub use footprint::{FootprintError, Leftover};
+pub use handle::{ChangeFeed, FeedView};
+pub use lookup::{Lookups, MAX_KEYS_OF_LOOKUP};
+pub use status::{FeedCounts, FeedState, FeedStatus};
+pub use visibility::{Seen, Visibility};
+pub use wal::slot::ListedSlot;
+
+pub use examine::{examine, feed_sql, try_feeds};
+pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects};
+
+use forebay_origin::{Fault, Feed, Origin};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+/// The longest name of a feed, in bytes. The names of replication slots and of connections add a
+/// suffix to it, and Postgres cuts names after 63 bytes.
+const LONGEST_NAME: usize = 40;
+
+/// True if a feed can have this name: lower case letters, digits and `_`, at most 40 of them, and
+/// no digit at the start.
+pub fn is_feed_name(name: &str) -> bool {
+    let is_sign = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    let begins = name.as_bytes().first().is_some_and(|first| !first.is_ascii_digit());
+    begins && name.len() <= LONGEST_NAME && name.bytes().all(is_sign)
+}
+
+/// Starts a change feed for the groups that use `feed`. It follows the tables in their
+/// `invalidated_by`. After [`Origin::replace`], it follows the tables of the new groups at
+/// once. In a cluster, only one node follows the feeds, the feed leader. The next feed leader
+/// has a higher term, and takes the feeds over from this one.
+///
+/// Must be called within a tokio runtime.
+///
+/// # Errors
+/// When the feed's name or the primary's URL is invalid, or SQLite lacks the feed. Later
+/// problems are in [`ChangeFeed::status`].
+pub fn follow(origin: &Origin, feed: Feed, config: FeedConfig) -> Result<ChangeFeed, Fault> {
+    let (origin, groups) = (origin.config(), origin.watch_groups());
+    let config = FeedConfig { url_of_loads: origin.url.clone(), ..config };
+    let refuse = |problem: String, hint: &str| Err(Fault::unplaced("feed", problem, hint));
+    let (name, url) = (&config.name, origin.feed_url());
+    if !is_feed_name(name) {
+        return refuse(
+            format!("`{name}` cannot be the name of a replication slot"),
+            "write lower case letters, digits and `_`, at most 40 of them, beginning with a letter or `_`",
+        );
+    }
+    if let Some(address) = forebay_origin::model::address(url) {
+        return Ok(model::follow(address, config, groups));
+    }
+    if origin.is_sqlite() {
+        return sqlite::obstacle(origin, feed).map_or_else(|| Ok(sqlite::follow(url, config, groups)), Err);
+    }
+    let followed = match feed {
+        Feed::Wal => wal::follow(url, config, groups),
+        Feed::Notify => notify::follow(url, config, groups),
+        Feed::Kafka => kafka::follow(url, config, groups),
+    };
+    followed.or_else(|problem| refuse(problem, "write postgres://user:password@host:5432/database"))
+}
+
+/// Removes the replication slots, publications, triggers and functions of feeds that no group
+/// needs. Former nodes may have left them in the primary. `memory` is the checkpoint of the
+/// feed `wal`.
+///
+/// # Errors
+/// When the primary does not respond, or refuses a statement.
+pub fn remove_unwanted_feeds(
+    origin: &Origin,
+    memory: Option<FeedMemory>,
+) -> BoxFuture<'_, Result<Leftover, FootprintError>> {
+    footprint::remove_unwanted(origin.config(), origin.watch_groups(), memory.unwrap_or_default().slot).boxed()
+}
+
+/// Removes all objects that feeds with the origin's feed name have created in the
+/// primary. The function waits until no node uses them. The caller must set a time limit.
+///
+/// # Errors
+/// When the primary does not respond, or refuses a statement.
+pub fn remove_feeds(origin: &Origin) -> BoxFuture<'_, Result<(), FootprintError>> {
+    footprint::remove_all(origin.config()).boxed()
+}

@@ -1,0 +1,29 @@
+//! The `notify` feed: triggers append changed rows to a table, and one node, the feed leader, reads it.
+//!
+//! The table is unlogged, and the feed keeps its position only in memory. So at each start and after
+//! each interruption, the feed reports that changes may have been missed: a [`Gap`](super::Gap).
+
+mod change_table;
+mod collector;
+mod listen;
+mod payload;
+mod probe;
+mod pump;
+mod reader;
+pub(super) mod triggers;
+
+use forebay_origin::GroupsWatch;
+
+use super::address::Address;
+use super::config::FeedConfig;
+use super::handle::ChangeFeed;
+use super::outlet::Outlet;
+
+/// Listens to the database at `url`.
+///
+/// # Errors
+/// When the URL is invalid.
+pub(super) fn follow(url: &str, config: FeedConfig, groups: GroupsWatch) -> Result<ChangeFeed, String> {
+    let address = Address::parse(url, &config.name)?;
+    Ok(Outlet::open(config, groups, |outlet| listen::run(address, outlet)))
+}

@@ -1,0 +1,141 @@
+//! Maps the triggers' payloads to keys, and sends an event for each transaction.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use forebay_origin::Xid;
+
+use super::payload::Payload;
+use crate::change::{FeedChange, FeedEvent, FeedPosition, Gathered};
+use crate::log_once::LogOnce;
+use crate::mapping::{BoundRelation, Column, Facts, Mapping, Relation};
+use crate::outlet::{End, Outlet};
+use crate::status::{add, count};
+use crate::tables::Survey;
+
+/// The largest size of [`Collector::tables`]. There is a limit because every user of the database may
+/// send notifications with any names.
+const MAX_KINDS: usize = 10_000;
+
+/// The rules, and the keys of one transaction that are not sent yet.
+#[derive(Default)]
+pub(super) struct Collector {
+    mapping: Mapping,
+    facts: Facts,
+    tables: HashMap<(String, String, Vec<String>, usize), Arc<BoundRelation>>,
+    logged: LogOnce,
+    xid: Option<Xid>,
+    committed_at: Option<SystemTime>,
+    gathered: Gathered,
+    /// The number of the last change.
+    last_event: u64,
+}
+
+impl Collector {
+    /// Applies new rules and facts.
+    pub(super) fn map(&mut self, survey: &Survey) {
+        (self.mapping, self.facts, self.tables) = (survey.mapping.clone(), survey.facts.clone(), HashMap::new());
+    }
+
+    /// Drops the keys of a connection that has ended, because a gap follows.
+    pub(super) fn clear(&mut self) {
+        (self.xid, self.gathered) = (None, Gathered::default());
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.gathered.is_empty()
+    }
+
+    /// Adds the keys of a payload. If it belongs to another transaction, the collected keys are sent
+    /// first. `commit` is `None` for a notification, which names its transaction itself.
+    pub(super) async fn add(
+        &mut self,
+        payload: &str,
+        commit: Option<(Xid, SystemTime)>,
+        outlet: &Outlet,
+    ) -> Result<(), End> {
+        let (read, (xid, at)) = (Payload::read(payload), commit.unzip());
+        let xid = xid.or_else(|| read.as_ref().ok()?.xid());
+        if xid != self.xid || xid.is_none() {
+            self.send(outlet).await?;
+            (self.xid, self.committed_at) = (xid, None);
+            self.gathered.begin();
+        }
+        self.committed_at = self.committed_at.max(at);
+        match read {
+            Ok(read) => self.add_rows(&read, payload, outlet).await?,
+            Err(error) => self.add_unreadable(&error.to_string(), payload, outlet),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn send(&mut self, outlet: &Outlet) -> Result<(), End> {
+        if self.gathered.is_empty() {
+            return Ok(());
+        }
+        self.last_event += 1;
+        let position = FeedPosition::new(self.last_event);
+        let (tables, affected) = (self.gathered.take_tables(), self.gathered.take());
+        outlet.health.count(&affected);
+        count(&outlet.health.counters.transactions);
+        outlet.health.update(|status| status.read = position);
+        outlet.note_delay(self.committed_at);
+        let change =
+            FeedChange { xid: self.xid, committed_at: self.committed_at, tables, affected, position: Some(position) };
+        outlet.room_in_time(change.weight()).await?.send(FeedEvent::Change(change));
+        Ok(())
+    }
+
+    async fn add_rows(&mut self, read: &Payload, payload: &str, outlet: &Outlet) -> Result<(), End> {
+        let (bound, counters) = (self.bind(read), &outlet.health.counters);
+        for index in 0..read.len() {
+            count(&counters.rows);
+            add(&counters.unmapped, bound.is_unmapped().into());
+            if self.gathered.is_full() {
+                self.send(outlet).await?;
+            }
+            match read.change(index).map(|change| bound.change(&change, &mut self.gathered)) {
+                None => bound.truncate(&mut self.gathered),
+                Some(Ok(mapped)) => {
+                    add(&counters.null_keys, mapped.null_keys);
+                    add(&counters.untold_keys, mapped.untold_keys);
+                }
+                Some(Err(wrong)) => self.add_unreadable(&wrong.to_string(), payload, outlet),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_unreadable(&mut self, problem: &str, payload: &str, outlet: &Outlet) {
+        count(&outlet.health.counters.unreadable);
+        for group in self.mapping.groups() {
+            self.gathered.add_all(group);
+        }
+        if self.logged.is_new("unreadable", &problem) {
+            let begins: String = payload.chars().take(80).collect();
+            tracing::error!(
+                problem,
+                begins,
+                "a change cannot be read, so all keys of the groups with this feed are invalidated"
+            );
+        }
+    }
+
+    fn bind(&mut self, read: &Payload) -> Arc<BoundRelation> {
+        if self.tables.len() >= MAX_KINDS {
+            self.tables.clear();
+        }
+        let place = (read.s.clone(), read.t.clone(), read.columns(), read.values());
+        Arc::clone(self.tables.entry(place).or_insert_with(|| {
+            let columns = read.columns().into_iter().enumerate().map(|(place, name)| Column {
+                // Without a type, a placeholder is never taken for a value.
+                type_oid: if place < read.values() { self.facts.type_of(&read.s, &read.t, &name) } else { 0 },
+                in_identity: true,
+                name,
+            });
+            let relation = Relation { schema: read.s.clone(), name: read.t.clone(), columns: columns.collect() };
+            Arc::new(self.mapping.bind(&relation, &self.facts))
+        }))
+    }
+}

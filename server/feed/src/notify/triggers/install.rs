@@ -1,0 +1,189 @@
+//! Creates missing triggers, and drops triggers that no group needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use forebay_origin::internals::SessionError;
+use forebay_origin::{Fault, Feed, TableName};
+use sqlx::postgres::PgConnection;
+
+use super::plan::{COSTLY, Planned};
+use super::{Present, TriggerPlan, removal, script};
+use crate::ddl;
+use crate::lasting::{is_passing, lasting_fault};
+use crate::notify::change_table::ChangeTable;
+use crate::outlet::Outlet;
+use crate::restores::Restores;
+use crate::tables::Table;
+use crate::usage::Usage;
+
+/// SQLSTATE "insufficient privilege".
+const NOT_ALLOWED: &str = "42501";
+
+/// The result of creating missing triggers.
+#[derive(Debug, Default)]
+pub(in crate::notify) struct Completed {
+    /// The tables whose function or triggers were created or replaced.
+    pub(in crate::notify) made: BTreeSet<TableName>,
+    /// The tables whose changes no triggers report.
+    pub(in crate::notify) lacking: BTreeSet<TableName>,
+    pub(in crate::notify) faults: Vec<Fault>,
+    /// True if the next attempt may do more, for example because a table was locked.
+    pub(in crate::notify) is_unfinished: bool,
+    /// True if objects remain that no group needs.
+    pub(in crate::notify) has_leftovers: bool,
+    pub(in crate::notify) stamps: BTreeMap<TableName, i64>,
+    pub(in crate::notify) sources: Sources,
+}
+
+/// The ways in which the triggers report changes.
+#[derive(Debug, Default)]
+pub(in crate::notify) struct Sources {
+    pub(in crate::notify) changes: Option<ChangeTable>,
+    pub(in crate::notify) has_notifying: bool,
+}
+
+struct Installer<'a> {
+    connection: &'a mut PgConnection,
+    outlet: &'a mut Outlet,
+    tables: &'a BTreeMap<TableName, Table>,
+    present: Present,
+    plan: TriggerPlan,
+    /// The tables whose statements have failed for another reason than a missing privilege.
+    failed: BTreeSet<TableName>,
+    completed: Completed,
+}
+
+/// Creates missing triggers. Drops triggers that no group needs, unless another node uses a feed of
+/// this name.
+pub(in crate::notify) async fn complete(
+    connection: &mut PgConnection,
+    outlet: &mut Outlet,
+    tables: &BTreeMap<TableName, Table>,
+) -> Result<Completed, SessionError> {
+    let present = Present::look_up(connection, &outlet.config.name, tables).await?;
+    outlet.restores.compare(present.objects(tables));
+    let (plan, (failed, completed)) = (plan(outlet, tables, &present), Default::default());
+    let mut installer = Installer { connection, outlet, tables, present, plan, failed, completed };
+    let has_work = installer.incomplete().next().is_some() || !installer.unwanted().is_empty();
+    let is_held = has_work && !installer.outlet.restores.may_alter(installer.connection).await?;
+    if has_work && !is_held {
+        // A partition cannot have a trigger with the name of one of its parent's triggers.
+        installer.drop_unwanted().await?;
+        installer.create().await?;
+        installer.drop_unwanted().await?;
+    }
+    Ok(installer.result(is_held))
+}
+
+fn plan(outlet: &Outlet, tables: &BTreeMap<TableName, Table>, present: &Present) -> TriggerPlan {
+    if outlet.config.is_upgraded() || present.changes().is_some() {
+        TriggerPlan::new(&outlet.config.name, tables, present, outlet.restores.has_seen_drop())
+    } else {
+        TriggerPlan::notifying(&outlet.config.name, tables, present)
+    }
+}
+
+impl Installer<'_> {
+    fn incomplete(&self) -> impl Iterator<Item = &Planned> {
+        self.plan.tables.iter().filter(|planned| !planned.missing.is_empty())
+    }
+
+    fn unwanted(&self) -> Vec<Vec<String>> {
+        let spared = self.incomplete().filter_map(|planned| Some(&planned.stopgap.as_ref()?.function)).collect();
+        let wanted = self.plan.tables.iter().map(|planned| &planned.triggers);
+        let kept = self.present.changes().filter(|_| !self.tables.is_empty()).map(|table| table.oid);
+        [self.present.unwanted(wanted, &spared, self.outlet.restores.has_seen_drop()), self.present.unused(kept)]
+            .concat()
+    }
+
+    async fn look_again(&mut self) -> Result<(), SessionError> {
+        self.present = Present::look_up(self.connection, &self.outlet.config.name, self.tables).await?;
+        self.outlet.restores.remember(self.present.objects(self.tables));
+        self.plan = plan(self.outlet, self.tables, &self.present);
+        Ok(())
+    }
+
+    async fn drop_unwanted(&mut self) -> Result<(), SessionError> {
+        let (unwanted, usage) = (self.unwanted(), Usage::of(&self.outlet.config.name, Feed::Notify));
+        if unwanted.is_empty() || self.completed.has_leftovers {
+            return Ok(());
+        }
+        self.completed.has_leftovers =
+            !usage.is_unused_by_others(self.connection).await? || !removal::run_all(self.connection, unwanted).await?;
+        self.look_again().await
+    }
+
+    async fn create(&mut self) -> Result<(), SessionError> {
+        let is_due = |planned: &&Planned| !planned.missing.is_empty() && planned.obstacle.is_none();
+        let due = Vec::from_iter(self.plan.tables.iter().filter(is_due));
+        if due.is_empty() {
+            return Ok(());
+        }
+        // The first table that succeeds also creates the change table.
+        let (mut steps, mut shared) = (ddl::Steps::new("creates its triggers", due.len()), script(&self.plan.shared));
+        for planned in due {
+            let (table, sql) = (planned.table(), shared.clone() + &script(&planned.missing));
+            let alters_table =
+                planned.missing.iter().any(|it| it.starts_with("CREATE TRIGGER") || it.starts_with("ALTER"));
+            match steps.run(self.connection, alters_table.then_some(table), &sql).await? {
+                Ok(()) => {
+                    shared.clear();
+                    self.completed.made.insert(table.clone());
+                }
+                Err(SessionError::Statement { code, .. }) if code == NOT_ALLOWED => {}
+                Err(error) => {
+                    let hint = lasting_fault(&error, Feed::Notify, "").map(|fault| fault.hint).unwrap_or_default();
+                    let problem = format!("the triggers of `{table}` cannot be created: {error}");
+                    self.completed.faults.push(Fault::unplaced("feed", problem, hint));
+                    self.completed.is_unfinished |= is_passing(&error);
+                    self.failed.insert(table.clone());
+                }
+            }
+        }
+        self.look_again().await
+    }
+
+    fn result(mut self, is_held: bool) -> Completed {
+        let mut completed = std::mem::take(&mut self.completed);
+        completed.lacking = self.incomplete().filter(|it| it.stopgap.is_none()).map(|it| it.table().clone()).collect();
+        completed.is_unfinished |= is_held;
+        completed.has_leftovers |= is_held;
+        if is_held {
+            completed.faults.extend((!completed.lacking.is_empty()).then(Restores::fault));
+        } else {
+            let refusals = self.refusals(&completed.made);
+            completed.faults.extend(refusals);
+        }
+        completed.faults.extend(self.plan.superseded(&self.present));
+        let awaits_upgrade = self.plan.tables.iter().any(|planned| planned.triggers.are_notifying);
+        if awaits_upgrade {
+            let hint = "run `forebay cluster finish-upgrade` when all nodes are upgraded";
+            completed.faults.push(Fault::unplaced("feed", format!("the triggers {COSTLY}"), hint));
+        }
+        let sources = Sources {
+            changes: self.present.changes().filter(|it| it.writers.contains(&self.present.user)).cloned(),
+            has_notifying: awaits_upgrade || self.incomplete().flat_map(|it| &it.stopgap).any(|it| it.is_notifying),
+        };
+        Completed { stamps: self.present.stamps(), sources, ..completed }
+    }
+
+    /// Describes the triggers that an administrator must create.
+    fn refusals(&self, made: &BTreeSet<TableName>) -> Vec<Fault> {
+        let mut by_problem: BTreeMap<&str, Vec<&Planned>> = BTreeMap::new();
+        for planned in self.incomplete().filter(|it| !self.failed.contains(it.table()) && !made.contains(it.table())) {
+            let problem = planned.stopgap.as_ref().map_or("cannot be created by this user", |it| it.drawback);
+            by_problem.entry(problem).or_default().push(planned);
+        }
+        let describe = |(what, tables): (&str, Vec<&Planned>)| {
+            let further =
+                if tables.len() > 1 { format!(" and of {} more tables", tables.len() - 1) } else { String::new() };
+            let problem = format!("the triggers of `{}`{further} {what}", tables[0].table());
+            Fault::unplaced(
+                "feed",
+                problem,
+                "let the owner of the tables, or a superuser, run the SQL that `forebay check` prints",
+            )
+        };
+        by_problem.into_iter().map(describe).collect()
+    }
+}

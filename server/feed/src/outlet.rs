@@ -1,0 +1,389 @@
+//! The functions that the tasks of all feeds share. They send events, pause between attempts,
+//! connect to the database, and report the feed's status.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::{DerivedGroups, Fault, Feed, GroupConfig, GroupsWatch, without_repeated_fixes};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use sqlx::postgres::PgConnection;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::address::Address;
+use super::barrier::{BarrierRequests, Barriers};
+use super::change::{FeedEvent, FeedPosition};
+use super::config::FeedConfig;
+use super::handle::ChangeFeed;
+use super::identity::Identities;
+use super::lasting::lasting_fault;
+use super::log_once::LogOnce;
+use super::restores::Restores;
+use super::status::{FeedState, Health, count};
+use super::tables::{Survey, is_of_former_table};
+use crate::derived::Deriver;
+
+/// How long a statement on a table may wait for a lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason for a gap when the feed covers new or altered tables.
+pub(super) const FURTHER_TABLES: &str = "the feed covers new tables, or an object that the groups use was altered";
+
+/// The longest hint in a log line, in bytes. Longer ones, such as the SQL of triggers, are left to
+/// `forebay check`.
+const LONGEST_HINT: usize = 300;
+
+/// The unit in which the memory of events is counted, in bytes.
+const MEMORY_UNIT: usize = 1024;
+
+/// The `application_name` of a feed's connections, without the term at its end. It is the term of
+/// the feed leader, the node that reads the feed.
+pub(super) fn connection_prefix(name: &str) -> String {
+    format!("{name} feed ")
+}
+
+/// True if any group uses `feed`.
+pub(super) fn is_wanted(groups: &[GroupConfig], feed: Feed) -> bool {
+    groups.iter().any(|group| group.change_feed() == Some(feed))
+}
+
+/// A fault for the log.
+fn briefly(fault: &Fault) -> String {
+    let hint = if fault.hint.len() > LONGEST_HINT { "`forebay check` prints the fix" } else { &fault.hint };
+    Fault { hint: hint.to_owned(), ..fault.clone() }.as_log_line()
+}
+
+/// The sender of a feed's events, with the state that all kinds of feeds need.
+#[derive(Debug)]
+pub(super) struct Outlet {
+    pub(super) config: FeedConfig,
+    pub(super) groups: GroupsWatch,
+    pub(super) queue: Queue,
+    pub(super) confirmed: watch::Receiver<FeedPosition>,
+    pub(super) barriers: BarrierRequests,
+    pub(super) restores: Restores,
+    deriver: Deriver,
+    identities: Identities,
+    derived: watch::Sender<Arc<DerivedGroups>>,
+    pub(super) health: Arc<Health>,
+    pub(super) closing: CancellationToken,
+    /// The number of failures in a row.
+    failures: u32,
+    following_since: Option<Instant>,
+    logged: Mutex<LogOnce>,
+}
+
+/// An event that waits to be taken, with its share of the memory.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) event: FeedEvent,
+    _memory: OwnedSemaphorePermit,
+}
+
+/// The queue of events.
+#[derive(Debug, Clone)]
+pub(super) struct Queue {
+    events: mpsc::Sender<Waiting>,
+    memory: Arc<Semaphore>,
+    /// All permits of `memory`.
+    units: usize,
+}
+
+/// A reserved place in the queue.
+pub(super) struct Room {
+    place: mpsc::OwnedPermit<Waiting>,
+    memory: OwnedSemaphorePermit,
+}
+
+impl Queue {
+    fn new(events: mpsc::Sender<Waiting>, max_bytes: usize) -> Queue {
+        let units = max_bytes.div_ceil(MEMORY_UNIT);
+        Queue { events, memory: Arc::new(Semaphore::new(units)), units }
+    }
+
+    /// Waits for room for an event that needs `weight` bytes. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// When the feed is closed.
+    pub(super) async fn room_for(&self, weight: usize) -> Result<Room, End> {
+        let units = weight.div_ceil(MEMORY_UNIT).min(self.units);
+        let units = u32::try_from(units).unwrap_or(u32::MAX);
+        let place = self.events.clone().reserve_owned().await.map_err(|_| End::Closed)?;
+        let memory = Arc::clone(&self.memory).acquire_many_owned(units).await.map_err(|_| End::Closed)?;
+        Ok(Room { place, memory })
+    }
+}
+
+impl Room {
+    pub(super) fn send(self, event: FeedEvent) {
+        self.place.send(Waiting { event, _memory: self.memory });
+    }
+}
+
+/// The reason why a feed's task stops following its source.
+#[derive(Debug)]
+pub(super) enum End {
+    /// The feed was closed.
+    Closed,
+    /// The connection failed, or could not be opened.
+    Failed(SessionError),
+    /// The feed has to start again, and changes may have been missed.
+    Lost(String),
+}
+
+impl From<SessionError> for End {
+    fn from(error: SessionError) -> Self {
+        End::Failed(error)
+    }
+}
+
+impl Outlet {
+    /// Opens a feed. `run` is its task.
+    pub(super) fn open<F>(config: FeedConfig, groups: GroupsWatch, run: impl FnOnce(Outlet) -> F) -> ChangeFeed
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (events, received) = mpsc::channel(config.max_events.max(1));
+        let (confirming, confirmed) = watch::channel(FeedPosition::default());
+        let (health, closing) = (Arc::new(Health::default()), CancellationToken::new());
+        let (barriers, requests) = Barriers::new(&health);
+        let (deriving, derived) = watch::channel(Arc::default());
+        let outlet = Outlet {
+            deriver: Deriver::new(&config.url_of_loads),
+            identities: Identities::new(&config.name, config.replica_identity),
+            restores: Restores::new(config.watch_every),
+            derived: deriving,
+            queue: Queue::new(events, config.max_bytes),
+            config,
+            groups,
+            confirmed,
+            barriers: requests,
+            health: Arc::clone(&health),
+            closing: closing.clone(),
+            failures: 0,
+            following_since: None,
+            logged: Mutex::default(),
+        };
+        ChangeFeed {
+            events: received,
+            confirmed: confirming,
+            derived,
+            barriers,
+            health,
+            closing,
+            task: tokio::spawn(forebay_tasks::attempt("feed-reader", run(outlet).boxed())),
+        }
+    }
+
+    /// Looks up the groups' tables, prepares their replica identities, and announces their rules
+    /// ([`ChangeFeed::derived`]).
+    pub(super) async fn survey(
+        &mut self,
+        control: &mut PgConnection,
+        groups: &[GroupConfig],
+        feed: Feed,
+    ) -> Result<Survey, SessionError> {
+        let is_unharmed = feed != Feed::Wal || self.identities.undo_harm(control).await?;
+        let mut survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+        if !survey.to_alter.is_empty() && !self.restores.may_alter(control).await? {
+            survey.is_unfinished = true;
+        } else if !survey.to_alter.is_empty() {
+            let pause = self.identities.alter(control, &survey.to_alter).await?;
+            survey = Survey::make(control, groups, feed, &mut self.deriver, &self.identities).await?;
+            survey.retry_after = (!survey.to_alter.is_empty()).then_some(pause);
+        }
+        survey.is_unfinished |= !is_unharmed;
+        self.announce_rules(&mut survey);
+        Ok(survey)
+    }
+
+    /// Moves the rules of a survey to [`ChangeFeed::derived`].
+    pub(super) fn announce_rules(&self, survey: &mut Survey) {
+        self.derived.send_replace(Arc::new(std::mem::take(&mut survey.derived)));
+    }
+
+    /// Counts a gap. The receiver of the event logs it.
+    pub(super) fn count_gap(&self) {
+        count(&self.health.counters.gaps);
+    }
+
+    /// Waits before the next attempt. The pause doubles with each failure.
+    ///
+    /// # Errors
+    /// When the feed is closed meanwhile.
+    pub(super) async fn pause(&mut self) -> Result<(), End> {
+        count(&self.health.counters.interruptions);
+        // A connection that is lost soon after its start counts as a further failure.
+        if self.following_since.take().is_some_and(|since| since.elapsed() > self.config.longest_pause) {
+            self.failures = 0;
+        }
+        let doubled = self.config.first_pause.saturating_mul(2_u32.saturating_pow(self.failures));
+        self.failures = self.failures.saturating_add(1);
+        let pause = doubled.min(self.config.longest_pause).mul_f64(0.5 + 0.5 * rand::random::<f64>());
+        tokio::select! {
+            () = self.closing.cancelled() => Err(End::Closed),
+            () = tokio::time::sleep(pause) => Ok(()),
+        }
+    }
+
+    /// Notes that the feed reports changes from now on.
+    pub(super) fn follows(&mut self) {
+        self.following_since = Some(Instant::now());
+        self.health.update(|status| {
+            status.state = FeedState::Following;
+            status.last_error.clear();
+        });
+    }
+
+    /// Notes the delay of a change that was just read.
+    pub(super) fn note_delay(&self, committed_at: Option<SystemTime>) {
+        if let Some(delay) = committed_at.and_then(|at| SystemTime::now().duration_since(at).ok()) {
+            self.health.update(|status| status.delay = delay);
+        }
+    }
+
+    /// Waits until a group uses `feed`.
+    pub(super) async fn wait_until_wanted(&mut self, feed: Feed) -> Result<(), End> {
+        loop {
+            if is_wanted(&self.groups.borrow_and_update(), feed) {
+                return Ok(());
+            }
+            self.health.update(|status| (status.state, status.faults) = (FeedState::Starting, Vec::new()));
+            self.groups.changed().await.map_err(|_| End::Closed)?;
+        }
+    }
+
+    /// The `application_name` of the feed's connections. It ends with the term of this feed leader.
+    /// By the term, another feed leader decides if it may take over the database's replication
+    /// slot.
+    pub(super) fn connection_name(&self) -> String {
+        format!("{}{}", connection_prefix(&self.config.name), self.config.term)
+    }
+
+    /// Opens an ordinary connection, in addition to the connection that delivers changes.
+    pub(super) async fn connect(&self, address: &Address) -> Result<PgConnection, SessionError> {
+        let millis = |time: Duration| time.as_millis().to_string();
+        let timeout = self.config.timeout;
+        let settings = [("statement_timeout", millis(timeout)), ("lock_timeout", millis(LOCK_TIMEOUT.min(timeout)))];
+        let mut control = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
+        self.ask(self.end_earlier_terms(&mut control)).await?;
+        Ok(control)
+    }
+
+    /// The session of a feed leader that hangs can hold a snapshot, which stops VACUUM in the whole
+    /// database.
+    async fn end_earlier_terms(&self, control: &mut PgConnection) -> Result<(), SessionError> {
+        let sql = "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity \
+                   WHERE datname = current_database() AND usename = session_user \
+                   AND substring(application_name FROM '^' || $1 || '([0-9]+)$')::numeric < $2::text::numeric";
+        let query = sqlx::query(sql).bind(connection_prefix(&self.config.name)).bind(self.config.term.to_string());
+        match query.execute(control).await.map_err(session_error) {
+            Err(error @ SessionError::Statement { .. }) => {
+                tracing::warn!(%error, "the sessions of a former feed leader cannot be ended")
+            }
+            ended => return ended.map(drop),
+        }
+        Ok(())
+    }
+
+    /// Waits for room in the queue. After the time limit, the feed starts again and reports a gap.
+    pub(super) async fn room_in_time(&self, weight: usize) -> Result<Room, End> {
+        let timeout = self.config.timeout;
+        let Ok(room) = tokio::time::timeout(timeout, self.queue.room_for(weight)).await else {
+            return Err(SessionError::Unreachable(format!("the queue of events was full for {timeout:?}")).into());
+        };
+        room
+    }
+
+    pub(super) fn send_mark(&self, room: Room, at: Instant) {
+        if self.config.sends_marks {
+            room.send(FeedEvent::Mark(at));
+        }
+    }
+
+    /// Shows these problems of the groups' tables in the feed's status, instead of the former ones.
+    /// Logs the new ones.
+    pub(super) fn report_faults(&self, faults: Vec<Fault>) {
+        let (mut logged, groups) = (self.logged.lock(), Arc::clone(&self.groups.borrow()));
+        for fault in without_repeated_fixes(faults.clone())
+            .iter()
+            .filter(|fault| !is_of_former_table(fault, &groups) && logged.is_new("fault", fault))
+        {
+            tracing::warn!("{}", briefly(fault));
+        }
+        self.health.update(|status| status.faults = faults);
+    }
+
+    /// Shows in the feed's status which of its groups it does not cover.
+    pub(super) fn note_coverage(&self, groups: &[GroupConfig], feed: Feed, survey: &Survey) {
+        let own = groups.iter().filter(|group| group.change_feed() == Some(feed));
+        let excluded = own.filter(|group| !survey.covered.contains_key(&group.name));
+        let broken = excluded.clone().filter(|group| survey.faults.iter().any(|fault| group.has_fault(fault)));
+        let name = |group: &GroupConfig| group.name.clone();
+        let names = (excluded.map(name).collect(), broken.map(name).collect());
+        self.health.update(|status| (status.excluded, status.broken) = names);
+    }
+
+    /// Reports a problem that an administrator has to solve.
+    pub(super) fn refuse(&self, fault: Fault) -> End {
+        let in_words = fault.problem.clone();
+        self.report_fault(fault);
+        End::Failed(SessionError::unfit(in_words, ""))
+    }
+
+    /// Ends an attempt that has found none of its tables.
+    pub(super) fn refuse_without_tables(&self, survey: &Survey) -> End {
+        let (problem, groups) = ("there is no table that the feed can follow", Arc::clone(&self.groups.borrow()));
+        if survey.faults.is_empty() || !survey.faults.iter().all(|fault| is_of_former_table(fault, &groups)) {
+            return self.refuse(Fault::unplaced("feed", problem, "see the errors of the groups"));
+        }
+        self.health.update(|status| status.fail(problem.to_owned()));
+        End::Lost(problem.to_owned())
+    }
+
+    fn report_fault(&self, fault: Fault) {
+        if self.logged.lock().is_new("fault", &fault) {
+            tracing::error!("the change feed cannot start: {}", fault.as_log_line());
+        }
+        self.health.update(|status| {
+            if !status.faults.contains(&fault) {
+                status.faults.push(fault);
+            }
+        });
+    }
+
+    /// Notes the error that has stopped the feed. The feed will try again.
+    pub(super) fn note_failure(&self, error: &SessionError, feed: Feed, user: &str) {
+        if let Some(fault) = lasting_fault(error, feed, user) {
+            self.report_fault(fault);
+        }
+        let words = error.to_string();
+        self.health.update(|status| {
+            if status.last_error != words {
+                tracing::warn!(error = words, "the change feed has failed and tries again");
+            }
+            status.fail(words);
+        });
+    }
+
+    /// Runs a request with the feed's time limit.
+    pub(super) fn ask<T>(
+        &self,
+        asking: impl Future<Output = Result<T, SessionError>>,
+    ) -> impl Future<Output = Result<T, SessionError>> {
+        self.within(self.config.timeout, asking)
+    }
+
+    /// Runs a request with a time limit. It is boxed, because sqlx's futures would overflow the
+    /// stack of an unoptimized build.
+    pub(super) fn within<T>(
+        &self,
+        limit: Duration,
+        asking: impl Future<Output = Result<T, SessionError>>,
+    ) -> impl Future<Output = Result<T, SessionError>> {
+        let late = move |_| Err(SessionError::Unreachable(format!("the origin did not answer within {limit:?}")));
+        tokio::time::timeout(limit, Box::pin(asking)).map(move |result| result.unwrap_or_else(late))
+    }
+}

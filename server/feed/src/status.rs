@@ -1,0 +1,183 @@
+//! The health and the counters of a feed.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use forebay_origin::Fault;
+use parking_lot::Mutex;
+
+use super::change::{Affected, AffectedKeys, FeedPosition};
+
+/// The state of a feed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum FeedState {
+    /// The feed does not report changes yet, or no group uses it.
+    #[default]
+    Starting,
+    /// The feed reports changes as they are committed.
+    Following,
+    /// The feed has failed and tries again, for example because it lost its connection.
+    Retrying,
+    /// The feed was closed.
+    Closed,
+}
+
+impl FeedState {
+    /// The name in metrics and INFO.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            FeedState::Starting => "starting",
+            FeedState::Following => "following",
+            FeedState::Retrying => "retrying",
+            FeedState::Closed => "closed",
+        }
+    }
+}
+
+/// A feed's health and counters at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct FeedStatus {
+    /// The current state.
+    pub state: FeedState,
+    /// Problems that stop the feed, exclude groups from it, or make it invalidate more keys than
+    /// necessary. Each has a hint.
+    pub faults: Vec<Fault>,
+    /// True until the feed `wal` has read the log that was there when its stream started.
+    pub is_catching_up: bool,
+    /// The groups whose changes the feed cannot report. `faults` has the reasons.
+    pub excluded: Vec<String>,
+    /// Those of them whose own query, rules or tables are the reason.
+    pub broken: Vec<String>,
+    /// The error of the current interruption. Empty while the feed reports changes.
+    pub last_error: String,
+    /// The latest error and its time. It stays after the feed has recovered.
+    pub last_failure: Option<(Instant, String)>,
+    /// The position up to which all events are applied.
+    pub confirmed: FeedPosition,
+    /// The position up to which the feed has read.
+    pub read: FeedPosition,
+    /// The size of the unconfirmed write-ahead log at the last check. Always 0 for `notify` and
+    /// `kafka`.
+    pub lag_bytes: u64,
+    /// The size of the write-ahead log that the database keeps for the feed, at the last check.
+    /// Always 0 for `notify` and `kafka`.
+    pub retained_bytes: u64,
+    /// The number of unread messages at Kafka's brokers, at the last response. It is an estimate
+    /// for partitions that cannot be read. Always 0 for `wal` and `notify`.
+    pub lag_messages: u64,
+    /// How long the oldest unconfirmed change has waited. Always 0 for `notify`.
+    pub unconfirmed_for: Duration,
+    /// The delay of the last reported change: from its commit, by the database's clock, to its
+    /// report, by this node's clock.
+    pub delay: Duration,
+    /// The time at which the feed reported the latest change.
+    pub last_change: Option<Instant>,
+    /// Counters since the start.
+    pub counts: FeedCounts,
+}
+
+impl FeedStatus {
+    pub(crate) fn fail(&mut self, error: String) {
+        self.last_failure = Some((Instant::now(), error.clone()));
+        (self.state, self.last_error) = (FeedState::Retrying, error);
+    }
+}
+
+macro_rules! counters {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// Counters of a feed since its start.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+        pub struct FeedCounts { $($(#[$doc])* pub $name: u64,)* }
+
+        #[derive(Debug, Default)]
+        pub(crate) struct Counters { $(pub(crate) $name: AtomicU64,)* }
+
+        impl Counters {
+            pub(crate) fn read(&self) -> FeedCounts {
+                FeedCounts { $($name: self.$name.load(Relaxed),)* }
+            }
+        }
+    };
+}
+
+counters! {
+    /// Reported transactions. The feeds `notify` and `kafka` count a transaction several times if
+    /// they report it in several events.
+    transactions,
+    /// Rows that were read.
+    rows,
+    /// Reported keys.
+    keys,
+    /// How often changes or unreadable messages invalidated all keys of a group at once. `gaps` are
+    /// not counted here.
+    whole_groups,
+    /// How often all keys of a group were invalidated because a row lacked the values of its key.
+    untold_keys,
+    /// How often a row had no key in a group because a column was NULL. An update can count twice:
+    /// for the old row and for the new one.
+    null_keys,
+    /// Changes of tables that are in no group's `invalidated_by`.
+    unmapped,
+    /// Messages that could not be read. Each invalidates all keys of all groups with this feed.
+    unreadable,
+    /// How often the feed has reported that changes may have been missed.
+    gaps,
+    /// How often the feed has stopped and tried again, for example because it lost its connection.
+    interruptions,
+    /// Barriers that the feed has sent. Each has cost the database a query or two.
+    barriers,
+}
+
+/// The feed's status and counters. Its task writes them.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) counters: Counters,
+    status: Mutex<FeedStatus>,
+}
+
+impl Health {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut FeedStatus)) {
+        change(&mut self.status.lock());
+    }
+
+    /// Counts the keys of an event.
+    pub(crate) fn count(&self, affected: &[Affected]) {
+        if !affected.is_empty() {
+            self.update(|status| status.last_change = Some(Instant::now()));
+        }
+        for affected in affected {
+            match &affected.keys {
+                AffectedKeys::All => count(&self.counters.whole_groups),
+                AffectedKeys::These(keys) => add(&self.counters.keys, keys.len() as u64),
+                AffectedKeys::Parts(_) | AffectedKeys::Rows(..) => {}
+            }
+        }
+    }
+
+    /// The error of the feed, while it tries again.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let status = self.status.lock();
+        (status.state == FeedState::Retrying).then(|| status.last_error.clone())
+    }
+
+    /// The groups whose changes the feed cannot report, and its first fault.
+    pub(crate) fn exclusion(&self) -> Option<(Vec<String>, String)> {
+        let status = self.status.lock();
+        let first = status.excluded.first()?;
+        let place = format!("group \"{first}\".");
+        let fault = status.faults.iter().find(|fault| fault.place.starts_with(&place)).or(status.faults.first());
+        Some((status.excluded.clone(), fault.map(|fault| fault.problem.clone()).unwrap_or_default()))
+    }
+
+    pub(crate) fn status(&self) -> FeedStatus {
+        FeedStatus { counts: self.counters.read(), ..self.status.lock().clone() }
+    }
+}
+
+pub(crate) fn count(counter: &AtomicU64) {
+    add(counter, 1);
+}
+
+pub(crate) fn add(counter: &AtomicU64, more: u64) {
+    counter.fetch_add(more, Relaxed);
+}

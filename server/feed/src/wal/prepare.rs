@@ -1,0 +1,156 @@
+//! Creates the publication and the slot.
+
+use std::sync::Arc;
+
+use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::{Fault, Feed, GroupConfig};
+use sqlx::postgres::PgConnection;
+
+use super::follow::Follower;
+use super::publication::{Publication, Refusal};
+use super::server::server_fault;
+use super::slot::{Slot, terminate};
+use crate::outlet::End;
+use crate::restores::{Objects, Restores, tag};
+use crate::tables::Survey;
+use crate::usage::Usage;
+
+/// While a slot is being created, the feed looks at its tables after each so many intervals of its checks.
+const CHECKS_PER_LOOK: u32 = 3;
+
+/// Removes the session's time limits, and returns its pid.
+const WAIT_FOR_EVER: &str = "SELECT pg_backend_pid(), count(set_config(name, '0', false)) FROM pg_catalog.pg_settings
+    WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
+
+/// The sessions for which the session `$1` waits.
+const BLOCKERS: &str = "
+    SELECT string_agg(CASE pid WHEN 0 THEN 'a prepared transaction (see pg_prepared_xacts)'
+        ELSE format('pid %s (role %I, database %I, application %L)', pid, concat(usename), concat(datname), application_name) END, ', ')
+    FROM unnest(pg_blocking_pids($1)) pid LEFT JOIN pg_catalog.pg_stat_activity USING (pid)";
+
+impl Follower {
+    /// Checks the server and the tables, and completes the publication.
+    pub(super) async fn prepare(&mut self, control: &mut PgConnection, groups: &[GroupConfig]) -> Result<Survey, End> {
+        if let Some(fault) = server_fault(control).await? {
+            return Err(self.outlet.refuse(fault));
+        }
+        // The survey alters no table during a restore.
+        self.publications(control).await?;
+        let mut survey = self.outlet.survey(control, groups, Feed::Wal).await?;
+        let mut publication = self.choose_publication(control, &mut survey).await?;
+        survey.is_unfinished |= !publication.drop_surplus(control, &mut self.outlet).await?;
+        if survey.tables.is_empty() {
+            self.outlet.note_coverage(groups, Feed::Wal, &survey);
+            self.outlet.report_faults(survey.all_faults());
+            return Err(self.outlet.refuse_without_tables(&survey));
+        }
+        let mut refusal = None;
+        if !publication.missing.is_empty() {
+            // The feed did not receive changes of tables that the publication lacked.
+            let incomplete = survey.groups_of(&publication.lacking);
+            self.memory.uncover(|group| incomplete.contains(group));
+            refusal = self.complete(control, &publication).await?;
+            publication = Publication::look_up(control, &publication.name, &survey).await?;
+            let incomplete = survey.groups_of(&publication.lacking);
+            survey.covered.retain(|group, _| !incomplete.contains(group));
+        }
+        survey.add_stamps(|name, table| publication.stamp(name, table));
+        survey.is_unfinished |= refusal.as_ref().is_some_and(|refusal| refusal.is_passing);
+        let refused = refusal.map(|refusal| refusal.fault);
+        self.outlet.note_coverage(groups, Feed::Wal, &survey);
+        self.outlet.report_faults(survey.all_faults().into_iter().chain(refused.clone()).collect());
+        match refused {
+            Some(fault) if survey.covered.is_empty() => Err(self.outlet.refuse(fault)),
+            _ => Ok(survey),
+        }
+    }
+
+    /// The names of the feed's publications, the newest first. Also notes whether another session has replaced it.
+    pub(super) async fn publications(&mut self, control: &mut PgConnection) -> Result<Vec<String>, SessionError> {
+        let all = Publication::all(control, &self.outlet.config.name).await?;
+        self.outlet.restores.compare(objects(&all));
+        Ok(all.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Takes the newest publication, and drops older ones.
+    async fn choose_publication(
+        &mut self,
+        control: &mut PgConnection,
+        survey: &mut Survey,
+    ) -> Result<Publication, SessionError> {
+        let (mut all, feed) = (self.publications(control).await?.into_iter(), self.outlet.config.name.clone());
+        let may_rename = self.outlet.config.is_upgraded() && survey.tables.values().all(|table| table.is_owned);
+        let tagged = (may_rename && self.outlet.restores.has_seen_drop()).then(|| format!("{feed}-{}", tag()));
+        let name = all.next().or(tagged).filter(|name| *name != feed);
+        for older in all {
+            if self.outlet.restores.may_alter(control).await? {
+                Publication::drop_own(control, &older).await?;
+            } else {
+                survey.is_unfinished = true;
+            }
+        }
+        let publication = Publication::look_up(control, name.as_ref().unwrap_or(&feed), survey).await?;
+        // A slot cannot decode the log from before its publication.
+        if (!publication.existed || name != self.memory.publication) && !self.memory.slot.is_empty() {
+            self.discard("the publication was gone".into());
+        }
+        self.memory.publication = name;
+        Ok(publication)
+    }
+
+    async fn complete(
+        &mut self,
+        control: &mut PgConnection,
+        publication: &Publication,
+    ) -> Result<Option<Refusal>, SessionError> {
+        // A restore may have begun since the last look.
+        self.publications(control).await?;
+        if !self.outlet.restores.may_alter(control).await? {
+            return Ok(Some(Refusal { fault: Restores::fault(), is_passing: true }));
+        }
+        let refusal = publication.complete(control).await?;
+        self.outlet.restores.remember(objects(&Publication::all(control, &self.outlet.config.name).await?));
+        Ok(refusal)
+    }
+
+    /// Postgres creates a slot when the transactions that are open have ended, twice. Starting again would
+    /// only find new ones, so the creation has its own connection and no time limit.
+    pub(super) async fn create_slot(&mut self, control: &mut PgConnection, slot: &str) -> Result<(), End> {
+        let mut creator = self.outlet.connect(&self.address).await?;
+        // No node removes the publication while this session can still create a slot.
+        Usage::of(&self.outlet.config.name, Feed::Wal).begin(&mut creator).await?;
+        let pid: i32 = sqlx::query_scalar(WAIT_FOR_EVER).fetch_one(&mut creator).await.map_err(session_error)?;
+        let mut creating = std::pin::pin!(Slot::create(&mut creator, slot));
+        loop {
+            if let Ok(created) =
+                tokio::time::timeout(self.outlet.config.watch_every * CHECKS_PER_LOOK, &mut creating).await
+            {
+                return Ok(created?);
+            }
+            if let Err(end) = self.report_wait(control, pid).await {
+                self.outlet.ask(terminate(control, pid)).await?;
+                return Err(end);
+            }
+        }
+    }
+
+    async fn report_wait(&mut self, control: &mut PgConnection, pid: i32) -> Result<(), End> {
+        let asking =
+            async { sqlx::query_scalar(BLOCKERS).bind(pid).fetch_one(&mut *control).await.map_err(session_error) };
+        let blockers: Option<String> = self.outlet.ask(asking).await?;
+        // A published table may lose its key meanwhile.
+        let groups = Arc::clone(&self.outlet.groups.borrow());
+        let mut faults = self.prepare(control, &groups).await?.all_faults();
+        if let Some(blockers) = blockers {
+            let problem =
+                format!("the replication slot is created when open transactions have ended, and waits for {blockers}");
+            faults.insert(0, Fault::unplaced("feed", problem, "wait, or end that transaction"));
+            self.outlet.report_faults(faults);
+        }
+        Ok(())
+    }
+}
+
+fn objects(publications: &[(String, i64)]) -> Objects {
+    Objects { root: publications.first().map(|(_, oid)| *oid), ..Objects::default() }
+}
