@@ -6,12 +6,11 @@
 //! | `follow` | reads the topics, reports changes, and reconnects after errors |
 //! | `attach` | finds the brokers that lead the partitions, and the partitions that cannot be read |
 //! | `check` | finds problems of the topics and the tables, for `forebay check` |
-//! | `config` | the addresses, the topics, TLS and the credentials |
 //! | `offsets` | tracks which offsets were read, and which are applied |
 //! | `lag` | measures how far the feed is behind |
-//! | `message`, `row`, `tombstones` | parse messages, and find the keys that a changed row invalidates |
+//! | `row`, `tombstones` | find the keys that a changed row invalidates |
 //! | `publications` | the partitions of partitioned tables, and how they are published |
-//! | `broker`, `requests`, `records`, `wire`, `sasl`, `token` | the part of Kafka's protocol that reading needs |
+//! | `broker`, `requests`, `token` | the part of Kafka's protocol that reading needs, with [`forebay_rows::kafka`] |
 //!
 //! The protocol is implemented here, because the existing crates do not fit. One wraps a C library.
 //! The other (rskafka 0.6) supports TLS only with aws-lc-rs, stops at the first transaction of a
@@ -22,15 +21,12 @@ mod broker;
 mod check;
 mod follow;
 mod lag;
-mod message;
 mod offsets;
 mod publications;
-mod records;
 mod requests;
 mod row;
 mod token;
 mod tombstones;
-mod wire;
 
 pub(super) use check::{check_tables, check_topics};
 pub(crate) use offsets::TopicMemory;

@@ -5,7 +5,7 @@
 //! | `change`, `handle`, `config`, `status` | the interface: events, configuration, health |
 //! | `barrier` | tells when the commits up to a moment have taken effect |
 //! | `derived` | the rules of `invalidated_by` that follow from a query, and the check of lists |
-//! | `mapping` | from a changed row to keys; pure |
+//! | [`forebay_rows`] | from a changed row to keys; pure |
 //! | `lookup` | reverse queries, from a changed row to keys by joins |
 //! | `tables` | looks up the tables that groups name |
 //! | `definitions`, `storage`, `catalog_watch` | notice altered tables, views, functions and types |
@@ -45,7 +45,6 @@ mod kafka;
 mod lasting;
 mod log_once;
 mod lookup;
-mod mapping;
 mod model;
 mod notify;
 mod outlet;
@@ -63,13 +62,13 @@ mod visibility;
 mod wal;
 
 pub use barrier::{Barrier, BarrierError};
-pub use change::{
-    Affected, AffectedKeys, FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, MAX_BYTES_OF_CHANGE,
-    MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
-};
+pub use change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
 pub use config::FeedConfig;
 pub use derived::{Analyst, ReviewFindings, RuleKind, is_blind_spot, review};
 pub use footprint::{FootprintError, Leftover};
+pub use forebay_rows::gathered::{
+    Affected, AffectedKeys, MAX_BYTES_OF_CHANGE, MAX_KEYS_OF_CHANGE, MAX_KEYS_OF_TRANSACTION,
+};
 pub use handle::{ChangeFeed, FeedView};
 pub use lookup::{Lookups, MAX_KEYS_OF_LOOKUP};
 pub use status::{FeedCounts, FeedState, FeedStatus};

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use forebay_origin::internals::{SessionError, session_error};
 use forebay_origin::{Lookup, Origin};
+use forebay_rows::gathered::AffectedKeys;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -20,7 +21,6 @@ use sqlx::{AssertSqlSafe, Executor, Row};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::address::Address;
-use super::change::AffectedKeys;
 use super::log_once::LogOnce;
 
 /// The most keys that one query may find. Beyond them, loading the group again costs less.

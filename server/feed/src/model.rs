@@ -8,9 +8,10 @@ use bytes::Bytes;
 use forebay_origin::internals::SessionError;
 use forebay_origin::model::{ModelCommit, ModelRequest, ModelSession};
 use forebay_origin::{Feed, GroupConfig, GroupsWatch, Snapshot, Xid};
+use forebay_rows::gathered::{Affected, AffectedKeys};
 
 use super::attempts::{Source, follow_until_closed};
-use super::change::{Affected, AffectedKeys, FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
+use super::change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
 use super::config::FeedConfig;
 use super::handle::ChangeFeed;
 use super::outlet::{End, Outlet};

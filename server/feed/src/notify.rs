@@ -6,7 +6,6 @@
 mod change_table;
 mod collector;
 mod listen;
-mod payload;
 mod probe;
 mod pump;
 mod reader;

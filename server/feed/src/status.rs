@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use forebay_origin::Fault;
+use forebay_rows::gathered::{Affected, AffectedKeys};
 use parking_lot::Mutex;
 
-use super::change::{Affected, AffectedKeys, FeedPosition};
+use super::change::FeedPosition;
 
 /// The state of a feed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

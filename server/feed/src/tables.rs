@@ -12,12 +12,12 @@ use forebay_origin::internals::{Accepted, Filter, Refinement, SessionError, quot
 use forebay_origin::{
     Derived, DerivedGroups, Fault, Feed, GroupConfig, Invalidation, Refresh, TableName, WriteStrategy, nearest,
 };
+use forebay_rows::mapping::{ColumnFact, Mapping, TableFacts};
 use sqlx::Row;
 use sqlx::postgres::PgConnection;
 
 use super::definitions::{Definitions, Object, SUM, Uses, words_of};
 use super::identity::{Identities, Member};
-use super::mapping::{ColumnFact, Facts, Mapping};
 use crate::derived::{Deriver, is_passing};
 use found::{Found, FoundColumn};
 use queries::{COLUMNS, TABLES};
@@ -37,7 +37,7 @@ pub(crate) struct Survey {
     /// The part of the rules that every node needs.
     pub(crate) derived: DerivedGroups,
     /// The types of the columns, and how keys spell their values.
-    pub(crate) facts: Facts,
+    pub(crate) facts: TableFacts,
     /// The tables that the feed can follow, with their schemas.
     pub(crate) tables: BTreeMap<TableName, Table>,
     /// The groups without an entry in `faults`, each with a description of its tables and of its

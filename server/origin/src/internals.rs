@@ -1,4 +1,4 @@
-//! The items that `forebay-feed` and `forebay-advisor` share with loads. No other crate uses them.
+//! The items that the feeds and the advisor share with loads. The node does not use them.
 
 pub use crate::config::FEED_ORIGIN;
 pub use crate::config::script::create_index;

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use forebay_origin::internals::{Pem, TlsFiles, Verify, handshake};
 use forebay_origin::{Fault, KafkaConfig, KafkaTls};
+use forebay_rows::kafka::wire::{WireReader, WireWriter};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::requests::{ApiVersions, Request, SupportedVersions, in_words};
-use super::wire::{WireReader, WireWriter};
 /// The client id that brokers see.
 const CLIENT: &str = "forebay";
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use forebay_origin::internals::{Name, SessionError};
 use forebay_origin::{Fault, KafkaConfig, TableName};
+use forebay_rows::kafka::message::Message;
+use forebay_rows::kafka::records::batches;
 use sqlx::postgres::PgConnection;
 
 use super::attach::{Attached, KafkaCluster};
-use super::message::Message;
 use super::offsets::{ByPartition, Logs};
 use super::publications::advice_on_partitions;
-use super::records::batches;
 use crate::tables::{Survey, Table};
 
 /// The number of offsets at the end of each partition that are read to see the format. The last

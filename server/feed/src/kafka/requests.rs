@@ -7,7 +7,8 @@ mod partitions;
 
 use std::collections::BTreeMap;
 
-use super::wire::{Malformed, WireReader, WireWriter};
+use forebay_rows::kafka::wire::{MalformedResponse, WireReader, WireWriter};
+
 #[cfg(test)]
 pub(super) use metadata::PartitionMetadata;
 pub(super) use metadata::{Metadata, MetadataRequest, TopicMetadata};
@@ -37,7 +38,7 @@ pub(super) trait Request {
 
     fn write(&self, writer: &mut WireWriter, is_later: bool);
 
-    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, Malformed>;
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, MalformedResponse>;
 }
 
 /// Asks which kinds of requests the broker supports.
@@ -57,7 +58,7 @@ impl Request for ApiVersions {
 
     fn write(&self, _: &mut WireWriter, _: bool) {}
 
-    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<SupportedVersions, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<SupportedVersions, MalformedResponse> {
         let error = reader.int16()?;
         let highest = reader.list(|reader| {
             let key = reader.int16()?;
@@ -87,7 +88,7 @@ impl Request for SaslHandshake {
         writer.text(self.0);
     }
 
-    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Mechanisms, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Mechanisms, MalformedResponse> {
         Ok(Mechanisms { error: reader.int16()?, names: reader.list(WireReader::text)? })
     }
 }
@@ -115,7 +116,7 @@ impl Request for SaslAuthenticate {
         writer.blob(&self.0);
     }
 
-    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<SaslResponse, Malformed> {
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<SaslResponse, MalformedResponse> {
         let (error, problem, bytes) = (reader.int16()?, reader.text()?, reader.blob()?.to_vec());
         Ok(SaslResponse { error, problem, bytes, lifetime: if is_later { reader.int64()? } else { 0 } })
     }

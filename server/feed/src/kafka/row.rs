@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use forebay_origin::internals::Spelling;
 use forebay_origin::{TableName, Xid};
+use forebay_rows::gathered::Gathered;
+use forebay_rows::kafka::message::{ColumnValue, Columns, Message, Op};
+use forebay_rows::mapping::{BoundRelation, Column, Mapped, Mapping, OldRow, Relation, RowCell, RowChange, TableFacts};
 
-use super::message::{Columns, Message, Op, Value};
 use super::publications::Partitions;
-use crate::change::Gathered;
-use crate::mapping::{BoundRelation, Cell, Column, Facts, Mapped, Mapping, OldRow, Relation, RowChange};
 use crate::tables::{Survey, Table};
 
 /// Debezium writes this in place of a large value that an update has not changed.
@@ -124,7 +124,7 @@ fn readings(message: &Message) -> impl Iterator<Item = (Option<&str>, &str)> {
 }
 
 impl Bound {
-    fn of(name: &TableName, table: &Table, mapping: &Mapping, facts: &Facts, next_xid: Xid) -> Bound {
+    fn of(name: &TableName, table: &Table, mapping: &Mapping, facts: &TableFacts, next_xid: Xid) -> Bound {
         let schema = name.schema.clone().unwrap_or_default();
         let column = |column: &String| Column {
             type_oid: facts.type_of(&schema, &name.name, column),
@@ -209,49 +209,51 @@ enum Printed<'m> {
 
 impl<'m> Printed<'m> {
     /// The value as the message has it, to compare it with another value of the same column.
-    fn as_written(value: Option<&'m Value>) -> Self {
+    fn as_written(value: Option<&'m ColumnValue>) -> Self {
         match value {
-            Some(Value::Null) => Printed::Null,
-            Some(Value::Text(text)) if text == UNTOUCHED => Printed::Untouched,
-            Some(Value::Text(text)) => Printed::Text(text.into()),
-            Some(Value::Integer(number)) => Printed::Text(number.to_string().into()),
-            Some(Value::Bool(value)) => Printed::Text(value.to_string().into()),
-            Some(Value::Other) | None => Printed::Unknown,
+            Some(ColumnValue::Null) => Printed::Null,
+            Some(ColumnValue::Text(text)) if text == UNTOUCHED => Printed::Untouched,
+            Some(ColumnValue::Text(text)) => Printed::Text(text.into()),
+            Some(ColumnValue::Integer(number)) => Printed::Text(number.to_string().into()),
+            Some(ColumnValue::Bool(value)) => Printed::Text(value.to_string().into()),
+            Some(ColumnValue::Other) | None => Printed::Unknown,
         }
     }
 
     /// The value as Postgres prints it, for a column with this spelling. `Unknown` in case of
     /// doubt.
-    fn of(value: Option<&'m Value>, spelling: Spelling) -> Self {
+    fn of(value: Option<&'m ColumnValue>, spelling: Spelling) -> Self {
         let text = match (value, spelling) {
-            (Some(Value::Null), _) => return Printed::Null,
-            (Some(Value::Text(text)), _) if text == UNTOUCHED => return Printed::Untouched,
-            (Some(Value::Integer(number)), Spelling::Integer) => Some(number.to_string().into()),
-            (Some(Value::Text(text)), Spelling::Integer) => {
+            (Some(ColumnValue::Null), _) => return Printed::Null,
+            (Some(ColumnValue::Text(text)), _) if text == UNTOUCHED => return Printed::Untouched,
+            (Some(ColumnValue::Integer(number)), Spelling::Integer) => Some(number.to_string().into()),
+            (Some(ColumnValue::Text(text)), Spelling::Integer) => {
                 text.parse::<i64>().ok().map(|number| number.to_string().into())
             }
-            (Some(Value::Text(text)), Spelling::Uuid) => canonical_uuid(text),
-            (Some(Value::Text(text)), Spelling::Date) => is_date(text).then_some(Cow::Borrowed(text.as_str())),
-            (Some(Value::Text(text)), Spelling::Printed) => Some(Cow::Borrowed(text.as_str())),
-            (Some(Value::Bool(value)), Spelling::Bool) => Some(if *value { "t" } else { "f" }.into()),
-            (Some(Value::Text(text)), Spelling::Bool) => match text.as_str() {
+            (Some(ColumnValue::Text(text)), Spelling::Uuid) => canonical_uuid(text),
+            (Some(ColumnValue::Text(text)), Spelling::Date) => is_date(text).then_some(Cow::Borrowed(text.as_str())),
+            (Some(ColumnValue::Text(text)), Spelling::Printed) => Some(Cow::Borrowed(text.as_str())),
+            (Some(ColumnValue::Bool(value)), Spelling::Bool) => Some(if *value { "t" } else { "f" }.into()),
+            (Some(ColumnValue::Text(text)), Spelling::Bool) => match text.as_str() {
                 "t" | "true" => Some("t".into()),
                 "f" | "false" => Some("f".into()),
                 _ => None,
             },
-            (Some(Value::Text(text)), Spelling::Bytes) if text.starts_with("\\x") => Some(Cow::Borrowed(text.as_str())),
+            (Some(ColumnValue::Text(text)), Spelling::Bytes) if text.starts_with("\\x") => {
+                Some(Cow::Borrowed(text.as_str()))
+            }
             _ => None,
         };
         text.map_or(Printed::Unknown, Printed::Text)
     }
 }
 
-fn cells<'m>(row: &'m [Printed<'m>]) -> Vec<Cell<'m>> {
+fn cells<'m>(row: &'m [Printed<'m>]) -> Vec<RowCell<'m>> {
     let cell = |printed: &'m Printed<'m>| match printed {
-        Printed::Null => Cell::Null,
-        Printed::Untouched => Cell::Unchanged,
-        Printed::Unknown => Cell::Binary,
-        Printed::Text(text) => Cell::Text(text.as_bytes()),
+        Printed::Null => RowCell::Null,
+        Printed::Untouched => RowCell::Unchanged,
+        Printed::Unknown => RowCell::Binary,
+        Printed::Text(text) => RowCell::Text(text.as_bytes()),
     };
     row.iter().map(cell).collect()
 }

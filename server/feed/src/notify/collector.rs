@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use forebay_origin::Xid;
+use forebay_rows::gathered::Gathered;
+use forebay_rows::mapping::{BoundRelation, Column, Mapping, Relation, TableFacts};
+use forebay_rows::payload::Payload;
 
-use super::payload::Payload;
-use crate::change::{FeedChange, FeedEvent, FeedPosition, Gathered};
+use crate::change::{FeedChange, FeedEvent, FeedPosition};
 use crate::log_once::LogOnce;
-use crate::mapping::{BoundRelation, Column, Facts, Mapping, Relation};
 use crate::outlet::{End, Outlet};
 use crate::status::{add, count};
 use crate::tables::Survey;
@@ -22,7 +23,7 @@ const MAX_KINDS: usize = 10_000;
 #[derive(Default)]
 pub(super) struct Collector {
     mapping: Mapping,
-    facts: Facts,
+    facts: TableFacts,
     tables: HashMap<(String, String, Vec<String>, usize), Arc<BoundRelation>>,
     logged: LogOnce,
     xid: Option<Xid>,
@@ -89,7 +90,7 @@ impl Collector {
 
     async fn add_rows(&mut self, read: &Payload, payload: &str, outlet: &Outlet) -> Result<(), End> {
         let (bound, counters) = (self.bind(read), &outlet.health.counters);
-        for index in 0..read.len() {
+        for index in 0..read.changes() {
             count(&counters.rows);
             add(&counters.unmapped, bound.is_unmapped().into());
             if self.gathered.is_full() {

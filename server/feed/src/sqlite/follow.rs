@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use forebay_origin::internals::SessionError;
 use forebay_origin::{Feed, GroupConfig};
+use forebay_rows::gathered::Gathered;
+use forebay_rows::mapping::{BoundRelation, RowCell, RowChange};
 
 use super::changes::{ChangeTable, ChangedRow, Cursor};
 use super::database::{LockFile, SqliteDatabase, is_read_only_error};
@@ -15,8 +17,7 @@ use super::objects::{Objects, remove_unused};
 use super::read_only;
 use super::survey::SqliteSurvey;
 use crate::attempts::{Source, follow_until_closed};
-use crate::change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap, Gathered};
-use crate::mapping::{BoundRelation, Cell, RowChange};
+use crate::change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
 use crate::outlet::{End, FURTHER_TABLES, Outlet, is_wanted};
 use crate::status::{add, count};
 
@@ -206,7 +207,7 @@ impl Poller {
         let Some(relation) = relation else { return count(&counters.unmapped) };
         let mapped = row.values().and_then(|values| {
             let cells =
-                values.iter().map(|value| value.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())));
+                values.iter().map(|value| value.as_ref().map_or(RowCell::Null, |text| RowCell::Text(text.as_bytes())));
             relation.change(&RowChange::Insert { new: cells.collect() }, gathered).ok()
         });
         match mapped {

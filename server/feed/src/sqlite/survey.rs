@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use forebay_origin::internals::{Form, Query, SessionError, Spelling};
 use forebay_origin::{Derived, Feed, GroupConfig, Invalidation, Keying, TableName};
+use forebay_rows::mapping::{BoundRelation, Column, ColumnFact, Mapping, Relation};
 
 use super::changes::ChangeTable;
 use super::database::SqliteDatabase;
 use super::schema::{Comparison, QueryInputs, SqliteColumn, SqliteTable};
 use super::triggers::FollowedTable;
-use crate::mapping::{BoundRelation, Column, ColumnFact, Mapping, Relation};
 use crate::tables::{NO_TABLE, Survey, no_column};
 
 /// SQLite's name for the opened file.

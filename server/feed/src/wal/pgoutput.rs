@@ -5,7 +5,7 @@
 //! Invalid bytes are an error, and never a panic. The values of rows are not copied. The layout is
 //! that of PostgreSQL's documentation, "Logical Replication Message Formats".
 
-use crate::mapping::{Cell, Column, OldRow, Relation, RowChange};
+use forebay_rows::mapping::{Column, OldRow, Relation, RowCell, RowChange};
 
 /// A message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,22 +153,28 @@ impl<'m> MessageReader<'m> {
         Ok(OldRow { is_complete: kind == b'O', cells: self.cells()? })
     }
 
-    fn cells(&mut self) -> Result<Vec<Cell<'m>>, MessageError> {
-        (0..self.count()?).map(|_| self.cell()).collect()
+    fn cells(&mut self) -> Result<Vec<RowCell<'m>>, MessageError> {
+        let count = self.count()?;
+        // Each cell takes a byte or more, which limits the memory to the size of the message.
+        let mut cells = Vec::with_capacity(self.rest.len().min(count));
+        for _ in 0..count {
+            cells.push(self.cell()?);
+        }
+        Ok(cells)
     }
 
-    fn cell(&mut self) -> Result<Cell<'m>, MessageError> {
+    fn cell(&mut self) -> Result<RowCell<'m>, MessageError> {
         Ok(match self.byte()? {
-            b'n' => Cell::Null,
-            b'u' => Cell::Unchanged,
+            b'n' => RowCell::Null,
+            b'u' => RowCell::Unchanged,
             b't' => {
                 let length = self.length()?;
-                Cell::Text(self.take(length)?)
+                RowCell::Text(self.take(length)?)
             }
             b'b' => {
                 let length = self.length()?;
                 self.take(length)?;
-                Cell::Binary
+                RowCell::Binary
             }
             kind => return Err(MessageError::Cell(kind)),
         })

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use forebay_origin::Xid;
+use forebay_rows::gathered::Gathered;
+use forebay_rows::mapping::{BoundRelation, Mapping, Relation, RowChange, TableFacts, WrongWidth};
 
 use super::pgoutput::{Message, MessageError, RELATION};
-use crate::change::{FeedChange, FeedPosition, Gathered};
+use crate::change::{FeedChange, FeedPosition};
 use crate::log_once::LogOnce;
-use crate::mapping::{BoundRelation, Facts, Mapping, Relation, RowChange, WrongWidth};
 use crate::status::{Health, add, count};
 
 /// 2000-01-01, the origin of Postgres' timestamps.
@@ -27,7 +28,7 @@ const MAX_TABLES: usize = 20_000;
 pub(crate) struct Transactions {
     health: Arc<Health>,
     mapping: Mapping,
-    facts: Facts,
+    facts: TableFacts,
     tables: HashMap<u32, Table>,
     /// The id of a recent transaction. The log has only the lower 32 bits of each id, and the upper
     /// bits are derived from this one.
@@ -80,7 +81,7 @@ impl Transactions {
         Transactions {
             health,
             mapping: Mapping::default(),
-            facts: Facts::default(),
+            facts: TableFacts::default(),
             tables: HashMap::new(),
             recent_xid,
             open: None,
@@ -91,7 +92,7 @@ impl Transactions {
     }
 
     /// Replaces the groups, and what is known about their tables.
-    pub(crate) fn map(&mut self, mapping: Mapping, facts: Facts) {
+    pub(crate) fn map(&mut self, mapping: Mapping, facts: TableFacts) {
         (self.mapping, self.facts) = (mapping, facts);
         for table in self.tables.values_mut() {
             table.bound = self.mapping.bind(&table.relation, &self.facts);

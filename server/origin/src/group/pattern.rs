@@ -99,7 +99,9 @@ impl KeyPattern {
         if parts.len() != self.captures.len() || self.is_array {
             return None;
         }
-        let mut key = self.prefix.to_vec();
+        let rest: usize = self.captures.iter().zip(parts).map(|(capture, part)| part.len() + capture.until.len()).sum();
+        let mut key = Vec::with_capacity(self.prefix.len() + rest);
+        key.extend_from_slice(&self.prefix);
         for (capture, part) in self.captures.iter().zip(parts) {
             key.extend_from_slice(part);
             key.extend_from_slice(&capture.until);

@@ -5,6 +5,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use forebay_origin::internals::SessionError;
 use forebay_origin::{Snapshot, Xid};
+use forebay_rows::gathered::Gathered;
+use forebay_rows::kafka::message::{Message, NamedXid, Op};
+use forebay_rows::kafka::records::{Content, KafkaRecord, RecordBatch, batches};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use sqlx::postgres::PgConnection;
@@ -12,11 +15,9 @@ use tokio::time::MissedTickBehavior;
 
 use super::Follower;
 use crate::catalog_watch::CatalogWatch;
-use crate::change::{FeedChange, FeedEvent, Gap, Gathered};
+use crate::change::{FeedChange, FeedEvent, Gap};
 use crate::kafka::attach::{PartitionReader, Responses};
-use crate::kafka::message::{Message, NamedXid, Op};
 use crate::kafka::offsets::TopicPartition;
-use crate::kafka::records::{Batch, Content, Record, batches};
 use crate::kafka::requests::{Fetched, OFFSET_OUT_OF_RANGE, in_words};
 use crate::kafka::row::Tables;
 use crate::outlet::{End, FURTHER_TABLES};
@@ -168,7 +169,7 @@ impl Follower {
         &mut self,
         place: &TopicPartition,
         next: i64,
-        batch: &Batch,
+        batch: &RecordBatch,
         following: &mut Following,
     ) -> Result<(), End> {
         if let Content::Unreadable(problem) = batch.content {
@@ -187,7 +188,7 @@ impl Follower {
     async fn take_record(
         &mut self,
         place: &TopicPartition,
-        record: &Record<'_>,
+        record: &KafkaRecord<'_>,
         following: &mut Following,
     ) -> Result<(), End> {
         match record.value.map(Message::read) {

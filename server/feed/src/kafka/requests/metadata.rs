@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use forebay_rows::kafka::wire::{MalformedResponse, WireReader, WireWriter};
+
 use super::{NO_EPOCH, Request};
-use crate::kafka::wire::{Malformed, WireReader, WireWriter};
 
 /// A broker's description of the Kafka cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -56,13 +57,13 @@ impl Request for MetadataRequest<'_> {
         }
     }
 
-    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<Metadata, Malformed> {
+    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<Metadata, MalformedResponse> {
         let _throttled = reader.int32()?;
         let brokers = reader.list(|reader| {
             let (number, host, port) = (reader.int32()?, reader.text()?, reader.int32()?);
             let _rack = reader.text()?;
             reader.tags()?;
-            Ok((number, (host, u16::try_from(port).map_err(|_| Malformed)?)))
+            Ok((number, (host, u16::try_from(port).map_err(|_| MalformedResponse)?)))
         })?;
         let _cluster = reader.text()?;
         let _controller = reader.int32()?;
@@ -72,7 +73,7 @@ impl Request for MetadataRequest<'_> {
 }
 
 impl TopicMetadata {
-    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<TopicMetadata, Malformed> {
+    fn read(reader: &mut WireReader<'_>, has_ids: bool) -> Result<TopicMetadata, MalformedResponse> {
         let (error, name) = (reader.int16()?, reader.text()?);
         let id = if has_ids { reader.take(16)? } else { &[] };
         let id = if id.iter().all(|byte| *byte == 0) { String::new() } else { hex(id) };

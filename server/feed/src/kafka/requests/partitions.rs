@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use forebay_rows::kafka::wire::{MalformedResponse, WireReader, WireWriter};
+
 use super::Request;
-use crate::kafka::wire::{Malformed, WireReader, WireWriter};
 
 /// Consumers send this number in place of a replica's id.
 const CONSUMER: i32 = -1;
@@ -43,7 +44,7 @@ impl Request for ListOffsets<'_> {
         });
     }
 
-    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, MalformedResponse> {
         by_topic(reader, |reader| {
             let (partition, error) = (reader.int32()?, reader.int16()?);
             let _time = reader.int64()?;
@@ -68,7 +69,7 @@ impl Request for EndOfEpoch<'_> {
         });
     }
 
-    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, _: bool) -> Result<Self::Response, MalformedResponse> {
         let _throttled = reader.int32()?;
         by_topic(reader, |reader| {
             let (error, partition, _epoch) = (reader.int16()?, reader.int32()?, reader.int32()?);
@@ -146,7 +147,7 @@ impl Request for Fetch<'_> {
         }
     }
 
-    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, Malformed> {
+    fn read(reader: &mut WireReader<'_>, is_later: bool) -> Result<Self::Response, MalformedResponse> {
         let throttle = Duration::from_millis(reader.int32()?.try_into().unwrap_or(0));
         if is_later {
             let (error, _session) = (reader.int16()?, reader.int32()?);
@@ -179,7 +180,7 @@ fn write_by_topic<T>(writer: &mut WireWriter, all: &ByTopic<T>, write: impl Fn(&
 
 fn by_topic<T>(
     reader: &mut WireReader<'_>,
-    mut read: impl FnMut(&mut WireReader<'_>) -> Result<T, Malformed>,
-) -> Result<ByTopic<T>, Malformed> {
+    mut read: impl FnMut(&mut WireReader<'_>) -> Result<T, MalformedResponse>,
+) -> Result<ByTopic<T>, MalformedResponse> {
     reader.list(|reader| Ok((reader.text()?, reader.list(&mut read)?)))
 }

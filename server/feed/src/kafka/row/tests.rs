@@ -1,9 +1,9 @@
 use forebay_origin::{Feed, GroupConfig, KeyPattern, Shape};
+use forebay_rows::gathered::AffectedKeys;
+use forebay_rows::kafka::message::NamedXid;
+use forebay_rows::mapping::ColumnFact;
 
 use super::*;
-use crate::change::AffectedKeys;
-use crate::kafka::message::NamedXid;
-use crate::mapping::ColumnFact;
 
 /// The next transaction id at the time when the feed looks up the tables.
 const LOOKED_UP_AT: Xid = Xid(100);
@@ -149,32 +149,32 @@ fn an_update_invalidates_keys_only_if_it_may_change_a_named_column() {
 
 #[test]
 fn values_are_printed_as_postgres_prints_them_or_are_unknown() {
-    let text = |text: &str| Value::Text(text.to_owned());
+    let text = |text: &str| ColumnValue::Text(text.to_owned());
     for (value, spelling, printed) in [
-        (Value::Integer(-7), Spelling::Integer, Some("-7")),
+        (ColumnValue::Integer(-7), Spelling::Integer, Some("-7")),
         (text("007"), Spelling::Integer, Some("7")),
         (text("7.0"), Spelling::Integer, None),
-        (Value::Other, Spelling::Integer, None),
-        (Value::Integer(7), Spelling::Printed, None),
+        (ColumnValue::Other, Spelling::Integer, None),
+        (ColumnValue::Integer(7), Spelling::Printed, None),
         (text(" a"), Spelling::Printed, Some(" a")),
-        (Value::Bool(true), Spelling::Printed, None),
-        (Value::Bool(true), Spelling::Bool, Some("t")),
+        (ColumnValue::Bool(true), Spelling::Printed, None),
+        (ColumnValue::Bool(true), Spelling::Bool, Some("t")),
         (text("false"), Spelling::Bool, Some("f")),
         (text("no"), Spelling::Bool, None),
         (text("A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"), Spelling::Uuid, Some("a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11")),
         (text("{a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1}"), Spelling::Uuid, None),
         (text("2026-11-22"), Spelling::Date, Some("2026-11-22")),
-        (Value::Integer(20_000), Spelling::Date, None),
+        (ColumnValue::Integer(20_000), Spelling::Date, None),
         (text("22.11.2026"), Spelling::Date, None),
         (text("\\x6162"), Spelling::Bytes, Some("\\x6162")),
         (text("YWI="), Spelling::Bytes, None),
-        (Value::Integer(1), Spelling::Ambiguous, None),
+        (ColumnValue::Integer(1), Spelling::Ambiguous, None),
         (text("1.5"), Spelling::Ambiguous, None),
     ] {
         let expected = printed.map_or(Printed::Unknown, |text| Printed::Text(text.into()));
         assert_eq!(Printed::of(Some(&value), spelling), expected, "{value:?} as {spelling:?}");
     }
-    assert_eq!(Printed::of(Some(&Value::Null), Spelling::Ambiguous), Printed::Null);
+    assert_eq!(Printed::of(Some(&ColumnValue::Null), Spelling::Ambiguous), Printed::Null);
     assert_eq!(Printed::of(Some(&text(UNTOUCHED)), Spelling::Integer), Printed::Untouched);
     assert_eq!(Printed::of(None, Spelling::Integer), Printed::Unknown);
 }

@@ -32,16 +32,16 @@ impl Writer {
         self.byte(0)
     }
 
-    fn cells(self, cells: &[Cell<'_>]) -> Self {
+    fn cells(self, cells: &[RowCell<'_>]) -> Self {
         cells.iter().fold(self.u16(cells.len() as u16), |writer, cell| match cell {
-            Cell::Null => writer.byte(b'n'),
-            Cell::Unchanged => writer.byte(b'u'),
-            Cell::Text(text) => {
+            RowCell::Null => writer.byte(b'n'),
+            RowCell::Unchanged => writer.byte(b'u'),
+            RowCell::Text(text) => {
                 let mut writer = writer.byte(b't').u32(text.len() as u32);
                 writer.0.extend_from_slice(text);
                 writer
             }
-            Cell::Binary => writer.byte(b'b').u32(2).u16(7),
+            RowCell::Binary => writer.byte(b'b').u32(2).u16(7),
         })
     }
 
@@ -117,13 +117,13 @@ fn each_kind_of_error_is_named() {
     assert_eq!(MessageError::Kind(b'S').to_string(), "`S` is an unknown kind of message");
 }
 
-fn cell() -> impl Strategy<Value = Cell<'static>> {
+fn cell() -> impl Strategy<Value = RowCell<'static>> {
     let texts: [&'static [u8]; 3] = [b"", b"42", b"\xff\0t"];
     prop_oneof![
-        Just(Cell::Null),
-        Just(Cell::Unchanged),
-        Just(Cell::Binary),
-        prop::sample::select(texts.to_vec()).prop_map(Cell::Text)
+        Just(RowCell::Null),
+        Just(RowCell::Unchanged),
+        Just(RowCell::Binary),
+        prop::sample::select(texts.to_vec()).prop_map(RowCell::Text)
     ]
 }
 

@@ -1,10 +1,10 @@
 use forebay_origin::internals::Spelling;
 use forebay_origin::{Feed, GroupConfig, KeyPattern, Shape};
+use forebay_rows::gathered::{Affected, AffectedKeys, MAX_KEYS_OF_CHANGE};
+use forebay_rows::mapping::{Column, ColumnFact, RowCell};
 
 use super::super::pgoutput::tests::written;
 use super::*;
-use crate::change::{Affected, AffectedKeys, MAX_KEYS_OF_CHANGE};
-use crate::mapping::{Cell, Column, ColumnFact};
 
 const EPOCH: u64 = 5 << 32;
 
@@ -14,7 +14,7 @@ fn transactions() -> (Transactions, Arc<Health>) {
     let key = KeyPattern::parse("product:{id}").unwrap();
     let mut group = GroupConfig::new("product", key, "SELECT 1", Shape::String);
     group.invalidated_by = vec!["products(id)".parse().unwrap()];
-    let mut facts = Facts::default();
+    let mut facts = TableFacts::default();
     facts.insert("public", "products", "id", ColumnFact { type_oid: 20, spelling: Spelling::Printed });
     let health = Arc::new(Health::default());
     let mut transactions = Transactions::new(Arc::clone(&health), Xid(EPOCH + 1000));
@@ -32,7 +32,7 @@ fn begin(xid: u32) -> Vec<u8> {
 }
 
 fn insert(oid: u32, id: &str) -> Vec<u8> {
-    written(&Message::Row { relation: oid, change: RowChange::Insert { new: vec![Cell::Text(id.as_bytes())] } })
+    written(&Message::Row { relation: oid, change: RowChange::Insert { new: vec![RowCell::Text(id.as_bytes())] } })
 }
 
 fn commit(end: u64) -> Vec<u8> {
@@ -103,7 +103,7 @@ fn a_large_transaction_comes_in_parts_and_only_the_last_part_has_a_position() {
 #[test]
 fn an_unreadable_message_invalidates_all_keys() {
     let without_table = vec![Affected { group: "product".into(), keys: AffectedKeys::All, table: None }];
-    let wide = RowChange::Insert { new: vec![Cell::Null, Cell::Null] };
+    let wide = RowChange::Insert { new: vec![RowCell::Null, RowCell::Null] };
     for unreadable in [vec![], b"I\0\0".to_vec(), insert(99, "1"), written(&Message::Row { relation: 1, change: wide })]
     {
         let (mut transactions, health) = transactions();
@@ -134,7 +134,7 @@ fn a_truncation_invalidates_all_keys_of_the_current_groups() {
         matches!(&received[..], [Output::Change(change)] if change.affected == of_product(AffectedKeys::All)),
         "{received:?}"
     );
-    transactions.map(Mapping::default(), Facts::default());
+    transactions.map(Mapping::default(), TableFacts::default());
     assert_eq!(
         taken(&mut transactions, [begin(5), truncate, insert(1, "1"), commit(2)]),
         [Output::Passed(FeedPosition::new(2))]

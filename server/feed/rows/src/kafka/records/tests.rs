@@ -45,7 +45,7 @@ fn batch(first: i64, attributes: i16, last_delta: i32, count: i32, records: &[u8
     batch.bytes
 }
 
-fn values(batch: &Batch) -> Vec<(i64, Option<Vec<u8>>)> {
+fn values(batch: &RecordBatch) -> Vec<(i64, Option<Vec<u8>>)> {
     batch
         .records()
         .map(|record| record.unwrap())
@@ -71,7 +71,7 @@ fn batches_are_read_with_every_compression() {
     let zstd = ruzstd::encoding::compress_to_vec(plain.as_slice(), ruzstd::encoding::CompressionLevel::Fastest);
     for (kind, bytes) in [(0, plain), (1, gzip), (2, snappy), (2, of_java), (3, lz4), (4, zstd)] {
         let sent = batch(40, kind, 2, 3, &bytes);
-        let read: Vec<Batch> = batches(&sent).collect();
+        let read: Vec<RecordBatch> = batches(&sent).collect();
         let [read] = read.as_slice() else { panic!("{} batches", read.len()) };
         assert_eq!((read.first, read.last, read.is_compacted()), (40, 42, false), "{kind}: {:?}", read.content);
         assert_eq!(values(read), [(40, Some(b"one".to_vec())), (41, None), (42, Some(b"three".to_vec()))], "{kind}");
@@ -88,7 +88,7 @@ fn control_records_and_damaged_batches_are_recognized() {
     let unknown = batch(18, 7, 0, 1, b"?");
     let partly = &batch(19, 0, 0, 1, &records(&[Some(b"e")]))[..30];
     let sent = [control.as_slice(), &broken, &thinned, &short, &unknown, partly].concat();
-    let read: Vec<Batch> = batches(&sent).collect();
+    let read: Vec<RecordBatch> = batches(&sent).collect();
     let lasts: Vec<i64> = read.iter().map(|batch| batch.last).collect();
     assert_eq!(lasts, [7, 9, 15, 17, 18]);
     assert_eq!(read[0].content, Content::Control);

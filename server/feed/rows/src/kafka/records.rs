@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crc::{CRC_32_ISCSI, Crc};
 
-use super::wire::{Malformed, WireReader};
+use super::wire::{MalformedResponse, WireReader};
 
 /// The checksum of batches.
 const CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
@@ -29,15 +29,15 @@ const SNAPPY_HEAD: usize = 16;
 
 /// Records that were written together.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Batch {
+pub struct RecordBatch {
     /// The offsets of the first and the last record.
-    pub(super) first: i64,
-    pub(super) last: i64,
-    pub(super) content: Content,
+    pub first: i64,
+    pub last: i64,
+    pub content: Content,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Content {
+pub enum Content {
     /// The number of records, and their bytes.
     Records(usize, Vec<u8>),
     /// The end of a producer's transaction, without messages.
@@ -48,14 +48,14 @@ pub(super) enum Content {
 
 /// One message.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Record<'b> {
-    pub(super) offset: i64,
-    pub(super) key: Option<&'b [u8]>,
-    pub(super) value: Option<&'b [u8]>,
+pub struct KafkaRecord<'b> {
+    pub offset: i64,
+    pub key: Option<&'b [u8]>,
+    pub value: Option<&'b [u8]>,
 }
 
 /// The batches in a broker's response. An incomplete batch at the end is left out.
-pub(super) fn batches(bytes: &[u8]) -> impl Iterator<Item = Batch> {
+pub fn batches(bytes: &[u8]) -> impl Iterator<Item = RecordBatch> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let mut reader = WireReader::new(rest);
@@ -63,7 +63,7 @@ pub(super) fn batches(bytes: &[u8]) -> impl Iterator<Item = Batch> {
         let length = usize::try_from(reader.int32().ok()?).unwrap_or(0);
         let body = reader.take(length).ok()?;
         rest = &rest[HEAD + length..];
-        Some(Batch::read(first, body).unwrap_or(Batch {
+        Some(RecordBatch::read(first, body).unwrap_or(RecordBatch {
             first,
             last: first,
             content: Content::Unreadable("it has an old format, or is not a batch"),
@@ -71,12 +71,12 @@ pub(super) fn batches(bytes: &[u8]) -> impl Iterator<Item = Batch> {
     })
 }
 
-impl Batch {
-    fn read(first: i64, body: &[u8]) -> Result<Batch, Malformed> {
+impl RecordBatch {
+    fn read(first: i64, body: &[u8]) -> Result<RecordBatch, MalformedResponse> {
         let mut reader = WireReader::new(body);
         let _leader_epoch = reader.int32()?;
         if reader.int8()? != FORMAT {
-            return Err(Malformed);
+            return Err(MalformedResponse);
         }
         let checksum = reader.int32()? as u32;
         let checked = reader.clone().rest();
@@ -93,16 +93,16 @@ impl Batch {
                 Err(problem) => Content::Unreadable(problem),
             },
         };
-        Ok(Batch { first, last, content })
+        Ok(RecordBatch { first, last, content })
     }
 
     /// True if log compaction has removed some messages of the batch.
-    pub(super) fn is_compacted(&self) -> bool {
+    pub fn is_compacted(&self) -> bool {
         matches!(&self.content, Content::Records(count, _) if *count as i64 <= self.last - self.first)
     }
 
     /// The messages. The last one is an error if the bytes end too early.
-    pub(super) fn records(&self) -> impl Iterator<Item = Result<Record<'_>, Malformed>> {
+    pub fn records(&self) -> impl Iterator<Item = Result<KafkaRecord<'_>, MalformedResponse>> {
         let (count, bytes) = match &self.content {
             Content::Records(count, bytes) => (*count, bytes.as_slice()),
             Content::Control | Content::Unreadable(_) => (0, &[][..]),
@@ -110,22 +110,22 @@ impl Batch {
         let mut reader = WireReader::new(bytes);
         let mut has_failed = false;
         (0..count).map_while(move |_| {
-            let read = (!has_failed).then(|| Record::read(self.first, &mut reader))?;
+            let read = (!has_failed).then(|| KafkaRecord::read(self.first, &mut reader))?;
             has_failed = read.is_err();
             Some(read)
         })
     }
 }
 
-impl<'b> Record<'b> {
-    fn read(first: i64, batch: &mut WireReader<'b>) -> Result<Self, Malformed> {
-        let mut reader = WireReader::new(batch.varint_bytes()?.ok_or(Malformed)?);
+impl<'b> KafkaRecord<'b> {
+    fn read(first: i64, batch: &mut WireReader<'b>) -> Result<Self, MalformedResponse> {
+        let mut reader = WireReader::new(batch.varint_bytes()?.ok_or(MalformedResponse)?);
         let _attributes = reader.int8()?;
         let _time = reader.varint()?;
         let offset = first.saturating_add(reader.varint()?);
         let key = reader.varint_bytes()?;
         // The headers after the value are not needed.
-        Ok(Record { offset, key, value: reader.varint_bytes()? })
+        Ok(KafkaRecord { offset, key, value: reader.varint_bytes()? })
     }
 }
 

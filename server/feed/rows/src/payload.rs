@@ -18,17 +18,17 @@
 use forebay_origin::Xid;
 use serde::Deserialize;
 
-use crate::mapping::{Cell, OldRow, RowChange};
+use crate::mapping::{OldRow, RowCell, RowChange};
 
 type Values = Option<Vec<Option<String>>>;
 
 /// Changed rows of one table.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(super) struct Payload {
+pub struct Payload {
     #[serde(default)]
     x: String,
-    pub(super) s: String,
-    pub(super) t: String,
+    pub s: String,
+    pub t: String,
     #[serde(default)]
     c: Vec<String>,
     #[serde(default)]
@@ -42,31 +42,31 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    pub(super) fn read(text: &str) -> Result<Self, serde_json::Error> {
+    pub fn read(text: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(text)
     }
 
-    pub(super) fn xid(&self) -> Option<Xid> {
+    pub fn xid(&self) -> Option<Xid> {
         self.x.parse().map(Xid).ok()
     }
 
     /// The columns of the cells in [`Payload::change`].
-    pub(super) fn columns(&self) -> Vec<String> {
+    pub fn columns(&self) -> Vec<String> {
         self.c.iter().chain(&self.k).cloned().collect()
     }
 
     /// The number of first columns whose cells have real values.
-    pub(super) fn values(&self) -> usize {
+    pub fn values(&self) -> usize {
         self.c.len()
     }
 
     /// The number of its changes.
-    pub(super) fn len(&self) -> usize {
+    pub fn changes(&self) -> usize {
         self.r.len().max(1)
     }
 
     /// `None` if any row may have changed.
-    pub(super) fn change(&self, index: usize) -> Option<RowChange<'_>> {
+    pub fn change(&self, index: usize) -> Option<RowChange<'_>> {
         let (old, new, differ) = self.r.get(index).map_or((&self.o, &self.n, &self.d), |row| (&row.0, &row.1, &row.2));
         let old = old.as_deref().map(|old| OldRow { is_complete: true, cells: Self::cells(old, differ, b"old") });
         match (old, new.as_deref().map(|new| Self::cells(new, differ, b"new"))) {
@@ -80,9 +80,10 @@ impl Payload {
     /// The cells of a row. The payload has no values for the columns of `k`. If the update
     /// changes such a column, its cell has a placeholder: `old` or `new`, the value of `row`. So
     /// the old and the new cell differ.
-    fn cells<'p>(values: &'p [Option<String>], differ: &[bool], row: &'static [u8]) -> Vec<Cell<'p>> {
-        let values = values.iter().map(|value| value.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes())));
-        values.chain(differ.iter().map(|differs| if *differs { Cell::Text(row) } else { Cell::Null })).collect()
+    fn cells<'p>(values: &'p [Option<String>], differ: &[bool], row: &'static [u8]) -> Vec<RowCell<'p>> {
+        let values =
+            values.iter().map(|value| value.as_ref().map_or(RowCell::Null, |text| RowCell::Text(text.as_bytes())));
+        values.chain(differ.iter().map(|differs| if *differs { RowCell::Text(row) } else { RowCell::Null })).collect()
     }
 }
 
@@ -100,15 +101,15 @@ mod tests {
         };
         let update = read(r#", "o": ["1", "7"], "n": ["1", null]"#);
         assert_eq!(update.xid(), Some(Xid(4_294_967_301)));
-        let old = OldRow { is_complete: true, cells: vec![Cell::Text(b"1"), Cell::Text(b"7")] };
-        let new = vec![Cell::Text(b"1"), Cell::Null];
+        let old = OldRow { is_complete: true, cells: vec![RowCell::Text(b"1"), RowCell::Text(b"7")] };
+        let new = vec![RowCell::Text(b"1"), RowCell::Null];
         assert_eq!(update.change(0), Some(RowChange::Update { old: Some(old.clone()), new: new.clone() }));
         assert_eq!(read(r#", "n": ["1", null]"#).change(0), Some(RowChange::Insert { new }));
         assert_eq!(read(r#", "o": ["1", "7"], "n": null"#).change(0), Some(RowChange::Delete { old }));
         assert_eq!(read("").change(0), None);
         let compared = read(r#", "k": ["a", "b"], "d": [true, false], "o": ["1", "7"], "n": ["1", "7"]"#);
         assert_eq!(compared.columns(), ["id", "p", "a", "b"]);
-        let cells = |a| vec![Cell::Text(b"1"), Cell::Text(b"7"), Cell::Text(a), Cell::Null];
+        let cells = |a| vec![RowCell::Text(b"1"), RowCell::Text(b"7"), RowCell::Text(a), RowCell::Null];
         let old = OldRow { is_complete: true, cells: cells(b"old") };
         assert_eq!(compared.change(0), Some(RowChange::Update { old: Some(old), new: cells(b"new") }));
         assert!(Payload::read("{}").is_err() && Payload::read("").is_err());

@@ -11,27 +11,27 @@ use std::sync::Arc;
 use forebay_origin::internals::{Accepted, Filter, Naming, Spelling};
 use forebay_origin::{Feed, GroupConfig, Invalidation, TableName};
 
-use super::change::{Gathered, MAX_INSERTED_KEYS, MAX_KEYS_OF_TRANSACTION, Route};
+use crate::gathered::{Gathered, MAX_INSERTED_KEYS, MAX_KEYS_OF_TRANSACTION, Route};
 
 /// A table as a feed describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Relation {
-    pub(crate) schema: String,
-    pub(crate) name: String,
-    pub(crate) columns: Vec<Column>,
+pub struct Relation {
+    pub schema: String,
+    pub name: String,
+    pub columns: Vec<Column>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Column {
-    pub(crate) name: String,
-    pub(crate) type_oid: u32,
+pub struct Column {
+    pub name: String,
+    pub type_oid: u32,
     /// True if old rows include the column, because it is part of the replica identity.
-    pub(crate) in_identity: bool,
+    pub in_identity: bool,
 }
 
 /// A value of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cell<'r> {
+pub enum RowCell<'r> {
     Null,
     /// A large value that the update has not changed. Postgres does not send it again.
     Unchanged,
@@ -50,14 +50,14 @@ impl fmt::Display for Relation {
 
 /// A change of one row. The cells are in the order of the relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum RowChange<'r> {
+pub enum RowChange<'r> {
     Insert {
-        new: Vec<Cell<'r>>,
+        new: Vec<RowCell<'r>>,
     },
     /// `old` is `None` only if the update has not changed the replica identity.
     Update {
         old: Option<OldRow<'r>>,
-        new: Vec<Cell<'r>>,
+        new: Vec<RowCell<'r>>,
     },
     Delete {
         old: OldRow<'r>,
@@ -66,16 +66,16 @@ pub(crate) enum RowChange<'r> {
 
 /// A row before its change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OldRow<'r> {
+pub struct OldRow<'r> {
     /// True if all columns are present, and not only the replica identity.
-    pub(crate) is_complete: bool,
-    pub(crate) cells: Vec<Cell<'r>>,
+    pub is_complete: bool,
+    pub cells: Vec<RowCell<'r>>,
 }
 
 /// The types of columns, and the spelling of their values in keys. They are looked up in the
 /// database, because only the `wal` feed reports types, and no feed reports the spelling.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Facts {
+pub struct TableFacts {
     by_column: HashMap<(String, String, String), ColumnFact>,
     /// Schema and name of the tables for which [`OldRow::is_complete`] can be trusted. The old rows
     /// of other tables may lack values, so it is unknown which columns an update has changed.
@@ -87,14 +87,14 @@ pub(crate) struct Facts {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ColumnFact {
-    pub(crate) type_oid: u32,
-    pub(crate) spelling: Spelling,
+pub struct ColumnFact {
+    pub type_oid: u32,
+    pub spelling: Spelling,
 }
 
 /// The rules of all groups: which tables invalidate which keys.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Mapping {
+pub struct Mapping {
     rules: Vec<Rule>,
 }
 
@@ -108,7 +108,7 @@ struct Rule {
 
 /// The rules for one relation.
 #[derive(Debug)]
-pub(crate) struct BoundRelation {
+pub struct BoundRelation {
     table: Arc<str>,
     rules: Vec<BoundRule>,
     columns: usize,
@@ -142,17 +142,17 @@ struct BoundColumn {
 
 /// Counts for the statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Mapped {
+pub struct Mapped {
     /// Rows without a key, because a column is NULL.
-    pub(crate) null_keys: u64,
+    pub null_keys: u64,
     /// How often all keys of a group were invalidated because a row lacked the values of its key.
-    pub(crate) untold_keys: u64,
+    pub untold_keys: u64,
 }
 
 /// The row has another number of columns than its relation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the row has {found} columns, but its table has {expected}")]
-pub(crate) struct WrongWidth {
+pub struct WrongWidth {
     found: usize,
     expected: usize,
 }
@@ -165,22 +165,22 @@ enum CaptureValue<'r> {
     Unknown,
 }
 
-impl Facts {
-    pub(crate) fn insert(&mut self, schema: &str, table: &str, column: &str, fact: ColumnFact) {
+impl TableFacts {
+    pub fn insert(&mut self, schema: &str, table: &str, column: &str, fact: ColumnFact) {
         self.by_column.insert((schema.to_owned(), table.to_owned(), column.to_owned()), fact);
     }
 
     /// Adds a table for which [`OldRow::is_complete`] can be trusted.
-    pub(crate) fn insert_complete_rows(&mut self, schema: &str, table: &str) {
+    pub fn insert_complete_rows(&mut self, schema: &str, table: &str) {
         self.with_complete_rows.insert((schema.to_owned(), table.to_owned()));
     }
 
-    pub(crate) fn insert_witnesses(&mut self, schema: &str, table: &str, columns: Vec<String>) {
+    pub fn insert_witnesses(&mut self, schema: &str, table: &str, columns: Vec<String>) {
         self.witnesses.insert((schema.to_owned(), table.to_owned()), columns);
     }
 
     /// Notes that changes of `partition` can arrive under the name of `ancestor`.
-    pub(crate) fn insert_partition(&mut self, ancestor: &TableName, partition: TableName) {
+    pub fn insert_partition(&mut self, ancestor: &TableName, partition: TableName) {
         let ancestor = (ancestor.schema.clone().unwrap_or_default(), ancestor.name.clone());
         self.partitions.entry(ancestor).or_default().push(partition);
     }
@@ -194,13 +194,13 @@ impl Facts {
     }
 
     /// The type of a column. Returns 0, which is no type, for an unknown column.
-    pub(crate) fn type_of(&self, schema: &str, table: &str, column: &str) -> u32 {
+    pub fn type_of(&self, schema: &str, table: &str, column: &str) -> u32 {
         let path = (schema.to_owned(), table.to_owned(), column.to_owned());
         self.by_column.get(&path).map_or(0, |fact| fact.type_oid)
     }
 
     /// The spelling of a column's values in keys.
-    pub(crate) fn spelling_of(&self, schema: &str, table: &str, column: &str) -> Spelling {
+    pub fn spelling_of(&self, schema: &str, table: &str, column: &str) -> Spelling {
         let path = (schema.to_owned(), table.to_owned(), column.to_owned());
         self.by_column.get(&path).map_or(Spelling::Ambiguous, |fact| fact.spelling)
     }
@@ -218,7 +218,7 @@ impl Facts {
 
 impl Mapping {
     /// Collects the rules of the groups that use `feed`.
-    pub(crate) fn of<'g>(groups: impl IntoIterator<Item = &'g GroupConfig>, feed: Feed) -> Self {
+    pub fn of<'g>(groups: impl IntoIterator<Item = &'g GroupConfig>, feed: Feed) -> Self {
         let mut rules = Vec::new();
         for group in groups.into_iter().filter(|group| group.change_feed() == Some(feed)) {
             let name: Arc<str> = group.name.as_str().into();
@@ -238,13 +238,13 @@ impl Mapping {
     }
 
     /// The groups of the rules. A group that names several tables occurs several times.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub fn groups(&self) -> impl Iterator<Item = &Arc<str>> {
         self.rules.iter().map(|rule| &rule.group)
     }
 
     /// The rules that name `relation` or one of its partitions. A name without a schema matches
     /// every schema.
-    fn rules_of<'m>(&'m self, relation: &'m Relation, facts: &'m Facts) -> impl Iterator<Item = &'m Rule> {
+    fn rules_of<'m>(&'m self, relation: &'m Relation, facts: &'m TableFacts) -> impl Iterator<Item = &'m Rule> {
         let partitions = facts.partitions_of(relation);
         self.rules.iter().filter(|rule| {
             let schema = rule.named.table.schema.as_ref();
@@ -255,7 +255,7 @@ impl Mapping {
     }
 
     /// Prepares the rules for `relation`.
-    pub(crate) fn bind(&self, relation: &Relation, facts: &Facts) -> BoundRelation {
+    pub fn bind(&self, relation: &Relation, facts: &TableFacts) -> BoundRelation {
         let rules = self.rules_of(relation, facts).map(|rule| rule.bind(relation, facts));
         let (columns, witnesses) =
             (relation.columns.len(), facts.witnesses.get(&(relation.schema.clone(), relation.name.clone())));
@@ -266,7 +266,7 @@ impl Mapping {
 }
 
 impl Rule {
-    fn bind(&self, relation: &Relation, facts: &Facts) -> BoundRule {
+    fn bind(&self, relation: &Relation, facts: &TableFacts) -> BoundRule {
         let Invalidation { columns, relevant, refinement, lookup, .. } = &self.named;
         let bound = |name: &String| {
             let index = relation.columns.iter().position(|column| column.name == *name)?;
@@ -298,7 +298,7 @@ impl Rule {
 
 impl BoundRelation {
     /// True if the table is in no group's `invalidated_by`.
-    pub(crate) fn is_unmapped(&self) -> bool {
+    pub fn is_unmapped(&self) -> bool {
         self.rules.is_empty()
     }
 
@@ -309,7 +309,7 @@ impl BoundRelation {
     }
 
     /// Adds all keys of the groups that name the table.
-    pub(crate) fn truncate(&self, into: &mut Gathered) {
+    pub fn truncate(&self, into: &mut Gathered) {
         for rule in &self.rules {
             into.add_table(&self.table);
             into.add_all(&rule.group);
@@ -317,7 +317,7 @@ impl BoundRelation {
     }
 
     /// Adds the keys that a changed row invalidates: the keys of the old row and of the new row.
-    pub(crate) fn change(&self, row: &RowChange<'_>, into: &mut Gathered) -> Result<Mapped, WrongWidth> {
+    pub fn change(&self, row: &RowChange<'_>, into: &mut Gathered) -> Result<Mapped, WrongWidth> {
         let (old, new) = match row {
             RowChange::Insert { new } => (None, Some(new)),
             RowChange::Update { old, new } => (old.as_ref(), Some(new)),
@@ -348,8 +348,8 @@ impl BoundRelation {
 
     /// An old row whose NULLs may stand for missing values, with unknown values in their place.
     fn doubted<'r>(&self, old: Option<&OldRow<'r>>) -> Option<OldRow<'r>> {
-        let cell = |index: usize| old.map(|old| old.cells[index]).filter(|cell| *cell != Cell::Null);
-        let cells = || (0..self.columns).map(|index| cell(index).unwrap_or(Cell::Binary)).collect();
+        let cell = |index: usize| old.map(|old| old.cells[index]).filter(|cell| *cell != RowCell::Null);
+        let cells = || (0..self.columns).map(|index| cell(index).unwrap_or(RowCell::Binary)).collect();
         let is_doubtful = self.witnesses.as_ref()?.iter().all(|index| cell(*index).is_none());
         is_doubtful.then(|| OldRow { is_complete: true, cells: cells() })
     }
@@ -403,24 +403,24 @@ impl BoundRule {
 }
 
 /// False only if both cells certainly hold the same value.
-fn may_differ(old: Cell<'_>, new: Cell<'_>) -> bool {
+fn may_differ(old: RowCell<'_>, new: RowCell<'_>) -> bool {
     match (old, new) {
-        (_, Cell::Unchanged) => false,
-        (Cell::Unchanged | Cell::Binary, _) | (_, Cell::Binary) => true,
+        (_, RowCell::Unchanged) => false,
+        (RowCell::Unchanged | RowCell::Binary, _) | (_, RowCell::Binary) => true,
         (old, new) => old != new,
     }
 }
 
 /// The value of a column in the new row.
-fn new_value<'r>(column: BoundColumn, new: &[Cell<'r>], old: Option<&OldRow<'r>>) -> CaptureValue<'r> {
+fn new_value<'r>(column: BoundColumn, new: &[RowCell<'r>], old: Option<&OldRow<'r>>) -> CaptureValue<'r> {
     match (new[column.index], old) {
-        (Cell::Unchanged, Some(old)) => column.capture_value(old.cell(column)),
+        (RowCell::Unchanged, Some(old)) => column.capture_value(old.cell(column)),
         (cell, _) => column.capture_value(cell),
     }
 }
 
 /// The value of a column in the old row. Without an old row, the replica identity is unchanged.
-fn old_value<'r>(column: BoundColumn, old: Option<&OldRow<'r>>, new: Option<&[Cell<'r>]>) -> CaptureValue<'r> {
+fn old_value<'r>(column: BoundColumn, old: Option<&OldRow<'r>>, new: Option<&[RowCell<'r>]>) -> CaptureValue<'r> {
     match (old, new) {
         (Some(old), _) => column.capture_value(old.cell(column)),
         (None, Some(new)) if column.in_identity => column.capture_value(new[column.index]),
@@ -431,17 +431,17 @@ fn old_value<'r>(column: BoundColumn, old: Option<&OldRow<'r>>, new: Option<&[Ce
 impl<'r> OldRow<'r> {
     /// The cell of a column. An incomplete old row has only the replica identity. Its other cells
     /// are NULL, so they do not show the value.
-    fn cell(&self, column: BoundColumn) -> Cell<'r> {
-        if self.is_complete || column.in_identity { self.cells[column.index] } else { Cell::Unchanged }
+    fn cell(&self, column: BoundColumn) -> RowCell<'r> {
+        if self.is_complete || column.in_identity { self.cells[column.index] } else { RowCell::Unchanged }
     }
 }
 
 impl BoundColumn {
-    fn capture_value<'r>(self, cell: Cell<'r>) -> CaptureValue<'r> {
+    fn capture_value<'r>(self, cell: RowCell<'r>) -> CaptureValue<'r> {
         match cell {
-            Cell::Null => CaptureValue::Null,
-            Cell::Unchanged | Cell::Binary => CaptureValue::Unknown,
-            Cell::Text(text) => self.spelling.written(text).map_or(CaptureValue::Unknown, CaptureValue::Known),
+            RowCell::Null => CaptureValue::Null,
+            RowCell::Unchanged | RowCell::Binary => CaptureValue::Unknown,
+            RowCell::Text(text) => self.spelling.written(text).map_or(CaptureValue::Unknown, CaptureValue::Known),
         }
     }
 }

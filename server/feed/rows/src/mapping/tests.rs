@@ -2,8 +2,8 @@ use forebay_origin::internals::Fold;
 use forebay_origin::{KeyPattern, Shape};
 use proptest::prelude::*;
 
-use super::super::change::{Affected, AffectedKeys};
 use super::*;
+use crate::gathered::{Affected, AffectedKeys};
 
 const TEXT: u32 = 25;
 
@@ -31,8 +31,8 @@ fn relation(name: &str, columns: &[&str], identity: &[&str]) -> Relation {
     Relation { schema: "public".into(), name: name.into(), columns: columns.collect() }
 }
 
-fn facts(relation: &Relation, spelling: Spelling) -> Facts {
-    let mut facts = Facts::default();
+fn facts(relation: &Relation, spelling: Spelling) -> TableFacts {
+    let mut facts = TableFacts::default();
     for column in &relation.columns {
         facts.insert(&relation.schema, &relation.name, &column.name, ColumnFact { type_oid: TEXT, spelling });
     }
@@ -43,8 +43,8 @@ fn bound(groups: &[(&str, &str)], relation: &Relation) -> BoundRelation {
     mapping(groups).bind(relation, &facts(relation, Spelling::Printed))
 }
 
-fn cells<'r>(values: &[Option<&'r str>]) -> Vec<Cell<'r>> {
-    values.iter().map(|value| value.map_or(Cell::Null, |text| Cell::Text(text.as_bytes()))).collect()
+fn cells<'r>(values: &[Option<&'r str>]) -> Vec<RowCell<'r>> {
+    values.iter().map(|value| value.map_or(RowCell::Null, |text| RowCell::Text(text.as_bytes()))).collect()
 }
 
 /// The keys of each group, or `*` for all of them.
@@ -86,7 +86,7 @@ fn a_row_without_its_old_key_invalidates_all_keys() {
     assert_eq!(changed(&bound, &RowChange::Delete { old }).0, ["product:{id} *"]);
     let old = OldRow { is_complete: true, cells: cells(&[Some("1"), Some("5")]) };
     assert_eq!(changed(&bound, &RowChange::Delete { old }).0, ["product:5"], "a complete old row has the key");
-    let unchanged = vec![Cell::Text(b"1"), Cell::Unchanged];
+    let unchanged = vec![RowCell::Text(b"1"), RowCell::Unchanged];
     assert_eq!(changed(&bound, &RowChange::Insert { new: unchanged.clone() }).0, ["product:{id} *"]);
     let old = OldRow { is_complete: true, cells: cells(&[Some("1"), Some("5")]) };
     assert_eq!(changed(&bound, &RowChange::Update { old: Some(old), new: unchanged }).0, ["product:5"]);
@@ -150,7 +150,7 @@ fn all_keys_are_invalidated_by_a_truncation_or_a_rule_without_usable_columns() {
     let mut gathered = Gathered::default();
     bound.truncate(&mut gathered);
     assert_eq!(keys(gathered.take()), ["board:{n} *", "score:{p} *", "x:{p} *"]);
-    assert!(mapping(&groups).bind(&relation("unknown", &["player"], &[]), &Facts::default()).is_unmapped());
+    assert!(mapping(&groups).bind(&relation("unknown", &["player"], &[]), &TableFacts::default()).is_unmapped());
     let wrong = bound.change(&RowChange::Insert { new: cells(&[]) }, &mut gathered);
     assert_eq!(wrong, Err(WrongWidth { found: 0, expected: 1 }));
 }
@@ -162,23 +162,23 @@ fn an_update_invalidates_keys_only_if_it_may_change_a_named_column() {
     let mut facts = facts(&pages, Spelling::Printed);
     facts.insert_complete_rows("public", "pages");
     let bound = mapping(&groups).bind(&pages, &facts);
-    let row = |title, views| vec![Cell::Text(b"1"), title, views];
-    let update = |is_complete, old: [Cell<'static>; 2], new: [Cell<'static>; 2]| {
+    let row = |title, views| vec![RowCell::Text(b"1"), title, views];
+    let update = |is_complete, old: [RowCell<'static>; 2], new: [RowCell<'static>; 2]| {
         let old = OldRow { is_complete, cells: row(old[0], old[1]) };
         RowChange::Update { old: Some(old), new: row(new[0], new[1]) }
     };
-    let [a, b] = [Cell::Text(b"a"), Cell::Text(b"b")];
+    let [a, b] = [RowCell::Text(b"a"), RowCell::Text(b"b")];
     for (change, expected) in [
         (update(true, [a, a], [a, a]), &[][..]),
         (update(true, [a, a], [b, a]), &["page:1"]),
         (update(true, [a, a], [a, b]), &["list:{n} *"]),
-        (update(true, [a, Cell::Null], [a, Cell::Null]), &[]),
-        (update(true, [Cell::Null, a], [a, Cell::Unchanged]), &["page:1"]),
+        (update(true, [a, RowCell::Null], [a, RowCell::Null]), &[]),
+        (update(true, [RowCell::Null, a], [a, RowCell::Unchanged]), &["page:1"]),
         // Postgres does not send a large value again if the update has not changed it.
-        (update(true, [a, a], [Cell::Unchanged, a]), &[]),
+        (update(true, [a, a], [RowCell::Unchanged, a]), &[]),
         // In doubt, the update invalidates the keys.
-        (update(true, [a, a], [Cell::Binary, a]), &["page:1"]),
-        (update(false, [Cell::Null, Cell::Null], [a, a]), &["list:{n} *", "page:1"]),
+        (update(true, [a, a], [RowCell::Binary, a]), &["page:1"]),
+        (update(false, [RowCell::Null, RowCell::Null], [a, a]), &["list:{n} *", "page:1"]),
         (RowChange::Update { old: None, new: row(a, a) }, &["list:{n} *", "page:1"]),
         (RowChange::Insert { new: row(a, a) }, &["list:{n} *", "page:1"]),
     ] {
@@ -194,10 +194,10 @@ fn an_update_invalidates_keys_only_if_it_may_change_a_named_column() {
 
 /// An update as Postgres sends it, or a delete if `new` is `None`. `identity` marks the columns of
 /// the replica identity, and is `None` for `REPLICA IDENTITY FULL`.
-fn sent<'r>(old: &[Cell<'r>], new: Option<&[Cell<'r>]>, identity: Option<&[bool]>) -> RowChange<'r> {
+fn sent<'r>(old: &[RowCell<'r>], new: Option<&[RowCell<'r>]>, identity: Option<&[bool]>) -> RowChange<'r> {
     let is_complete = identity.is_none();
     let kept = |at: usize| identity.is_none_or(|identity| identity[at]);
-    let received = old.iter().enumerate().map(|(at, cell)| if kept(at) { *cell } else { Cell::Null });
+    let received = old.iter().enumerate().map(|(at, cell)| if kept(at) { *cell } else { RowCell::Null });
     let received = OldRow { is_complete, cells: received.collect() };
     match new {
         None => RowChange::Delete { old: received },
@@ -208,8 +208,8 @@ fn sent<'r>(old: &[Cell<'r>], new: Option<&[Cell<'r>]>, identity: Option<&[bool]
     }
 }
 
-fn as_cells(row: &[Option<String>]) -> Vec<Cell<'_>> {
-    row.iter().map(|value| value.as_ref().map_or(Cell::Null, |text| Cell::Text(text.as_bytes()))).collect()
+fn as_cells(row: &[Option<String>]) -> Vec<RowCell<'_>> {
+    row.iter().map(|value| value.as_ref().map_or(RowCell::Null, |text| RowCell::Text(text.as_bytes()))).collect()
 }
 
 fn row() -> impl Strategy<Value = Vec<Option<String>>> {

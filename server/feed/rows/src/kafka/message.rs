@@ -23,7 +23,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// The largest message in bytes. A larger one counts as unreadable.
-pub(super) const LARGEST_MESSAGE: usize = 16 << 20;
+pub(crate) const LARGEST_MESSAGE: usize = 16 << 20;
 
 /// The year 10000 in Unix milliseconds. The time of a commit is ignored if it is later.
 const LATEST: u64 = 253_402_300_800_000;
@@ -34,22 +34,22 @@ const REGISTRY_MARKS: [u8; 2] = [0, 3];
 
 /// A changed row, or a truncated table.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Message {
+pub struct Message {
     /// `None` matches every table of this name.
-    pub(super) schema: Option<String>,
+    pub schema: Option<String>,
     /// The table's name. It may begin with the schema and a dot.
-    pub(super) table: String,
-    pub(super) op: Op,
-    pub(super) before: Option<Columns>,
-    pub(super) after: Option<Columns>,
-    pub(super) is_debezium: bool,
-    pub(super) xid: Option<NamedXid>,
-    pub(super) committed_at: Option<SystemTime>,
+    pub table: String,
+    pub op: Op,
+    pub before: Option<Columns>,
+    pub after: Option<Columns>,
+    pub is_debezium: bool,
+    pub xid: Option<NamedXid>,
+    pub committed_at: Option<SystemTime>,
 }
 
 /// The kind of change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Op {
+pub enum Op {
     Insert,
     Update,
     Delete,
@@ -58,7 +58,7 @@ pub(super) enum Op {
 
 /// A transaction id in a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NamedXid {
+pub enum NamedXid {
     /// The full 64-bit id of a transaction in the origin, the database behind the cache.
     Full(u64),
     /// The lower half of an id, from Debezium. If the message is older than the origin's last
@@ -67,11 +67,11 @@ pub(super) enum NamedXid {
 }
 
 /// Values by column.
-pub(super) type Columns = HashMap<String, Value>;
+pub type Columns = HashMap<String, ColumnValue>;
 
 /// A value of a row.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value {
+pub enum ColumnValue {
     Null,
     Bool(bool),
     Integer(i64),
@@ -82,7 +82,7 @@ pub(super) enum Value {
 
 /// The reason why a message cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unreadable {
+pub enum Unreadable {
     #[error("it is larger than {LARGEST_MESSAGE} bytes")]
     TooLarge,
     #[error("it is not a JSON object of a known form: {0}")]
@@ -109,7 +109,7 @@ struct Described {
 #[derive(Debug, Default, Deserialize)]
 struct Envelope {
     #[serde(default)]
-    schema: Option<Value>,
+    schema: Option<ColumnValue>,
     #[serde(default)]
     payload: Option<Box<Envelope>>,
     #[serde(default)]
@@ -121,9 +121,9 @@ struct Envelope {
     #[serde(default)]
     after: Option<Columns>,
     #[serde(default)]
-    txid: Option<Value>,
+    txid: Option<ColumnValue>,
     #[serde(default)]
-    ts_ms: Option<Value>,
+    ts_ms: Option<ColumnValue>,
     #[serde(default)]
     source: Option<Source>,
 }
@@ -136,14 +136,14 @@ struct Source {
     #[serde(default)]
     table: Option<String>,
     #[serde(default, rename = "txId")]
-    tx_id: Option<Value>,
+    tx_id: Option<ColumnValue>,
     #[serde(default)]
-    ts_ms: Option<Value>,
+    ts_ms: Option<ColumnValue>,
 }
 
 impl Message {
     /// Reads the value of a message. `None` if it does not concern a row.
-    pub(super) fn read(text: &[u8]) -> Result<Option<Message>, Unreadable> {
+    pub fn read(text: &[u8]) -> Result<Option<Message>, Unreadable> {
         if text.len() > LARGEST_MESSAGE {
             return Err(Unreadable::TooLarge);
         }
@@ -165,7 +165,7 @@ impl Message {
 
 impl Unreadable {
     /// How to solve the problem.
-    pub(super) fn hint(&self) -> &'static str {
+    pub fn hint(&self) -> &'static str {
         match self {
             Unreadable::TooLarge => "leave large columns out; for Debezium, set column.exclude.list",
             Unreadable::Registry | Unreadable::CloudEvent => {
@@ -225,7 +225,7 @@ impl Envelope {
             after: self.after,
             is_debezium: true,
             xid: low,
-            committed_at: source.ts_ms.and_then(Value::time),
+            committed_at: source.ts_ms.and_then(ColumnValue::time),
         }))
     }
 
@@ -238,7 +238,7 @@ impl Envelope {
             _ => return Err(Unreadable::NoOp),
         };
         let schema = match self.schema {
-            Some(Value::Text(schema)) => Some(schema),
+            Some(ColumnValue::Text(schema)) => Some(schema),
             _ => None,
         };
         Ok(Message {
@@ -249,17 +249,17 @@ impl Envelope {
             after: self.after,
             is_debezium: false,
             xid: self.txid.and_then(|id| id.unsigned()).map(NamedXid::Full),
-            committed_at: self.ts_ms.and_then(Value::time),
+            committed_at: self.ts_ms.and_then(ColumnValue::time),
         })
     }
 }
 
-impl Value {
+impl ColumnValue {
     /// True for the values that Debezium writes for a column that the log does not have.
-    pub(super) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         match self {
-            Value::Null | Value::Bool(false) | Value::Integer(0) => true,
-            Value::Text(text) => text.is_empty(),
+            ColumnValue::Null | ColumnValue::Bool(false) | ColumnValue::Integer(0) => true,
+            ColumnValue::Text(text) => text.is_empty(),
             _ => false,
         }
     }
@@ -267,8 +267,8 @@ impl Value {
     /// The value as a whole number that is not negative. It may be written as text.
     fn unsigned(&self) -> Option<u64> {
         match self {
-            Value::Integer(number) => u64::try_from(*number).ok(),
-            Value::Text(text) => text.parse().ok(),
+            ColumnValue::Integer(number) => u64::try_from(*number).ok(),
+            ColumnValue::Text(text) => text.parse().ok(),
             _ => None,
         }
     }
@@ -279,7 +279,7 @@ impl Value {
     }
 }
 
-impl<'de> Deserialize<'de> for Value {
+impl<'de> Deserialize<'de> for ColumnValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(ValueVisitor)
     }
@@ -288,48 +288,48 @@ impl<'de> Deserialize<'de> for Value {
 struct ValueVisitor;
 
 impl<'de> Visitor<'de> for ValueVisitor {
-    type Value = Value;
+    type Value = ColumnValue;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_unit<E>(self) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Null)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Bool(value))
+    fn visit_bool<E>(self, value: bool) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Bool(value))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
-        Ok(Value::Integer(number))
+    fn visit_i64<E>(self, number: i64) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Integer(number))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
-        Ok(i64::try_from(number).map_or(Value::Other, Value::Integer))
+    fn visit_u64<E>(self, number: u64) -> Result<ColumnValue, E> {
+        Ok(i64::try_from(number).map_or(ColumnValue::Other, ColumnValue::Integer))
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Value, E> {
-        Ok(Value::Other)
+    fn visit_f64<E>(self, _: f64) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Other)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
-        Ok(Value::Text(text.to_owned()))
+    fn visit_str<E>(self, text: &str) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Text(text.to_owned()))
     }
 
-    fn visit_string<E>(self, text: String) -> Result<Value, E> {
-        Ok(Value::Text(text))
+    fn visit_string<E>(self, text: String) -> Result<ColumnValue, E> {
+        Ok(ColumnValue::Text(text))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Value, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<ColumnValue, A::Error> {
         while all.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(Value::Other)
+        Ok(ColumnValue::Other)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut all: A) -> Result<Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut all: A) -> Result<ColumnValue, A::Error> {
         while all.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-        Ok(Value::Other)
+        Ok(ColumnValue::Other)
     }
 }
 
@@ -339,7 +339,7 @@ mod tests {
 
     use super::*;
 
-    fn columns(all: &[(&str, Value)]) -> Option<Columns> {
+    fn columns(all: &[(&str, ColumnValue)]) -> Option<Columns> {
         Some(all.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect())
     }
 
@@ -354,11 +354,11 @@ mod tests {
                 "after": {"id": null, "on": true, "name": "a", "share": 0.5}, "txid": "4294967297", "ts_ms": 1000, "more": {}}"#,
         );
         assert_eq!((message.schema.as_deref(), message.table.as_str(), message.op), (Some("shop"), "t", Op::Update));
-        assert_eq!(message.before, columns(&[("id", Value::Integer(1)), ("big", Value::Other)]));
-        let (name, share) = (Value::Text("a".into()), Value::Other);
+        assert_eq!(message.before, columns(&[("id", ColumnValue::Integer(1)), ("big", ColumnValue::Other)]));
+        let (name, share) = (ColumnValue::Text("a".into()), ColumnValue::Other);
         assert_eq!(
             message.after,
-            columns(&[("id", Value::Null), ("on", Value::Bool(true)), ("name", name), ("share", share)])
+            columns(&[("id", ColumnValue::Null), ("on", ColumnValue::Bool(true)), ("name", name), ("share", share)])
         );
         assert_eq!((message.xid, message.is_debezium), (Some(NamedXid::Full(4_294_967_297)), false));
         assert_eq!(message.committed_at, Some(SystemTime::UNIX_EPOCH + Duration::from_secs(1)));
