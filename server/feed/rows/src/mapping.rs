@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use forebay_origin::internals::{Accepted, Filter, Naming, Spelling};
 use forebay_origin::{Feed, GroupConfig, Invalidation, TableName};
+use smallvec::SmallVec;
 
 use crate::gathered::{Gathered, MAX_INSERTED_KEYS, MAX_KEYS_OF_TRANSACTION, Route};
 
@@ -379,7 +380,7 @@ impl BoundRule {
         mapped: &mut Mapped,
     ) {
         let Some(columns) = &self.captures else { return into.add_all(&self.group) };
-        let captures: Vec<CaptureValue<'_>> = columns.iter().copied().map(value_of).collect();
+        let captures: SmallVec<[_; 2]> = columns.iter().copied().map(value_of).collect();
         if captures.iter().any(|capture| matches!(capture, CaptureValue::Null)) {
             mapped.null_keys += 1;
             return;
@@ -388,7 +389,7 @@ impl BoundRule {
             CaptureValue::Known(value) => Some(&**value),
             CaptureValue::Null | CaptureValue::Unknown => None,
         });
-        let Some(values) = values.collect::<Option<Vec<&[u8]>>>() else {
+        let Some(values) = values.collect::<Option<SmallVec<[_; 2]>>>() else {
             mapped.untold_keys += 1;
             return into.add_all(&self.group);
         };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use super::filter::Filter;
 use super::fold::Fold;
 use super::keying::{array_part, folded_part, part, uncertain_part};
@@ -46,7 +48,7 @@ impl Naming {
         let mut values = values.into_iter();
         let indexes = || (0..self.pattern.names().len()).filter(|index| !self.open.has(*index));
         let captures = indexes().map(|index| self.fixed.get(&index).map(String::as_bytes).or_else(|| values.next()));
-        let captures: Vec<&[u8]> = captures.collect::<Option<_>>()?;
+        let captures: SmallVec<[_; 2]> = captures.collect::<Option<_>>()?;
         if !self.is_of_parts() {
             return Some(Vec::from_iter(self.pattern.key(&captures)));
         }

@@ -15,10 +15,10 @@
 //! Debezium can also wrap this object in another one. The outer object has the field `payload` with
 //! this object, and the field `schema` with a description of its fields.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use foldhash::HashMap;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
