@@ -1,4 +1,4 @@
-//! Makes groups from a database's tables and queries, and checks groups with it. No request runs here.
+//! Makes groups from a database's tables and queries, and checks groups with it.
 //!
 //! | module | content |
 //! |---|---|

@@ -22,9 +22,7 @@ pub(crate) mod tls;
 mod url;
 mod wire;
 
-pub use database::Database;
-pub use database::Purpose;
-pub use database::classified;
+pub use database::{Database, Purpose, classified};
 pub use login::Login;
 pub(crate) use reported::Reported;
 pub use url::without_password;

@@ -13,7 +13,7 @@
 //! | `load` | loads, their batches and their limits |
 //! | `write` | writes to the primary |
 //! | `rule` | applies the rules of `invalidated_by` to rows and keys |
-//! | `internals` | the items that only the feeds and the advisor use |
+//! | `internals` | the items that the feeds and the advisor share with loads |
 //! | `targets` | the databases, their health, their connections |
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
 //! | `model` | the same for the simulator's database |

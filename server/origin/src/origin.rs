@@ -137,8 +137,8 @@ impl Origin {
         self.is_of_older_cluster.store(is_older, Relaxed);
     }
 
-    /// Set to false while the cluster can have nodes before version 0.12. They need the former objects
-    /// of the feeds in the database.
+    /// Set to false while the cluster can have nodes before version 0.12. They need the former
+    /// objects of the feeds in the database.
     pub fn set_upgraded(&self, is_upgraded: bool) {
         self.current_groups.send_if_modified(|_| self.is_upgraded.swap(is_upgraded, Relaxed) != is_upgraded);
     }

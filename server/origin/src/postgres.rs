@@ -44,8 +44,7 @@ mod write_errors;
 mod write_statements;
 mod writes;
 
-pub use catalog::Catalog;
-pub use catalog::session_error;
+pub use catalog::{Catalog, session_error};
 pub use describe::place_among;
 pub use estimate::LargeScan;
 pub use parameter::printed_uuid;

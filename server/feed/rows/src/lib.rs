@@ -1,5 +1,6 @@
-//! The pure code that runs for each changed row: from the bytes of a feed to the affected keys. It is a
-//! crate so that it is optimized for speed, unlike the rest of `forebay-feed`.
+//! Maps changed rows to keys, and parses the rows of triggers and of Kafka. All of it is pure.
+//!
+//! It is a crate so that it is optimized for speed, unlike `forebay-feed`.
 
 #![forbid(unsafe_code)]
 

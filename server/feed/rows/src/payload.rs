@@ -60,8 +60,7 @@ impl Payload {
         self.c.len()
     }
 
-    /// The number of its changes.
-    pub fn changes(&self) -> usize {
+    pub fn change_count(&self) -> usize {
         self.r.len().max(1)
     }
 

@@ -90,7 +90,7 @@ impl Collector {
 
     async fn add_rows(&mut self, read: &Payload, payload: &str, outlet: &Outlet) -> Result<(), End> {
         let (bound, counters) = (self.bind(read), &outlet.health.counters);
-        for index in 0..read.changes() {
+        for index in 0..read.change_count() {
             count(&counters.rows);
             add(&counters.unmapped, bound.is_unmapped().into());
             if self.gathered.is_full() {

@@ -155,7 +155,7 @@ impl<'m> MessageReader<'m> {
 
     fn cells(&mut self) -> Result<Vec<RowCell<'m>>, MessageError> {
         let count = self.count()?;
-        // Each cell takes a byte or more, which limits the memory to the size of the message.
+        // Each cell takes a byte or more, so a wrong count cannot reserve more cells than that.
         let mut cells = Vec::with_capacity(self.rest.len().min(count));
         for _ in 0..count {
             cells.push(self.cell()?);
