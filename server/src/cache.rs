@@ -109,9 +109,6 @@ impl Cache {
 impl CacheDriver {
     /// Starts the permanent tasks of a node with a database.
     pub(crate) fn start(&self, tasks: &mut Tasks) -> std::io::Result<feed::FeedThread> {
-        if let Some(origin) = &self.cache.origin {
-            self.cache.warnings.watch(origin, tasks);
-        }
         tasks.keep("preload", self, groups::warm::preload);
         tasks.keep("refresh", self, groups::warm::refresh);
         tasks.keep("tables", self, |driver| async move { groups::tables::follow(&driver).await });

@@ -166,6 +166,9 @@ impl App {
     ) -> Result<App, StartError> {
         let engine = Arc::new(Engine::new(node.clone(), background.clone()));
         let mut tasks = Tasks::on(background);
+        if let Some(origin) = &node.cache.origin {
+            node.cache.warnings.watch(origin, &mut tasks);
+        }
         housekeeping::start(&node.upkeep, &mut tasks)?;
         crate::engine::processes::start(&engine, &mut tasks);
         let (workers, threads) = resp::Workers::start(node.identity.worker_threads, &engine, tls.as_ref(), background)?;
