@@ -7,12 +7,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use forebay_redis_tests::checker::consistency::{assert_consistent, options};
-use forebay_redis_tests::checker::history::{Call, Event, History, Outcome};
+use forebay_redis_tests::checker::history::{Event, Outcome};
 use forebay_redis_tests::checker::registers::Registers;
 use forebay_redis_tests::cluster::link_proxy::LinkConditions;
 use forebay_redis_tests::cluster::network::NetworkKind;
 use forebay_redis_tests::cluster::node::{TIMEOUT, wait_until};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::process::eventually;
+use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::sizes;
 
 /// The number of clients whose reads and writes are recorded ([`Registers`]).
@@ -90,6 +92,11 @@ fn a_minority_stops_accepting_writes_before_the_majority_takes_over() {
     // The links are cut one after the other. So the minority may have forwarded requests until now.
     let cut_at = registers.now();
     registers.await_writes(ENOUGH, TIMEOUT);
+    // Each client of the minority waits for seconds in one call, and all of these may be reads.
+    let write = format!("SET probe:{{{}}} 1", names[*keys_of_minority.first().expect("the minority owns a key")]);
+    assert!(eventually(TIMEOUT, || cluster.nodes[rest[0]].connect().command(&write) == Reply::ok()));
+    let refusal = cluster.nodes[minority].connect().command(&write);
+    assert!(matches!(&refusal, Reply::Error(text) if text.starts_with(b"CLUSTERDOWN")), "{refusal}");
     wait_until(healed_at);
     let healing_at = registers.now();
     cluster.network.heal();
@@ -121,7 +128,6 @@ fn a_minority_stops_accepting_writes_before_the_majority_takes_over() {
     let by_majority = keys_of_minority.iter().filter(|key| taken_over.contains_key(&(**key as u32))).count();
     println!("{by_majority} of {} keys of the minority were written by the majority", keys_of_minority.len());
     assert!(by_majority > 0, "the majority did not take over the minority's keys");
-    assert!(refusals(&history, &is_of_minority) > 0, "the minority refused no write");
     cluster.await_equal_replicas(&names, TIMEOUT);
 }
 
@@ -188,9 +194,4 @@ fn writers(cluster: &Cluster, prefix: &str) -> Registers {
 
 fn partitioned_cluster(args: &str) -> Cluster {
     Cluster::start(ClusterOptions { network: NetworkKind::Namespaces, ..ClusterOptions::with(args) })
-}
-
-fn refusals(history: &History, is_meant: &impl Fn(&Event) -> bool) -> usize {
-    let is_refusal = |event: &&Event| matches!((&event.outcome, event.call), (Outcome::Refused(_), Call::Write(_)));
-    history.events.iter().filter(is_refusal).filter(|event| is_meant(event)).count()
 }
