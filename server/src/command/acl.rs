@@ -125,7 +125,8 @@ fn categories(call: &mut Call<'_>) -> Result<Flow, CommandError> {
         2 => CATEGORIES.iter().map(|(_, name)| *name).collect(),
         3 => {
             let unknown = || format!("ERR Unknown category '{}'", call.text(2).chars().take(128).collect::<String>());
-            commands::of_category(call.arg(2)).ok_or_else(unknown)?.iter().map(|command| command.full_name).collect()
+            let commands = commands::of_category(call.arg(2), Spec::listed_categories).ok_or_else(unknown)?;
+            commands.iter().map(|command| command.full_name).collect()
         }
         _ => return Err(call.subcommand_syntax()),
     };

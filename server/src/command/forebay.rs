@@ -53,6 +53,7 @@ pub(super) const TABLE: &[Spec] = &[
             "key",
         ),
     Spec::new("forebay.groups", 1, Flags::READONLY, Categories::ADMIN.union(Categories::DANGEROUS))
+        .for_readers(Categories::READ.union(Categories::SLOW).union(Categories::ADMIN).union(Categories::DANGEROUS))
         .on_node(groups)
         .docs(
             "server",

@@ -107,6 +107,29 @@ fn a_user_who_may_read_some_keys_learns_nothing_about_the_others() {
     }
 }
 
+/// Each of these users could run the commands in release 0.9.0 or in 0.14.0, or in neither.
+#[test]
+fn a_user_who_may_read_all_keys_keeps_the_commands_of_earlier_releases() {
+    let node = start("");
+    for (rules, digest, groups) in [
+        ("~* +@read", true, true),
+        ("%R~* +@read", true, true),
+        ("~cart:* +@all -@admin (%R~* +@read)", true, true),
+        ("~* +@all -@dangerous", true, false),
+        ("~* +@all -@read", true, true),
+        ("~* +@read -forebay.digest -forebay.groups", false, false),
+        ("~* +@read -@slow", false, false),
+        ("~* +@write", false, false),
+        ("%W~* +@read", false, false),
+        ("~cart:* +@read (%R~* +get)", false, false),
+        ("~cart:* +@read +forebay.groups", false, true),
+    ] {
+        assert_eq!(node.connect().command(&format!("ACL SETUSER user reset on >p {rules}")), Reply::ok());
+        let may_run = |line| !node.connect().logged_in("user p").command(line).is_error("NOPERM");
+        assert_eq!(["FOREBAY.DIGEST", "FOREBAY.GROUPS"].map(may_run), [digest, groups], "{rules}");
+    }
+}
+
 #[test]
 fn two_passwords_are_valid_at_once_and_none_is_shown() {
     let mut node = start("--requirepass hunter2 --other-requirepass hunter3");

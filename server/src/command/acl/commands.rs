@@ -2,6 +2,7 @@
 
 use super::rules::RuleError;
 use crate::command::call::command::Command;
+use crate::command::call::spec::{Categories, Spec};
 use crate::command::server::introspection::describe::category;
 use crate::command::table::Table;
 use crate::redis::users::user::CommandRules;
@@ -26,7 +27,11 @@ pub(super) fn apply(own: &mut CommandRules, rule: &str, takes_any_name: bool) ->
         return Ok(());
     }
     own.allowed.resize(Table::get().size(), own.begins_with_all);
-    match named(name) {
+    own.allowed_to_readers.resize(Table::get().size(), own.begins_with_all);
+    for command in named(name, Spec::acl_categories_for_readers).unwrap_or_default() {
+        own.allowed_to_readers[command.id] = allows;
+    }
+    match named(name, Spec::acl_categories) {
         Some(commands) => {
             for command in commands {
                 own.allowed[command.id] = allows;
@@ -48,19 +53,19 @@ pub(super) fn apply(own: &mut CommandRules, rule: &str, takes_any_name: bool) ->
 }
 
 /// The commands of a category, with their containers. `None` for an unknown category.
-pub(super) fn of_category(name: &[u8]) -> Option<Vec<&'static Command>> {
+pub(super) fn of_category(name: &[u8], categories_of: fn(&Spec) -> Categories) -> Option<Vec<&'static Command>> {
     let public = Table::get().all().filter(|command| !command.is_internal());
     if name.eq_ignore_ascii_case(b"json") {
         return Some(public.filter(|command| command.full_name.starts_with(MODULES[0])).collect());
     }
     let category = category(name)?;
-    Some(public.filter(|command| command.spec.acl_categories().contains(category)).collect())
+    Some(public.filter(|command| categories_of(command.spec).contains(category)).collect())
 }
 
 /// The commands of a category, or a command with its subcommands.
-fn named(name: &str) -> Option<Vec<&'static Command>> {
+fn named(name: &str, categories_of: fn(&Spec) -> Categories) -> Option<Vec<&'static Command>> {
     match name.strip_prefix('@') {
-        Some(category) => of_category(category.as_bytes()),
+        Some(category) => of_category(category.as_bytes(), categories_of),
         None => find(name).map(|command| std::iter::once(command).chain(&command.subcommands).collect()),
     }
 }

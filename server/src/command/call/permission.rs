@@ -61,7 +61,7 @@ pub fn reads_all_keys(node: &Node, session: &Session, command: &Command, args: A
 
 /// The first part of a request that a selector refuses, with the index of its argument.
 fn obstacle(selector: &Selector, command: &Command, args: Args<'_>) -> Option<(DenialReason, usize)> {
-    if !selector.commands.allow(command.id, args.get(1)) {
+    if !selector.has_command(command.id, args.get(1)) {
         return Some((DenialReason::Command, 0));
     }
     let of_key = refused_key(selector, command, args).map(|at| (DenialReason::Key, at));

@@ -146,6 +146,9 @@ pub struct Spec {
     pub event: Option<(Classes, &'static str)>,
     /// For a command that runs a script: how the request names it.
     pub code: Option<Code>,
+    /// The command's ACL categories for a user who may read all keys, if they differ. Such a user
+    /// may run the command if its rules allow it by these categories or by the ordinary ones.
+    pub reader_categories: Option<Categories>,
     /// The feature level that a cluster needs for this command. `None` if every release has it.
     pub level: Option<Release>,
     /// For a command that Redis Cluster restricts: returns the error with which the cluster port
@@ -207,6 +210,7 @@ impl Spec {
             waits: None,
             event: None,
             code: None,
+            reader_categories: None,
             level: None,
             refused_in_cluster: None,
             variable_use: read_and_write,
@@ -350,6 +354,12 @@ impl Spec {
         usize::from(!self.flags.contains(Flags::NO_MANDATORY_KEYS))
     }
 
+    /// Sets [`Spec::reader_categories`].
+    pub const fn for_readers(mut self, categories: Categories) -> Spec {
+        self.reader_categories = Some(categories);
+        self
+    }
+
     /// Sets the feature level.
     pub const fn level(mut self, level: Release) -> Spec {
         self.level = Some(level);
@@ -485,6 +495,16 @@ impl Spec {
         }
         let fast = self.flags.contains(Flags::FAST);
         all | if fast { Categories::FAST } else { Categories::SLOW }
+    }
+
+    /// All ACL categories for a user who may read all keys.
+    pub fn acl_categories_for_readers(&self) -> Categories {
+        self.reader_categories.unwrap_or_else(|| self.acl_categories())
+    }
+
+    /// The categories that can allow the command to some user, as `ACL CAT` and `COMMAND` list them.
+    pub fn listed_categories(&self) -> Categories {
+        self.acl_categories() | self.acl_categories_for_readers()
     }
 }
 

@@ -141,7 +141,7 @@ impl Filter {
             Filter::None => true,
             Filter::Module => false,
             Filter::Category(category) => {
-                category.is_some_and(|category| command.spec.acl_categories().contains(category))
+                category.is_some_and(|category| command.spec.listed_categories().contains(category))
             }
             Filter::Pattern(pattern) => glob::matches(pattern, command.full_name.as_bytes()),
         }

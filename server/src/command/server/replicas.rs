@@ -11,6 +11,7 @@ pub(crate) static TABLE: &[Spec] = &[
         Flags::READONLY.union(Flags::LOADING).union(Flags::STALE),
         Categories::ADMIN.union(Categories::DANGEROUS),
     )
+    .for_readers(Categories::READ.union(Categories::SLOW))
     .on_node(digest)
     .docs(
         "cluster",

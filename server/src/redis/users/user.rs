@@ -51,6 +51,8 @@ pub struct CommandRules {
     pub rules: Vec<String>,
     /// By the id of a command. Empty without later rules.
     pub allowed: Vec<bool>,
+    /// The same by the categories that commands have for a user who may read all keys.
+    pub allowed_to_readers: Vec<bool>,
     /// Commands that are allowed only with this first argument, such as `+select|0`.
     pub first_arguments: Vec<(usize, String)>,
 }
@@ -122,6 +124,12 @@ impl Selector {
         self.has_all_keys || self.keys.iter().any(is_all)
     }
 
+    /// True if the rules about commands allow the command with this id.
+    pub fn has_command(&self, id: usize, first_argument: Option<&[u8]>) -> bool {
+        self.commands.allow(id, first_argument)
+            || self.commands.allowed_to_readers.get(id) == Some(&true) && self.reads_all_keys()
+    }
+
     /// The pattern of a subscription must equal one of the selector's patterns.
     pub fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let allows = |pattern: &Vec<u8>| if is_pattern { pattern == name } else { glob::matches(pattern, name) };
@@ -130,7 +138,7 @@ impl Selector {
 }
 
 impl CommandRules {
-    pub fn allow(&self, id: usize, first_argument: Option<&[u8]>) -> bool {
+    fn allow(&self, id: usize, first_argument: Option<&[u8]>) -> bool {
         let is_listed = |first: &[u8]| {
             self.first_arguments.iter().any(|(of, own)| *of == id && own.as_bytes().eq_ignore_ascii_case(first))
         };

@@ -83,7 +83,7 @@ pub(super) fn describe(reply: &mut Reply, command: &Command) {
         FLAGS.iter().filter(|(flag, _)| spec.public_flags().contains(*flag)).map(|(_, word)| (*word).to_owned()),
     );
     [first, last, step].into_iter().for_each(|number| reply.integer(number));
-    let categories = spec.acl_categories();
+    let categories = spec.listed_categories();
     statuses(
         reply,
         CATEGORIES.iter().filter(|(category, _)| categories.contains(*category)).map(|(_, word)| format!("@{word}")),
