@@ -83,8 +83,8 @@ RUN_BUILT = $(NEXTEST) run \
 	--cargo-metadata "$(QUICK)/cargo.json" --binaries-metadata "$(QUICK)/binaries.json"
 REFERENCE = REDIS_SERVER_BIN="$(or $(REDIS_SERVER_BIN),$(TARGET)/tools/redis-server-7.0)"
 
-# The commits of the releases that `make test-cluster` upgrades: 0.4.1 and 0.9.0.
-RELEASES = f9502ef8 f0c364d2
+# The releases that `make test-cluster` runs: it upgrades 0.14.0, and 0.4.1 must be refused.
+RELEASES = f9502ef8 712e5957
 
 test-cluster: build-tests
 	redis-tests/scripts/setup cluster
@@ -178,17 +178,17 @@ KEYS ?= 200000
 test-migration: setup build-release
 	FOREBAY_FILLING=$(KEYS) $(call IN_FULL_SIZE,migration)
 
-# The commits of all releases, and of format 0.3. Before 0.4.1, only the data is tested.
-FROM ?= cf5729d e5533a2d $(RELEASES)
+# The commits of all releases, and of format 0.3. Clusters of the last two are upgraded, and the data of
+# all is opened.
+FROM ?= cf5729d e5533a2d f9502ef8 f0c364d2 712e5957
 test-upgrade: setup build-release
 	for commit in $(FROM); do \
 		old=$$(redis-tests/scripts/old-release $$commit) || exit; \
 		case $$("$$old" --version) in \
-			*" 0."[123].*) skipped='(not test(data_of_an_earlier_release))' ;; \
-			*" 0.4."*) skipped='none()' ;; \
-			*) skipped='test(earlier_releases_are_refused)' ;; \
+			*" 0.9."* | *" 0.14."*) tests='all()' ;; \
+			*) tests='test(data_of_an_earlier_release)' ;; \
 		esac; \
-		FOREBAY_FROM=$$commit $(call IN_FULL_SIZE,upgrade) -E "not $$skipped" || exit; \
+		FOREBAY_FROM=$$commit $(call IN_FULL_SIZE,upgrade) -E "$$tests" || exit; \
 	done
 
 # $(call LINT,MANIFEST,BUILD DIRECTORY): rustfmt, clippy and rustdoc for a workspace. The lints use

@@ -19,5 +19,5 @@ pub use forebay_proto::PEER_PROTOCOL;
 pub use forebay_slots::{
     Applied, AssignableNode, ClusterId, ClusterState, Description, Holders, Incarnation, MAX_COPIES, Member, NodeId,
     NodeNumber, Position, Refusal, Release, SLOT_COUNT, Slot, SlotSet, SlotTable, Standing, StateChange, Topology,
-    TopologyBuilder, TopologyNode, assign, assignment, release, ring, slot, slot_of, slots, state, topology,
+    TopologyBuilder, TopologyNode, assign, assignment, levels, release, ring, slot, slot_of, slots, state, topology,
 };

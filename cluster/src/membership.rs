@@ -27,6 +27,7 @@ mod proposing;
 mod raft;
 mod raft_server;
 mod recovery;
+mod releases;
 mod service;
 mod simulated;
 mod summary;

@@ -13,7 +13,7 @@ use crate::process::{ServerProcess, StartError, free_ports, loopback};
 
 /// The commits of releases.
 pub const RELEASE_0_4: &str = "f9502ef8";
-pub const RELEASE_0_9: &str = "f0c364d2";
+const RELEASE_0_14: &str = "712e5957";
 
 /// The server that a test runs against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -320,7 +320,7 @@ pub fn forebay_binary() -> PathBuf {
 /// The binary of the earlier release whose commit `FOREBAY_FROM` names. The default is the last
 /// release.
 pub fn old_forebay_binary() -> PathBuf {
-    release_binary(&env::var("FOREBAY_FROM").unwrap_or_else(|_| RELEASE_0_9.to_owned()))
+    release_binary(&env::var("FOREBAY_FROM").unwrap_or_else(|_| RELEASE_0_14.to_owned()))
 }
 
 /// The binary of an earlier commit.

@@ -1,6 +1,6 @@
 //! Upgrades from earlier releases. `make test-cluster` runs some of these tests, and
 //! `make test-upgrade` runs all of them for each release.
 
+mod outdated;
 mod rolling;
 mod secret;
-mod users;

@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use forebay_cluster::levels;
 use forebay_cluster::peer::arrivals::Arrivals;
-use forebay_cluster::state::SETTINGS_SINCE;
 use forebay_cluster::{Release, SLOT_COUNT, Topology};
 use forebay_store::{EvictionPolicy, Store, UnixMillis};
 use tokio::sync::watch;
@@ -180,7 +180,7 @@ impl Core {
     /// False while a member of an earlier release would serve a table that the others hold back.
     pub fn may_hold_tables(&self) -> bool {
         let oldest = |member: &LocalMember| Some(member.membership.state().borrow().oldest_member()?.release());
-        self.member().and_then(oldest).is_none_or(|oldest| oldest >= SETTINGS_SINCE)
+        self.member().and_then(oldest).is_none_or(|oldest| oldest >= levels::HELD_TABLES)
     }
 
     /// The index of the HTTP thread's statistics in `telemetry.workers`. Only that thread may write

@@ -108,12 +108,6 @@ pub struct Replication {
     last_stream: AtomicU64,
     /// The number of the latest stream that each peer has opened to this node.
     latest_streams: Mutex<HashMap<NodeNumber, Arc<AtomicU64>>>,
-    /// True once all nodes can read several changes in one record ([`effect::Effect::Together`]).
-    pub(crate) sends_together: AtomicBool,
-    /// True once all nodes can read changes of several slots in one record ([`joint`]).
-    pub(crate) sends_joint: AtomicBool,
-    /// True once all nodes can read [`effect::Record::Thinned`].
-    pub(crate) sends_thinned: AtomicBool,
     /// True once all nodes can read [`effect::Record::Piece`].
     pub(crate) sends_pieces: AtomicBool,
     /// The bytes of huge values whose replacements are arriving.
@@ -240,9 +234,6 @@ impl Default for Replication {
             has_request: Notify::new(),
             last_stream: AtomicU64::new(slot_log::NO_STREAM),
             latest_streams: Mutex::default(),
-            sends_together: AtomicBool::new(false),
-            sends_joint: AtomicBool::new(false),
-            sends_thinned: AtomicBool::new(false),
             sends_pieces: AtomicBool::new(false),
             superseded_bytes: AtomicU64::new(0),
             guards: Guards::default(),

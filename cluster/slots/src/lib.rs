@@ -21,7 +21,7 @@ mod steps;
 pub mod topology;
 
 pub use assignment::{AssignableNode, assign};
-pub use release::Release;
+pub use release::{Release, levels};
 pub use slot::{SLOT_COUNT, slot_of};
 pub use slots::{Holders, MAX_COPIES, NodeNumber, SlotTable};
 pub use state::{

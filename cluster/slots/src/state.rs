@@ -44,7 +44,6 @@ pub use change::{Applied, Refusal, StateChange};
 pub use facts::Facts;
 pub use kept_copies::{KeptCopy, Losses};
 pub use placement::Placement;
-pub use settings::SETTINGS_SINCE;
 pub use slot_set::SlotSet;
 pub use snapshots::SnapshotMark;
 pub use subject::{Fact, Subject};

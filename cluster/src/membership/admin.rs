@@ -16,6 +16,7 @@ use super::proposing::{AttemptResult, Proposal, ProposeError};
 use super::service::{self, Status};
 use super::wire;
 use crate::release::Release;
+use crate::release::levels;
 use crate::state::{Applied, ClusterState, GroupsText, Member, Placement, Standing, StateChange};
 use crate::{Access, refusal};
 
@@ -173,17 +174,17 @@ impl Admin {
     /// As [`Admin::propose`]. Also when a member is of a release that cannot place slots together.
     pub async fn place(&self, placement: Placement) -> Result<Applied, AdminError> {
         let state = self.status().await?.state;
-        if let Some(behind) = state.oldest_member().filter(|member| member.release() < Placement::SINCE) {
+        if let Some(behind) = state.oldest_member().filter(|member| member.release() < levels::PLACEMENT_TOGETHER) {
             return Err(AdminError::Refused(format!(
                 "the placement can be changed only when all nodes have version {} or later, and node {} has version {}\n  hint: upgrade \
                  this node first, or remove it",
-                Placement::SINCE,
+                levels::PLACEMENT_TOGETHER,
                 behind.number,
                 behind.description.version
             )));
         }
-        if state.level() < Placement::SINCE {
-            self.propose(StateChange::raise_level(Placement::SINCE)).await?;
+        if state.level() < levels::PLACEMENT_TOGETHER {
+            self.propose(StateChange::raise_level(levels::PLACEMENT_TOGETHER)).await?;
         }
         self.propose(StateChange::place(placement)).await
     }

@@ -147,7 +147,7 @@ impl LocalNode {
         }
     }
 
-    async fn greet(&self, address: &str) -> Result<Greeting, String> {
+    pub(super) async fn greet(&self, address: &str) -> Result<Greeting, String> {
         let channel = self.channels.to(address).map_err(|status| status.message().to_owned())?;
         let request = service::request(self.cluster(), &self.greeting());
         let reply = tokio::time::timeout(TIMEOUT, service::client(channel).hello(request)).await;

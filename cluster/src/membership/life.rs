@@ -66,12 +66,15 @@ impl LocalNode {
         tasks.essential("membership", Arc::clone(self).perform_leader_duties());
         tasks.essential("membership", Arc::clone(self).watch_raft());
         tasks.keep("greetings", self, LocalNode::search_leader);
+        tasks.keep("greetings", self, LocalNode::watch_releases);
         tasks.keep("address-book", self, LocalNode::update_address_book);
         if let Some(copies) = raft_node.identity.founder {
             self.form(raft_node, copies).await?;
         }
         loop {
             self.join_again(raft_node).await?;
+            self.check_members().await?;
+            self.round_level_up().await?;
             self.number.send_replace(Some(raft_node.identity.number));
             self.set_phase(format!("member {} of cluster {}", raft_node.identity.number, raft_node.identity.cluster));
             self.renew(raft_node).await?;
@@ -102,6 +105,7 @@ impl LocalNode {
                     self.candidates.lock().forget_cluster();
                 }
                 Next::Join(cluster, address) => {
+                    self.check_releases(cluster, std::slice::from_ref(&address)).await?;
                     self.set_phase(format!("joining cluster {cluster} through {address}"));
                     if let Some(number) = self.ask_to_join(None, &[(cluster, address)], &mut join_limit).await? {
                         let identity = self.identity(cluster, number, None);
@@ -220,7 +224,7 @@ impl LocalNode {
     async fn raise_first_level(&self, raft_node: &RaftNode, copies: u8) {
         let release = Release::of(&self.me.version);
         let is_new = || self.state().epoch() == 0;
-        if release == Release::OLDEST || !is_new() {
+        if !is_new() {
             return;
         }
         // After a restart, epoch 0 does not prove that the cluster is new, because the node may

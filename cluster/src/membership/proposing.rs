@@ -12,7 +12,8 @@ use tonic::Code;
 use super::grants::{Alive, has_ended};
 use super::node::{LocalNode, RaftNode};
 use super::raft::Command;
-use super::wire;
+use super::{releases, wire};
+use crate::release::Release;
 use crate::slots::NodeNumber;
 use crate::state::{Applied, ClusterId, Description, Incarnation, Member, Standing, StateChange};
 
@@ -201,6 +202,9 @@ impl LocalNode {
                 if description.id != self.me.id && state.members().next().is_none() =>
             {
                 Some(AttemptResult::NotNow("the cluster is being formed".to_owned()))
+            }
+            StateChange::Join { description, .. } if Release::of(&description.version) < Release::OLDEST_PEER => {
+                return AttemptResult::Never(releases::too_old(description));
             }
             StateChange::Down { number, incarnation } => {
                 // A node that shuts down reports its own end.

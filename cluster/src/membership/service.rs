@@ -293,13 +293,13 @@ impl MembershipService for MembershipHandler {
 /// # Errors
 /// When a process of this release cannot read the formats that the cluster uses now.
 fn state_for(watcher: Release, state: &ClusterState) -> Result<Reply, tonic::Status> {
-    let level = state.level();
-    match watcher < level {
-        false => Ok(reply(state)),
-        true => Err(tonic::Status::permission_denied(format!(
+    let level = state.level().max(Release::OLDEST_PEER);
+    if watcher < level {
+        return Err(tonic::Status::permission_denied(format!(
             "the cluster uses format {level}, and this frontend has version {watcher}: install version {level} or a later one"
-        ))),
+        )));
     }
+    Ok(reply(state))
 }
 
 /// Converts the result of the last attempt in `Admin::propose`.

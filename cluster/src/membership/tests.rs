@@ -7,6 +7,7 @@ mod identity;
 mod joining;
 mod recorded;
 mod recovery;
+mod releases;
 mod watching;
 
 use std::collections::BTreeSet;
@@ -43,7 +44,7 @@ pub(super) fn description(node: u8) -> Description {
         raft_port: 7000 + u16::from(node),
         zone: None,
         weight: 1000,
-        version: "test".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
 

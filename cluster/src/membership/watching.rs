@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status, Streaming};
 
 use super::channels::dial;
-use super::{service, wire};
+use super::{releases, service, wire};
 use crate::discovery::Seeds;
 use crate::state::{ClusterId, ClusterState, Member, Standing};
 use crate::{Access, refusal};
@@ -300,6 +300,9 @@ impl Watcher {
                 "the node belongs to another cluster, {}",
                 state.cluster()
             )));
+        }
+        if let Some(member) = state.outdated_members().find(|member| member.standing != Standing::Drained) {
+            return Err(Status::permission_denied(releases::too_old(&member.description)));
         }
         // Set before the state is published, because a task that the state wakes may call
         // [`Watcher::is_in_touch`] at once.

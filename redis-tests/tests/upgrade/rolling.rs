@@ -18,8 +18,11 @@ use forebay_redis_tests::sizes;
 /// The number of keys that are written before the upgrade, and must survive it and the downgrade.
 const KEPT: u32 = 2_000;
 
-/// The first release with scripts, streams and pub/sub.
-const FIRST_WITH_SCRIPTS: (u32, u32) = (0, 6);
+/// The first release whose triggers write to a change table, and that alters tables by default.
+const FIRST_WITH_CHANGE_TABLE: (u32, u32) = (0, 14);
+
+/// The format of this release.
+const FORMAT: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
 
 /// The number of collections of each type that change during the upgrade.
 const COLLECTIONS: usize = 50;
@@ -65,7 +68,6 @@ fn a_cluster_is_upgraded_and_downgraded_without_an_error() {
 #[test]
 #[ignore = "long: run it by make test-upgrade"]
 fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
-    assert!(old_release() < FIRST_WITH_SCRIPTS, "the test needs a version before 0.6: make test-upgrade skips it");
     let mut cluster = prepare(ClusterOptions::default());
     let frontend = cluster.prepare_frontend(&[0]);
     cluster.frontends[frontend].set_program(&old_forebay_binary());
@@ -80,22 +82,6 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     let has_old_version = format!("has version {old}.");
     let refused = finish(&mut cluster, 0).expect_err("node 3 is of the earlier release");
     assert!(refused.contains(&has_old_version) && refused.contains("hint:"), "{refused}");
-    let refused = cluster.nodes[0].connect().command("FOREBAY.SYNC");
-    assert!(refused.words().contains("needs version 0.5 or later on all nodes"), "{refused}");
-    for command in [
-        "EVAL return 0",
-        "SCRIPT LOAD return",
-        "XADD new * a b",
-        "PUBLISH news a",
-        "SUBSCRIBE news",
-        "CONFIG SET notify-keyspace-events KEA",
-    ] {
-        let refused = cluster.nodes[0].connect().command(command);
-        assert!(refused.words().contains("needs version 0.6 or later on all nodes"), "{command}: {refused}");
-    }
-    assert_eq!(cluster.nodes[0].connect().command("CONFIG SET notify-keyspace-events ''"), Reply::ok());
-    assert_eq!(cluster.nodes[0].connect().command("FUNCTION FLUSH"), Reply::ok());
-    cluster.nodes[0].connect().subscribed("SUBSCRIBE __redis__:invalidate");
     replace(&mut cluster.nodes[2], &forebay_binary());
     cluster.await_settled();
     let needed = std::fs::read_to_string(cluster.nodes[0].data().join("release"));
@@ -105,17 +91,18 @@ fn earlier_releases_are_refused_by_name_once_the_upgrade_is_finished() {
     cluster.frontends[frontend].assert_serves();
 
     let finished = finish(&mut cluster, 1).expect("all nodes are upgraded");
-    assert!(finished.contains("version 0.14"), "{finished}");
+    assert!(finished.contains(&format!("version {FORMAT}")), "{finished}");
     assert_eq!(finish(&mut cluster, 1), Ok(finished), "the command can be repeated");
-    cluster.frontends[frontend].await_words(&["uses format 0.14", &format!("this frontend has version {old}")]);
+    cluster.frontends[frontend]
+        .await_words(&[&format!("uses format {FORMAT}"), &format!("this frontend has version {old}")]);
     let needed = cluster.nodes[2].data().join("release");
-    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.14\n")));
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text.trim() == FORMAT)));
 
     cluster.nodes[2].terminate();
     assert!(cluster.nodes[2].await_end().success());
     cluster.nodes[2].set_program(&old_forebay_binary());
     cluster.nodes[2].start();
-    cluster.nodes[2].await_words(&["0.14 or a later one", &old]);
+    cluster.nodes[2].await_words(&[&format!("{FORMAT} or a later one"), &old]);
     for node in [&mut cluster.nodes[2], &mut cluster.frontends[frontend]] {
         node.kill_if_running();
         node.set_program(&forebay_binary());
@@ -154,7 +141,8 @@ fn changes_of_the_database_arrive_at_each_step_of_an_upgrade_and_a_downgrade() {
     database.await_same_values(&mut cluster.nodes[0].connect(), values);
     database.await_sql("SELECT count(*) FROM pg_replication_slots", "1");
     let schemas = "SELECT pronamespace::regnamespace FROM pg_proc WHERE proname ~ '^forebay'";
-    assert_eq!(database.sql(schemas), "public");
+    let has_change_table = old_release() >= FIRST_WITH_CHANGE_TABLE;
+    assert_eq!(database.sql(schemas), if has_change_table { "forebay_triggers" } else { "public" });
     cluster.command(0, &["finish-upgrade"]).unwrap();
     database.await_sql(schemas, "forebay_triggers");
     for node in &cluster.nodes {
@@ -195,7 +183,6 @@ fn tables_stay_fresh_during_an_upgrade_and_a_downgrade() {
 #[ignore = "long: run it by make test-upgrade"]
 fn an_upgraded_cluster_stays_fresh_and_alters_tables_only_with_the_setting() {
     const IDENTITY: &str = "SELECT relreplident FROM pg_class WHERE relname = 'counters'";
-    let rules = if old_release() >= FIRST_WITH_SCRIPTS { "'auto'" } else { "['counters', 'counters(parent)']" };
     let conditions = [
         ("child", "parent = $1"),
         ("optional", "$1 = 0 OR id = $1"),
@@ -204,11 +191,15 @@ fn an_upgraded_cluster_stays_fresh_and_alters_tables_only_with_the_setting() {
     ];
     let groups = conditions.map(|(name, condition)| {
         let load = format!("SELECT sum(count) FROM counters WHERE {condition}");
-        group(name, &format!("{name}:{{id}}"), &load, &format!("invalidated_by = {rules}"))
+        group(name, &format!("{name}:{{id}}"), &load, "invalidated_by = 'auto'")
     });
     let database = Database::start("CREATE TABLE counters (id int PRIMARY KEY, parent int, count int)");
     database.sql("INSERT INTO counters SELECT n, n, 0 FROM generate_series(1, 20) n");
     let mut cluster = prepare(ClusterOptions::default().in_front_of(&database.url(), &groups.concat()));
+    // A cluster of the later release would have altered the table when it formed.
+    if old_release() >= FIRST_WITH_CHANGE_TABLE {
+        cluster.nodes.iter_mut().for_each(|node| node.set_env("FOREBAY_FEED_REPLICA_IDENTITY", "keep"));
+    }
     cluster.nodes.iter_mut().for_each(NodeProcess::start);
     let assert_fresh = |cluster: &Cluster| {
         let values = "SELECT name || id, count FROM counters, unnest('{child:,optional:,list:,filtered:}'::text[]) name \
@@ -276,6 +267,7 @@ remove = "DELETE FROM counters WHERE id = $1"
     assert_eq!(ids(&cluster), before, "nodes have changed their ids");
     database.await_sql("SELECT count(*) FROM counters WHERE hits = id", "50");
     assert_eq!(cluster.nodes[1].connect().command("GET total:7"), Reply::bulk("7"));
+    change_collections(&cluster.nodes[2], 1);
 }
 
 /// The first two numbers of the earlier release's version.
@@ -317,21 +309,21 @@ fn prepare(options: ClusterOptions) -> Cluster {
 }
 
 /// Stops the node in an orderly way, and starts it with another program.
-fn replace(node: &mut NodeProcess, program: &Path) {
+pub(super) fn replace(node: &mut NodeProcess, program: &Path) {
     node.terminate();
     assert!(node.await_end().success(), "{node} does not shut down cleanly");
     node.set_program(program);
     node.restart();
 }
 
-fn write_kept(node: &NodeProcess) {
+pub(super) fn write_kept(node: &NodeProcess) {
     let mut client = node.connect();
     for number in 0..KEPT {
         assert_eq!(client.command(&format!("HSET kept:{number} number {number}")), Reply::Integer(1));
     }
 }
 
-fn assert_kept(node: &NodeProcess) {
+pub(super) fn assert_kept(node: &NodeProcess) {
     let mut client = node.connect();
     let is_lost =
         |number: &u32| client.command(&format!("HGET kept:{number} number")) != Reply::bulk(&number.to_string());

@@ -228,8 +228,6 @@ pub struct GroupConfig {
     pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
     pub is_secured: bool,
-    /// True if `--tables` of release 0.4 makes no group for this table, so that its feed lacks it.
-    pub is_unknown_to_0_4: bool,
     /// The types of a table's key. For other groups, the database describes the query.
     pub key_types: Option<key_types::KeyTypes>,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
@@ -272,7 +270,6 @@ impl GroupConfig {
             is_auto: false,
             is_of_table: false,
             is_secured: false,
-            is_unknown_to_0_4: false,
             key_types: None,
             feed: None,
             reads: Reads::Cached,

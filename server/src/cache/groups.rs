@@ -120,9 +120,6 @@ pub(crate) struct Sources {
     /// The version of the agreed groups, or 0.
     pub(crate) version: u64,
     pub(crate) tables: Vec<GroupConfig>,
-    /// True while a member of an earlier release may be the feed leader. It would not follow some
-    /// tables, and none beside agreed groups.
-    has_older_members: bool,
     /// As [`Agreement::held`], also for tables that do not exist now.
     pub(crate) held: BTreeMap<String, String>,
 }
@@ -131,12 +128,7 @@ impl Sources {
     pub(crate) fn groups(&self) -> Vec<GroupConfig> {
         let is_replaced =
             |table: &&GroupConfig| self.own.iter().any(|own| own.name == table.name || own.key.covers(&table.key));
-        let is_unfollowed =
-            |table: &GroupConfig| self.has_older_members && (self.version > 0 || table.is_unknown_to_0_4);
-        let tables = self
-            .tables
-            .iter()
-            .filter(|table| !is_replaced(table) && !is_unfollowed(table) && !self.held.contains_key(&table.name));
+        let tables = self.tables.iter().filter(|table| !is_replaced(table) && !self.held.contains_key(&table.name));
         self.own.iter().chain(tables).take(forebay_origin::MAX_GROUPS).cloned().collect()
     }
 }

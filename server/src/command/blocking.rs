@@ -20,7 +20,6 @@ use super::stream::read::StreamRead;
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::call::{Call, Errand, Flow};
-use crate::core::member::level::{COLLECTIONS, MESSAGING};
 use crate::redis::waiting::{Awaited, Ticket};
 
 const WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
@@ -95,7 +94,7 @@ pub(super) const TABLE: &[Spec] = &[
          `timeout` seconds for one. 0 for no limit.",
         "key [key ...] timeout",
     ),
-    Spec::new("forebay.take", -6, WRITE.union(Flags::INTERNAL).union(Flags::ONCE), Categories::empty()).level(COLLECTIONS)
+    Spec::new("forebay.take", -6, WRITE.union(Flags::INTERNAL).union(Flags::ONCE), Categories::empty())
         .keys(&[KeySpec::counted(TAKEN, 1)])
         .load(Load::AllBefore)
         .on_keys(take)
@@ -112,7 +111,6 @@ pub(super) const TABLE: &[Spec] = &[
 
 const fn stream_attempt(name: &'static str, flags: Flags, keys: &'static [KeySpec]) -> Spec {
     Spec::new(name, -9, flags.union(Flags::INTERNAL), Categories::empty())
-        .level(MESSAGING)
         .keys(keys)
         .load(Load::AllBefore)
         .on_keys(read_streams)
@@ -126,7 +124,7 @@ const fn stream_attempt(name: &'static str, flags: Flags, keys: &'static [KeySpe
 }
 
 const fn row(name: &'static str, arity: i16, flags: Flags, of: Categories, keys: &'static [KeySpec]) -> Spec {
-    Spec::new(name, arity, flags, of).level(COLLECTIONS).keys(keys).on_node(wait)
+    Spec::new(name, arity, flags, of).keys(keys).on_node(wait)
 }
 
 fn wait(_: &mut Call<'_>) -> Result<Flow, CommandError> {

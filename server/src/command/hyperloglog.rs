@@ -17,7 +17,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::call::{Call, Flow};
-use crate::core::member::level::MOVING_IN;
 use counter::{CACHE, Counter, CounterRef, HEADER};
 use estimate::{Observation, REGISTERS, Registers};
 
@@ -26,7 +25,6 @@ const CHANGED: KeyUse = KeyUse::RW.union(KeyUse::ACCESS);
 
 pub(super) static TABLE: &[Spec] = &[
     Spec::new("pfadd", -2, GROW.union(Flags::FAST), Categories::HYPERLOGLOG)
-        .level(MOVING_IN)
         .keys(&[KeySpec::one(KeyUse::RW.union(KeyUse::INSERT))])
         .load(Load::Before)
         .event(Classes::STRING, "pfadd")
@@ -52,7 +50,6 @@ pub(super) static TABLE: &[Spec] = &[
             "key [key ...]",
         ),
     Spec::new("pfdebug", 3, GROW.union(Flags::ADMIN).union(Flags::SYSCMD), Categories::HYPERLOGLOG)
-        .level(MOVING_IN)
         .keys(&[KeySpec::at(CHANGED, 2)])
         .load(Load::AllBefore)
         .on_keys(pfdebug)
@@ -64,7 +61,6 @@ pub(super) static TABLE: &[Spec] = &[
             "<DECODE | ENCODING | GETREG | TODENSE> key",
         ),
     Spec::new("pfmerge", -2, GROW, Categories::HYPERLOGLOG)
-        .level(MOVING_IN)
         .keys(&[
             KeySpec::one(CHANGED.union(KeyUse::INSERT)),
             KeySpec::range(KeyUse::RO.union(KeyUse::ACCESS), 2, -1, 1),

@@ -13,7 +13,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::COLLECTIONS;
 use search::{lpos, lrem};
 use transfer::{lmove, lmpop, rpoplpush};
 
@@ -41,37 +40,26 @@ pub(super) const TABLE: &[Spec] = &[
         "Returns the element at a position.",
         "key index",
     ),
-    Spec::new("linsert", 5, GROW, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(INSERTED_INTO)
-        .load(Load::Before)
-        .on_keys(linsert)
-        .docs(
-            "list",
-            "2.2.0",
-            "O(N), N being the number of elements before the pivot",
-            "Inserts an element before or after another one.",
-            "key <BEFORE | AFTER> pivot element",
-        ),
+    Spec::new("linsert", 5, GROW, Categories::LIST).keys(INSERTED_INTO).load(Load::Before).on_keys(linsert).docs(
+        "list",
+        "2.2.0",
+        "O(N), N being the number of elements before the pivot",
+        "Inserts an element before or after another one.",
+        "key <BEFORE | AFTER> pivot element",
+    ),
     Spec::new("llen", 2, READ.union(Flags::FAST), Categories::LIST)
         .keys(LOOKED_AT)
         .load(Load::OnMiss)
         .on_keys(llen)
         .docs("list", "1.0.0", "O(1)", "Returns the length of a list.", "key"),
-    Spec::new("lmove", 5, GROW, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(MOVED)
-        .load(Load::AllBefore)
-        .on_keys(lmove)
-        .docs(
-            "list",
-            "6.2.0",
-            "O(1)",
-            "Moves an element from one end of a list to an end of another list, and returns it.",
-            "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
-        ),
+    Spec::new("lmove", 5, GROW, Categories::LIST).keys(MOVED).load(Load::AllBefore).on_keys(lmove).docs(
+        "list",
+        "6.2.0",
+        "O(1)",
+        "Moves an element from one end of a list to an end of another list, and returns it.",
+        "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
+    ),
     Spec::new("lmpop", -4, WRITE.union(Flags::MOVABLE_KEYS), Categories::LIST)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::counted(TAKEN, 1)])
         .load(Load::AllBefore)
         .on_keys(lmpop)
@@ -83,7 +71,6 @@ pub(super) const TABLE: &[Spec] = &[
             "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         ),
     Spec::new("lpop", -2, WRITE.union(Flags::FAST), Categories::LIST)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(lpop)
@@ -101,14 +88,14 @@ pub(super) const TABLE: &[Spec] = &[
         "Returns the positions of the elements that equal a given one.",
         "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
     ),
-    Spec::new("lpush", -3, FAST_GROW, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(INSERTED_INTO)
-        .load(Load::Before)
-        .on_keys(lpush)
-        .docs("list", "1.0.0", PER_ELEMENT, "Adds elements in front of a list.", "key element [element ...]"),
+    Spec::new("lpush", -3, FAST_GROW, Categories::LIST).keys(INSERTED_INTO).load(Load::Before).on_keys(lpush).docs(
+        "list",
+        "1.0.0",
+        PER_ELEMENT,
+        "Adds elements in front of a list.",
+        "key element [element ...]",
+    ),
     Spec::new("lpushx", -3, FAST_GROW, Categories::LIST)
-        .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
         .event(Classes::LIST, "lpush")
@@ -127,38 +114,28 @@ pub(super) const TABLE: &[Spec] = &[
         "Returns the elements at a range of positions.",
         "key start stop",
     ),
-    Spec::new("lrem", 4, WRITE, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(DELETED_FROM)
-        .load(Load::Before)
-        .on_keys(lrem)
-        .docs("list", "1.0.0", PER_LENGTH, "Removes elements that equal a given one.", "key count element"),
-    Spec::new("lset", 4, GROW, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(UPDATED)
-        .load(Load::Before)
-        .on_keys(lset)
-        .docs(
-            "list",
-            "1.0.0",
-            "O(1) for both ends, otherwise O(N), N being the number of elements up to the nearer end",
-            "Replaces the element at a position.",
-            "key index element",
-        ),
-    Spec::new("ltrim", 4, WRITE, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(DELETED_FROM)
-        .load(Load::Before)
-        .on_keys(ltrim)
-        .docs(
-            "list",
-            "1.0.0",
-            "O(N), N being the number of elements removed",
-            "Removes all elements outside a range of positions.",
-            "key start stop",
-        ),
+    Spec::new("lrem", 4, WRITE, Categories::LIST).keys(DELETED_FROM).load(Load::Before).on_keys(lrem).docs(
+        "list",
+        "1.0.0",
+        PER_LENGTH,
+        "Removes elements that equal a given one.",
+        "key count element",
+    ),
+    Spec::new("lset", 4, GROW, Categories::LIST).keys(UPDATED).load(Load::Before).on_keys(lset).docs(
+        "list",
+        "1.0.0",
+        "O(1) for both ends, otherwise O(N), N being the number of elements up to the nearer end",
+        "Replaces the element at a position.",
+        "key index element",
+    ),
+    Spec::new("ltrim", 4, WRITE, Categories::LIST).keys(DELETED_FROM).load(Load::Before).on_keys(ltrim).docs(
+        "list",
+        "1.0.0",
+        "O(N), N being the number of elements removed",
+        "Removes all elements outside a range of positions.",
+        "key start stop",
+    ),
     Spec::new("rpop", -2, WRITE.union(Flags::FAST), Categories::LIST)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(rpop)
@@ -170,7 +147,6 @@ pub(super) const TABLE: &[Spec] = &[
             "key [count]",
         ),
     Spec::new("rpoplpush", 3, GROW, Categories::LIST)
-        .level(COLLECTIONS)
         .keys(MOVED)
         .load(Load::AllBefore)
         .on_keys(rpoplpush)
@@ -182,14 +158,14 @@ pub(super) const TABLE: &[Spec] = &[
             "Moves the last element of a list to the front of another list, and returns it.",
             "source destination",
         ),
-    Spec::new("rpush", -3, FAST_GROW, Categories::LIST)
-        .level(COLLECTIONS)
-        .keys(INSERTED_INTO)
-        .load(Load::Before)
-        .on_keys(rpush)
-        .docs("list", "1.0.0", PER_ELEMENT, "Adds elements at the end of a list.", "key element [element ...]"),
+    Spec::new("rpush", -3, FAST_GROW, Categories::LIST).keys(INSERTED_INTO).load(Load::Before).on_keys(rpush).docs(
+        "list",
+        "1.0.0",
+        PER_ELEMENT,
+        "Adds elements at the end of a list.",
+        "key element [element ...]",
+    ),
     Spec::new("rpushx", -3, FAST_GROW, Categories::LIST)
-        .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
         .event(Classes::LIST, "rpush")

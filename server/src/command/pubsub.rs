@@ -13,9 +13,8 @@ use crate::command::call::command::Command;
 use crate::command::call::spec::{Categories, ChannelArguments, Flags, KeySpec, KeyUse, Spec};
 use crate::command::call::{Call, Errand, Flow};
 use crate::command::session::{EntryPort, Replies};
-use crate::core::member::level::MESSAGING;
 use crate::redis::pubsub::channels::ChannelKind::{Pattern, Plain, Sharded};
-use crate::redis::pubsub::channels::{ChannelKind, Reach, is_shared};
+use crate::redis::pubsub::channels::{ChannelKind, Reach};
 
 const ANY_TIME: Flags = Flags::PUBSUB.union(Flags::LOADING).union(Flags::STALE).union(Flags::IN_SCRIPTS);
 const SUBSCRIBES: Flags = ANY_TIME.union(Flags::NOSCRIPT).union(Flags::WHILE_SUBSCRIBED);
@@ -36,7 +35,6 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("publish", 3, PUBLISHES, Categories::empty())
         .on_node(|call| publish(call, Plain))
         .channels(ChannelArguments::First)
-        .level(MESSAGING)
         .docs(
             "pubsub",
             "2.0.0",
@@ -61,7 +59,6 @@ pub(super) const TABLE: &[Spec] = &[
     Spec::new("spublish", 3, PUBLISHES, Categories::empty())
         .on_node(|call| publish(call, Sharded))
         .channels(ChannelArguments::First)
-        .level(MESSAGING)
         .keys(&[KeySpec::one(KeyUse::NOT_KEY)])
         .docs(
             "pubsub",
@@ -187,9 +184,6 @@ fn publish(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError>
 fn subscribe(call: &mut Call<'_>, kind: ChannelKind) -> Result<Flow, CommandError> {
     if call.session.caller.is_internal {
         return Err(CommandError::text("ERR only a client's own connection can subscribe"));
-    }
-    if call.args.iter().skip(1).any(|name| is_shared(kind, name)) {
-        crate::redis::pubsub::check_releases(&call.node.pubsub)?;
     }
     for name in call.args.iter().skip(1) {
         let is_shared = call.node.pubsub.channels.subscribe(&call.session.client, kind, name);

@@ -16,7 +16,6 @@ use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::command::Command;
 use crate::command::call::spec::{Categories, Code, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::MESSAGING;
 use crate::keyspace::upkeep::room;
 use crate::node::Node;
 use crate::redis::scripts::request::{MissingScript, ScriptKind, ScriptTask};
@@ -52,7 +51,6 @@ const fn row(name: &'static str, code: Code, access: Flags, since: &'static str,
         Code::Function => "function numkeys [key [key ...]] [arg [arg ...]]",
     };
     Spec::new(name, -3, RUNS.union(access), Categories::SCRIPTING)
-        .level(MESSAGING)
         .keys(if access.contains(Flags::READONLY) { READ } else { WRITTEN })
         .load(Load::AllBefore)
         .code(code)

@@ -13,7 +13,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
@@ -30,7 +29,6 @@ const UNORDERED: &[&str] = &["nondeterministic_output_order"];
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("sadd", -3, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SET)
-        .level(COLLECTIONS)
         .keys(INSERTED_INTO)
         .load(Load::Before)
         .on_keys(sadd).sets(|args| (2..args.len() as u32).collect())
@@ -71,13 +69,11 @@ pub(super) const TABLE: &[Spec] = &[
             "key member [member ...]",
         ),
     Spec::new("smove", 4, FAST_WRITE, Categories::SET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::at(TAKEN, 1), KeySpec::at(KeyUse::RW.union(KeyUse::INSERT), 2)])
         .load(Load::AllBefore)
         .on_keys(smove)
         .docs("set", "1.0.0", "O(1)", "Moves a member from one set to another.", "source destination member"),
     Spec::new("spop", -2, FAST_WRITE, Categories::SET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(spop)
@@ -102,7 +98,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Returns random members.",
             "key [count]",
         ),
-    Spec::new("srem", -3, FAST_WRITE.union(Flags::ONLY_NAMED), Categories::SET).level(COLLECTIONS).keys(DELETED_FROM).load(Load::Before).on_keys(srem).docs(
+    Spec::new("srem", -3, FAST_WRITE.union(Flags::ONLY_NAMED), Categories::SET).keys(DELETED_FROM).load(Load::Before).on_keys(srem).docs(
         "set",
         "1.0.0",
         "O(N), N being the number of members given",

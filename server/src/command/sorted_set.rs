@@ -21,7 +21,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
-use crate::core::member::level::COLLECTIONS;
 use pop::{zmpop, zpopmax, zpopmin};
 
 const READ: Flags = Flags::READONLY;
@@ -43,7 +42,6 @@ const POP_COST: &str = "O(log(N)*M), N being the size of the set and M the numbe
 
 pub(super) const TABLE: &[Spec] = &[
     Spec::new("zadd", -4, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(UPDATED)
         .load(Load::Before)
         .on_keys(zadd)
@@ -63,13 +61,11 @@ pub(super) const TABLE: &[Spec] = &[
         "key",
     ),
     Spec::new("zincrby", 4, FAST_WRITE.union(Flags::DENYOOM).union(Flags::ONLY_NAMED), Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(ADDED_TO)
         .load(Load::Before)
         .on_keys(zincrby)
         .docs("sorted-set", "1.2.0", RANK_COST, "Adds a number to the score of a member.", "key increment member"),
     Spec::new("zmpop", -4, WRITE.union(Flags::MOVABLE_KEYS), Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::counted(TAKEN, 1)])
         .load(Load::AllBefore)
         .on_keys(zmpop)
@@ -88,7 +84,6 @@ pub(super) const TABLE: &[Spec] = &[
         "key member [member ...]",
     ),
     Spec::new("zpopmax", -2, FAST_WRITE, Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(zpopmax)
@@ -100,7 +95,6 @@ pub(super) const TABLE: &[Spec] = &[
             "key [count]",
         ),
     Spec::new("zpopmin", -2, FAST_WRITE, Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(TAKEN)])
         .load(Load::Before)
         .on_keys(zpopmin)
@@ -132,7 +126,6 @@ pub(super) const TABLE: &[Spec] = &[
         "key member [WITHSCORE]",
     ),
     Spec::new("zrem", -3, FAST_WRITE.union(Flags::ONLY_NAMED), Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(DELETED_FROM)
         .load(Load::Before)
         .on_keys(zrem)

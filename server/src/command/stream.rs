@@ -17,7 +17,6 @@ use forebay_store::{Key, Keyspace};
 use super::table::help;
 use crate::command::call::Call;
 use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::MESSAGING;
 
 const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST);
 const WAITS: Flags = Flags::BLOCKING.union(Flags::MOVABLE_KEYS);
@@ -115,7 +114,7 @@ const XINFO: &[Spec] = &[
 ];
 
 const fn row(name: &'static str, arity: i16, flags: Flags, keys: &'static [KeySpec]) -> Spec {
-    Spec::new(name, arity, flags, Categories::STREAM).level(MESSAGING).keys(keys)
+    Spec::new(name, arity, flags, Categories::STREAM).keys(keys)
 }
 
 /// The first half of the arguments after `STREAMS`.

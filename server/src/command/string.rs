@@ -17,7 +17,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
-use crate::core::member::level::MOVING_IN;
 
 const READ_FAST: Flags = Flags::READONLY.union(Flags::FAST);
 const WRITE_FAST: Flags = Flags::WRITE.union(Flags::FAST);
@@ -330,13 +329,7 @@ fn set(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandEr
         write_current(call, keyspace, key)?;
     }
     let sets = match options.condition {
-        Some(condition) => {
-            let holds = condition.holds(keyspace, key)?;
-            if holds && matches!(condition, Condition::Equal(_)) && !call.node.has_level(MOVING_IN) {
-                replicate_without_ifeq(call, keyspace, expiry);
-            }
-            holds
-        }
+        Some(condition) => condition.holds(keyspace, key)?,
         None if expiry == Expiry::Keep => keyspace.expect_known(key).map(|()| true)?,
         None => true,
     };
@@ -352,19 +345,6 @@ fn set(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandEr
         (false, false) => call.reply.null(),
     }
     Ok(())
-}
-
-/// Replicas of earlier releases do not know IFEQ.
-#[cold]
-fn replicate_without_ifeq(call: &mut Call<'_>, keyspace: &Keyspace<'_>, expiry: Expiry) {
-    let mut digits = itoa::Buffer::new();
-    let mut command = vec![&b"set"[..], call.arg(1), call.arg(2)];
-    match expiry {
-        Expiry::None => {}
-        Expiry::Keep => command.push(b"keepttl"),
-        Expiry::At(deadline) => command.extend([&b"pxat"[..], digits.format(deadline).as_bytes()]),
-    }
-    call.replicate_as(keyspace, &command);
 }
 
 fn setnx(call: &mut Call<'_>, keyspace: &mut Keyspace<'_>) -> Result<(), CommandError> {

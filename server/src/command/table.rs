@@ -206,7 +206,7 @@ fn unknown(args: Args<'_>) -> CommandError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::call::spec::{Categories, Find, Load};
+    use crate::command::call::spec::{Find, Load};
 
     #[test]
     fn names_are_lower_case_and_can_be_found() {
@@ -238,18 +238,6 @@ mod tests {
         let can_repeat = |name: &str| Table::get().by_name(name.as_bytes()).expect("it exists").can_repeat();
         assert!(["forebay.changed", "forebay.scan", "get"].into_iter().all(can_repeat));
         assert!(!["forebay.exec", "forebay.exec_shrink", "forebay.take", "incr"].into_iter().any(can_repeat));
-    }
-
-    /// A node of release 0.1 cannot store these types, so their writes wait for a feature level.
-    #[test]
-    fn writes_of_lists_sets_and_sorted_sets_have_a_level() {
-        let types = Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET);
-        let is_such_a_write = |spec: &Spec| spec.flags.contains(Flags::WRITE) && spec.categories.intersects(types);
-        let writes: Vec<_> = Table::get().commands().filter(|command| is_such_a_write(command.spec)).collect();
-        assert!(writes.len() > 30);
-        for command in writes {
-            assert!(command.spec.level.is_some(), "{}", command.full_name);
-        }
     }
 
     #[test]

@@ -10,7 +10,6 @@ use crate::base::error::CommandError;
 use crate::base::stall;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Spec};
 use crate::command::call::{Call, Flow};
-use crate::core::member::level::COLLECTIONS;
 
 const ALWAYS: Flags = Flags::NOSCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::ALLOW_BUSY);
 const FAST: Flags = ALWAYS.union(Flags::FAST);
@@ -45,7 +44,7 @@ pub(super) const TABLE: &[Spec] = &[
             "Runs the commands since MULTI, and no others in between.",
             "",
         ),
-    Spec::new("multi", 1, MULTI, Categories::TRANSACTION).level(COLLECTIONS).on_node(multi).docs(
+    Spec::new("multi", 1, MULTI, Categories::TRANSACTION).on_node(multi).docs(
         "transactions",
         "1.2.0",
         "O(1)",
@@ -59,7 +58,7 @@ pub(super) const TABLE: &[Spec] = &[
         "Forgets all watched keys.",
         "",
     ),
-    Spec::new("watch", -2, FAST.union(Flags::IN_TRANSACTION), Categories::TRANSACTION).level(COLLECTIONS)
+    Spec::new("watch", -2, FAST.union(Flags::IN_TRANSACTION), Categories::TRANSACTION)
         .keys(&[KeySpec::range(KeyUse::RO, 1, -1, 1)])
         .on_node(watch)
         .differs("EXEC also fails if a key has moved to another node. It can fail if more than 28,000 keys with one hash tag are watched at a time, or if many other keys were watched and ten seconds have passed.")

@@ -21,7 +21,6 @@ use futures_util::future::join_all;
 
 use super::Core;
 use super::member::Cluster;
-use super::member::level::READ_LEASES;
 use super::member::reads::{ReadRoutes, Uses};
 use super::roles::Role;
 use crate::base::{beat, memory, stall};
@@ -103,10 +102,6 @@ impl Reporter<'_> {
     async fn round(&mut self) {
         let is_tight = self.core.settings.memory_budget().is_some_and(|budget| memory::used() > budget / 2);
         let (counts, uses) = self.cluster.reads.take(if is_tight { USES_FOR_EVICTION } else { USES });
-        // An older node would take a report for a forwarded request.
-        if self.cluster.state().borrow().level() < READ_LEASES {
-            return;
-        }
         let topology = self.core.topology.load_full();
         let mut has_changed = self.nearest.update(&topology, self.core.identity.zone.as_deref());
         self.add_counts(&counts);

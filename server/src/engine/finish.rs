@@ -120,16 +120,10 @@ impl Engine {
                 }
                 Wait::Gate => {
                     session.client.blocked.store(true, Relaxed);
-                    let opened = Box::pin(gates::wait(&self.node, session, self.resolved(args))).await;
+                    Box::pin(gates::wait(&self.node, session, self.resolved(args))).await;
                     session.client.blocked.store(false, Relaxed);
                     session.now = self.node.clock.unix_millis();
-                    match opened {
-                        Ok(()) => self.begin(session, args, reply),
-                        Err(error) => {
-                            self.answer_error(session, &error, reply);
-                            return Step::Done;
-                        }
-                    }
+                    self.begin(session, args, reply)
                 }
                 Wait::Loads(_) if !patience.another_run() => {
                     // Between MULTI and EXEC, only EXEC waits for loads.

@@ -33,7 +33,7 @@ const TRACKS: u8 = 8;
 /// with `CLIENT TRACKING … BCAST`, for example.
 const REMEMBERS: u8 = 16;
 /// The client is not the default user. The length of its user's name follows in one byte, behind the
-/// numbers of [`TRACKS`], and then the name. Such users exist only from the level `MOVING_IN` on.
+/// numbers of [`TRACKS`], and then the name.
 const NAMES_USER: u8 = 32;
 /// The requests are reads for the receiver's replicas. The receiver forwards those that it cannot
 /// answer. Only a node that has named its read leases gets such a bundle ([`crate::core::reads`]).

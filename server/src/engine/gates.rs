@@ -1,10 +1,9 @@
 //! Checks that can stop a request before it runs, in Redis' order: permission for the command,
-//! authentication, long scripts, feature level, memory, pause.
+//! authentication, long scripts, memory, pause.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use forebay_origin::Value;
 use forebay_resp::Args;
 
 use super::Request;
@@ -16,7 +15,6 @@ use crate::command::call::spec::Flags;
 use crate::command::pubsub::check_while_subscribed;
 use crate::command::scripting;
 use crate::command::session::{EntryPort, Session};
-use crate::core::member::level::COLLECTIONS;
 use crate::keyspace::upkeep::room::make_room;
 use crate::node::Node;
 
@@ -37,9 +35,6 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
     if stall::is_on() {
         return pass_during_stall(node, command);
     }
-    if command.spec.level.is_some_and(|level| !node.has_level(level)) {
-        return Ok(false);
-    }
     if !make_room(&node.upkeep, session.now) && flags.contains(Flags::DENYOOM) {
         return Err(CommandError::OutOfMemory);
     }
@@ -53,7 +48,7 @@ pub(super) fn pass(node: &Node, session: &Session, command: &Command) -> Result<
 #[cold]
 fn pass_during_stall(node: &Node, command: &Command) -> Result<bool, CommandError> {
     if command.spec.flags.contains(Flags::ALLOW_BUSY) {
-        return Ok(command.spec.level.is_none_or(|level| node.has_level(level)));
+        return Ok(true);
     }
     if is_refused_as_busy(command) { Err(node.scripts.long.refusal()) } else { Ok(false) }
 }
@@ -68,10 +63,7 @@ fn is_refused_as_busy(command: &Command) -> bool {
 /// `no-writes`.
 #[cold]
 pub(super) fn spares_script(node: &Node, session: &Session, Request { command, args, .. }: &Request<'_>) -> bool {
-    !stall::is_on()
-        && command.spec.level.is_none_or(|level| node.has_level(level))
-        && !node.gates.holds(false, session.now)
-        && scripting::only_reads(node, command, *args)
+    !stall::is_on() && !node.gates.holds(false, session.now) && scripting::only_reads(node, command, *args)
 }
 
 /// The error for a request that the cluster port refuses, because Redis Cluster does. The node of
@@ -85,15 +77,7 @@ pub(super) fn refusal_in_cluster(session: &Session, command: &Command, args: Arg
 }
 
 /// Waits until a request may run that [`pass`] has held back.
-///
-/// # Errors
-/// When the request may not run.
-pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) -> Result<(), CommandError> {
-    if let Some((member, level)) = node.member().zip(command.spec.level)
-        && !member.has_level(level)
-    {
-        member.raise_level(level, command.full_name).await?;
-    }
+pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) {
     // The other parts of a request may have passed the gates.
     session.client.awaits_script.store(!session.caller.is_part, Relaxed);
     while stall::is_on() && !is_refused_as_busy(command) {
@@ -103,13 +87,6 @@ pub(super) async fn wait(node: &Node, session: &mut Session, command: &Command) 
     if !stall::is_on() && node.gates.holds(writes(command.spec.flags), node.clock.unix_millis()) {
         node.gates.unpaused(&node.clock).await;
     }
-    Ok(())
-}
-
-/// True if all nodes of the cluster can store a loaded value.
-pub(super) fn may_store(node: &Node, value: Option<&Value>) -> bool {
-    let is_collection = matches!(value, Some(Value::List(_) | Value::Set(_) | Value::SortedSet(_)));
-    !is_collection || node.has_level(COLLECTIONS)
 }
 
 /// Refuses commands that a connection may not call before it has authenticated, or while it is

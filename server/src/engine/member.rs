@@ -12,7 +12,6 @@ use super::{Engine, forward, unsure};
 use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::session::{EntryPort, Session};
-use crate::core::member::level::MESSAGING;
 use crate::redis::pubsub;
 
 impl Engine {
@@ -66,9 +65,6 @@ impl Engine {
             self.node.pubsub.channels.set_classes(classes);
             return Ok(());
         };
-        if !member.has_level(MESSAGING) {
-            member.raise_level(MESSAGING, "notify-keyspace-events").await?;
-        }
         let epoch = member.agree(pubsub::agree_on(classes)).await?.ok_or(CommandError::Down)?;
         self.await_epoch_everywhere(session, epoch, reply, patience).await?;
         reply.ok();

@@ -13,7 +13,6 @@ use crate::command::call::KeyedRequest;
 use crate::command::call::spec::Run;
 use crate::command::session::{EntryPort, Session};
 use crate::command::table::Table;
-use crate::core::member::level::READ_LEASES;
 use crate::keyspace::snapshot::belongs_to_the_database;
 use crate::keyspace::upkeep::eviction;
 use crate::node::Node;
@@ -119,7 +118,7 @@ impl Host for ReplicationHost {
     fn may_hold_leases(&self) -> bool {
         // A node that leaves returns its leases, so that no write waits for their end.
         let is_staying = self.node.topology.load().here().is_some_and(|here| here.standing == Standing::Up);
-        is_staying && !self.node.gates.is_draining() && self.node.has_level(READ_LEASES)
+        is_staying && !self.node.gates.is_draining()
     }
 
     fn is_settled(&self, slot: u16) -> bool {

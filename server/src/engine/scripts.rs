@@ -125,8 +125,7 @@ impl Engine {
         if replies.iter().any(|reply| reply.starts_with(b":1")) {
             return Ok(());
         }
-        // A node of an earlier release does not know the command.
-        replies.iter().filter(|reply| !reply.starts_with(b"-ERR")).try_for_each(|reply| forward::error_in(reply))?;
+        replies.iter().try_for_each(|reply| forward::error_in(reply))?;
         Err(CommandError::text(NOT_BUSY))
     }
 

@@ -18,15 +18,11 @@ use crate::command::acl::file::FileUsers;
 use crate::command::acl::{agreed, edit, file, screen};
 use crate::command::call::UsersEdit;
 use crate::command::session::{EntryPort, Session};
-use crate::core::member::level::{MOVING_IN, require_release};
 use crate::redis::clients::{Client, Order};
 use crate::redis::users::Directory;
 
 /// The pause after the users of `--aclfile` could not be applied at the start.
 const APPLY_AGAIN: Duration = Duration::from_secs(5);
-
-/// The subject of the error for a cluster with an old node.
-const FEATURE: &str = "acl";
 
 impl Engine {
     /// Runs `ACL SETUSER`, `DELUSER`, `LOAD` or `SAVE`, or a frontend's proposal.
@@ -188,7 +184,6 @@ impl Engine {
         if cluster.member().is_some() {
             return Ok(self.propose_users(session, next.version, &text).await?.is_some());
         }
-        require_release(&cluster.state().borrow(), MOVING_IN, FEATURE)?;
         let (version, mut answer) = (next.version.to_string(), Reply::new());
         let request = ["forebay.users", &version, &text].map(str::as_bytes);
         self.ask_a_member(session, Args::from(&request), &mut answer, patience).await?;
@@ -208,9 +203,6 @@ impl Engine {
         text: &str,
     ) -> Result<Option<u64>, CommandError> {
         let member = self.node.member().ok_or(CommandError::Down)?;
-        if !member.has_level(MOVING_IN) {
-            member.raise_level(MOVING_IN, FEATURE).await?;
-        }
         let Some(epoch) = member.agree(agreed::replace(version, text)).await? else { return Ok(None) };
         self.await_epoch_everywhere(session, epoch, &Reply::new(), &mut Patience::new(EntryPort::Open)).await?;
         Ok(Some(epoch))

@@ -37,10 +37,8 @@ use forebay_cluster::peer::Answer;
 use forebay_cluster::state::{StateChange, Subject};
 use tracing::info;
 
-use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::core::Core;
-use crate::core::member::level::{MESSAGING, require_release};
 use channels::wire;
 use channels::wire::{Ask, ListenerRequest, SourceAnswer};
 
@@ -88,18 +86,6 @@ async fn serve(pubsub: &PubSub, request: &Bytes, answer: &Answer) -> Option<Sour
         member.older_copies_ended().await;
     }
     Some(SourceAnswer { token: listener.token, messages, run_id: pubsub.core.identity.run_id.clone() })
-}
-
-/// Refuses a subscription during an upgrade, because older nodes would not publish their events.
-///
-/// # Errors
-/// When a member is too old.
-pub fn check_releases(pubsub: &PubSub) -> Result<(), CommandError> {
-    pubsub
-        .core
-        .cluster
-        .as_ref()
-        .map_or(Ok(()), |cluster| require_release(&cluster.state().borrow(), MESSAGING, "subscribe"))
 }
 
 /// Ends abandoned listeners, and begins and ends the backlog. Call it regularly.

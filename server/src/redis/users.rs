@@ -7,11 +7,10 @@
 //!    Owners trust this result, so parts of a request are not screened again.
 //! 2. The commands of a script and the patterns of SORT are known only at the owner. So a forwarded
 //!    request names its user.
-//! 3. The cluster agrees on the users, at the feature level `MOVING_IN`. So no member is too old to
-//!    know them. The reply to a change waits until all members use it.
+//! 3. The cluster agrees on the users. The reply to a change waits until all members use it.
 //! 4. A process uses the users of an epoch before it routes by that epoch. An owner refuses a
-//!    request that was routed by an epoch before the last change. So a frontend that lags, is cut
-//!    off or is too old cannot forward by former rules.
+//!    request that was routed by an epoch before the last change. So a frontend that lags or is
+//!    cut off cannot forward by former rules.
 //! 5. A process that has just started may know former users, or none. When it learns the present
 //!    ones, it ends each login that they might have refused.
 //!

@@ -54,11 +54,10 @@ pub enum Record<'r> {
     /// The digest of the slot after `sequence` effects, without entries whose deadline is at
     /// `horizon` or before.
     Digest { slot: u16, sequence: u64, horizon: UnixMillis, digest: u64 },
-    /// One command has changed these slots: each record is a [`Record::Effect`]. Only nodes since
-    /// release 0.4 can read this.
+    /// One command has changed these slots: each record is a [`Record::Effect`].
     Joint { effects: Vec<Record<'r>> },
     /// The owner keeps an entry whose removal follows. So the replica's data will be incomplete, as
-    /// after an eviction of its own. Only nodes since version 0.9 can read this.
+    /// after an eviction of its own.
     Thinned { slot: u16 },
     /// The replica must forward the slot's reads. This record and the next two are sent only to a
     /// replica that has asked for a read lease ([`super::read_leases`]).
@@ -94,7 +93,6 @@ pub enum Effect<'r> {
     /// elements. Hash fields with a deadline do not count.
     Run { db: u16, now: UnixMillis, key_at: u64, size: u64, args: SmallVec<[&'r [u8]; 8]> },
     /// One command has made these changes. They become visible together, also if the owner dies.
-    /// Only nodes since version 0.3 can read this.
     Together { effects: Vec<Effect<'r>> },
     /// The database was emptied. `None` stands for all databases that clients can select. The
     /// internal one, which has the pending writes of write-behind, is never flushed.
@@ -106,8 +104,7 @@ pub enum Effect<'r> {
 pub enum ReplicaReply {
     /// The replica has processed the first `records` records of the owner's stream. `has_readers`
     /// is true if clients read from the replicas on its node. It is sent as the lowest bit in the
-    /// place of the slot, and `shortage` as the other bits. Releases up to 0.4.0 write 0 there and
-    /// ignore the value. Release 0.4.1 takes any bit for `has_readers`, which only costs time.
+    /// place of the slot, and `shortage` as the other bits.
     Processed { records: u64, has_readers: bool, shortage: Option<Shortage> },
     /// The replica's data of the slot differs from the owner's: it requests a full sync.
     Diverged { slot: u16 },

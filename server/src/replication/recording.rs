@@ -66,9 +66,9 @@ impl Replication {
         let keys: SmallVec<[_; 4]> = by_key.map(|changes| ChangedKey { key: changes[0].key, changes }).collect();
         let share_slot = keys.iter().all(|changed| changed.key.slot() == keys[0].key.slot());
         let may_join = keys.len() > 1 && self.guards.has(Guard::Record);
-        if may_join && share_slot && self.sends_together.load(Relaxed) {
+        if may_join && share_slot {
             self.record_together(keyspace, &keys, recorded);
-        } else if may_join && !share_slot && self.sends_joint.load(Relaxed) {
+        } else if may_join {
             self.record_joint(keyspace, &keys, recorded);
         } else {
             for changed in &keys {
@@ -88,7 +88,7 @@ impl Replication {
     pub fn record_fill(&self, keyspace: &mut Keyspace<'_>, key: &Key<'_>, was_missing: bool) {
         let mut log = self.log(key.slot()).lock();
         if log.is_pressed() {
-            log.skip_digests(key.slot(), self.sends_thinned.load(Relaxed));
+            log.skip_digests(key.slot());
             drop(log);
             return self.record_removal(key.slot(), key.db(), key.bytes());
         }

@@ -118,7 +118,7 @@ async fn ask_for_challenge(stream: &mut NetStream, access: &Access) -> io::Resul
         Ok(greeting) if greeting == *GREETING => Ok(Challenge([own, read(stream).await?])),
         _ if access.requires_secret() => Err(io::Error::other(UnprovenNode)),
         Err(error) => Err(error),
-        Ok(_) => Err(io::Error::other("the other end does not answer as a node of version 0.4.1 or later")),
+        Ok(_) => Err(io::Error::other("the other end does not answer as a node of version 0.9 or later")),
     }
 }
 

@@ -15,10 +15,8 @@
 use std::sync::Arc;
 
 use super::{ClusterState, Member, Slot, SlotSet, Subject};
-use crate::release::Release;
+use crate::release::levels;
 use crate::slots::NodeNumber;
-
-const SINCE: Release = Release::new(0, 11);
 
 /// The slots of which a member had all data when it was declared down.
 #[derive(Clone, Debug)]
@@ -73,7 +71,7 @@ impl ClusterState {
 
     /// The restart of a single node is no loss, because its operator expects it to start empty.
     pub(super) fn count_loss(&mut self, slots: u64) {
-        if slots > 0 && self.members.len() > 1 && self.level() >= SINCE {
+        if slots > 0 && self.members.len() > 1 && self.level() >= levels::LAST_COPY_WAIT {
             let text = format!("{} {slots} {}", self.losses().total + slots, self.epoch);
             Arc::make_mut(&mut self.facts).insert(Subject::Losses.fact(text));
         }
@@ -81,7 +79,7 @@ impl ClusterState {
 
     /// Call it before the member loses its slots.
     pub(super) fn keep_copy(&mut self, member: NodeNumber) {
-        if self.level() >= SINCE {
+        if self.level() >= levels::LAST_COPY_WAIT {
             let held = self.slots().filter(|(_, slot)| slot.holders().any(|holder| holder == member));
             let slots = held.map(|(slot, _)| slot).collect();
             self.store_copy(&KeptCopy { member, has_returned: false, epoch: self.epoch, slots });

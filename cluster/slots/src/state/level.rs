@@ -21,7 +21,7 @@
 //! Nodes before version 0.3 do not have rule 3. While such a node is a member, the level is below
 //! 0.3, and no format depends on a level below that.
 
-use super::{ClusterState, Description, Member, Refusal, StateChange, Subject};
+use super::{ClusterState, Description, Member, Refusal, Standing, StateChange, Subject};
 use crate::release::Release;
 
 impl ClusterState {
@@ -41,6 +41,13 @@ impl ClusterState {
     /// The member with the oldest release. Members that are down count, because they may return.
     pub fn oldest_member(&self) -> Option<&Member> {
         self.members().min_by_key(|member| member.release())
+    }
+
+    /// The members of releases before [`Release::OLDEST_PEER`] that are not known to have ended.
+    /// After a restart of all nodes with a later release, each is listed until it has joined again.
+    pub fn outdated_members(&self) -> impl Iterator<Item = &Member> {
+        let may_run = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost);
+        self.members().filter(|member| member.release() < Release::OLDEST_PEER).filter(may_run)
     }
 
     /// Refuses a process that cannot read the formats that the cluster uses.

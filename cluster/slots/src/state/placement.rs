@@ -5,7 +5,7 @@
 //! all nodes must compute the same planned placement.
 
 use super::{ClusterState, StateChange, Subject};
-use crate::release::Release;
+use crate::release::{Release, levels};
 
 /// How the slots are placed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,9 +19,6 @@ pub enum Placement {
 }
 
 impl Placement {
-    /// The first release that can place slots together.
-    pub const SINCE: Release = Release::new(0, 4);
-
     /// The name in settings and commands.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -40,7 +37,11 @@ impl ClusterState {
     /// How the slots are placed, or will be as soon as the present moves have ended.
     pub fn placement(&self) -> Placement {
         let stored = self.facts.get(Subject::Placement).and_then(Placement::of).unwrap_or_default();
-        if stored != Placement::Spread && self.level() >= Placement::SINCE { stored } else { Placement::Spread }
+        if stored != Placement::Spread && self.level() >= levels::PLACEMENT_TOGETHER {
+            stored
+        } else {
+            Placement::Spread
+        }
     }
 }
 

@@ -5,11 +5,7 @@ use std::sync::Arc;
 
 use super::facts::MAX_FACT;
 use super::{ClusterState, Refusal, Subject};
-use crate::release::Release;
 use crate::slots::NodeNumber;
-
-/// The level from which members announce their settings.
-pub const SETTINGS_SINCE: Release = Release::new(0, 11);
 
 impl ClusterState {
     /// The value that a member has announced last.

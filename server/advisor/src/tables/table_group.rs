@@ -73,8 +73,6 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
     group.invalidated_by = tables.map(|table| Invalidation { table, ..rule(relation) }).collect();
     (group.is_of_table, group.is_secured) = (true, relation.is_secured);
     group.key_types = Some(KeyTypes::of(relation.key().iter().map(|column| column.type_name.as_str())));
-    let is_reordered = !relation.key().is_sorted_by_key(|column| column.key_place);
-    group.is_unknown_to_0_4 = is_reordered || relation.columns.iter().any(|column| column.is_left_out);
     Ok(group)
 }
 

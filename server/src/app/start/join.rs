@@ -181,10 +181,12 @@ async fn wait_until_formed(node: &Node, membership: &Membership) {
 /// cluster raises the level while this node is down, the node stores it after its restart. Until
 /// then, the directory's data still has the former formats.
 async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
-    let mut states = membership.state();
+    let (mut states, mut numbers) = (membership.state(), membership.number());
     let mut stored = Release::OLDEST;
     loop {
-        let level = states.borrow_and_update().level();
+        // A member uses these formats even while an earlier member that is down holds the level back.
+        let least = if numbers.borrow_and_update().is_some() { Release::OLDEST_PEER } else { Release::OLDEST };
+        let level = states.borrow_and_update().level().max(least);
         if level > stored {
             let directory = directory.clone();
             let storing = forebay_platform::spawn_blocking(move || data_dir::require_release(&directory, level));
@@ -198,8 +200,10 @@ async fn store_level(directory: PathBuf, membership: Arc<Membership>) {
                 }
             }
         }
-        if states.changed().await.is_err() {
-            return;
+        // Neither channel can close, because `membership` holds both senders.
+        tokio::select! {
+            _ = states.changed() => {}
+            _ = numbers.changed() => {}
         }
     }
 }

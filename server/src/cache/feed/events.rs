@@ -23,7 +23,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 
 use crate::base::guards::Guard;
-use crate::cache::freshness::sync::SYNC_SINCE;
 use crate::cache::groups::{derived, unfollowed};
 use crate::cache::{CacheDriver, groups};
 use crate::redis::pubsub::changes as announce;
@@ -325,7 +324,7 @@ impl EventHandler {
     /// necessary.
     fn room_for(&self, membership: &Membership, groups: &[String]) -> Option<Fact> {
         let state = Arc::clone(&membership.state().borrow());
-        let served = self.driver.cache.origin.as_ref().filter(|_| state.level() >= SYNC_SINCE)?.groups();
+        let served = self.driver.cache.origin.as_ref()?.groups();
         let names: BTreeSet<&str> = served.iter().map(|group| &*group.name).collect();
         state.facts().room_for(groups, |group| names.contains(group))
     }

@@ -15,6 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use forebay_cluster::levels;
 use forebay_feed::{ChangeFeed, FeedEvent, FeedMemory};
 use forebay_origin::Feed;
 use futures_util::stream::FuturesOrdered;
@@ -26,7 +27,6 @@ use tracing::{error, warn};
 use super::events::{EventHandler, Handled};
 use crate::base::budget;
 use crate::cache::groups::one_line;
-use crate::core::member::level::HORIZONS;
 
 /// Pause before another attempt to follow a feed whose configuration does not work, or whose
 /// reader has failed.
@@ -75,7 +75,7 @@ impl Follower {
         let mut reported = None;
         if let Some(member) = cache.core.member() {
             origin.set_older_cluster(member.membership.state().borrow().formed_by().is_none());
-            origin.set_upgraded(member.membership.state().borrow().level() >= HORIZONS);
+            origin.set_upgraded(member.membership.state().borrow().level() >= levels::CHANGE_TABLE);
         }
         loop {
             let mut config = forebay_feed::FeedConfig::of(origin, self.term, self.checkpoint());

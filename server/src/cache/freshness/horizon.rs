@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use forebay_cluster::levels;
 use forebay_origin::{Origin, Rules, length};
 use forebay_store::{Stamp, UnixMillis};
 use tracing::warn;
@@ -32,7 +33,6 @@ use crate::base::guards::Guard;
 use crate::base::peer_topic::PeerTopic;
 use crate::base::{beat, stall};
 use crate::cache::Cache;
-use crate::core::member::level::HORIZONS;
 use marks::{Horizon, MARKED};
 
 /// The request for the ages of the horizons. Earlier releases answer it with nothing.
@@ -139,7 +139,8 @@ fn select_feeds(cache: &Cache, origin: &Origin) {
     let oldest = cache.core.member().and_then(|it| Some(it.membership.state().borrow().oldest_member()?.release()));
     let (groups, mut horizons) = (origin.groups(), cache.freshness.horizons.feeds.lock());
     for feed in MARKED {
-        let is_watched = groups.user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= HORIZONS);
+        let is_watched =
+            groups.user_of(feed).is_some() && oldest.is_none_or(|oldest| oldest >= levels::STALENESS_LIMIT);
         let new = Horizon { watched_since: Instant::now(), mark: None, outage: None };
         horizons[feed as usize] = horizons[feed as usize].or(Some(new)).filter(|_| is_watched);
     }

@@ -22,7 +22,6 @@ mod leader;
 
 use std::time::Duration;
 
-use forebay_cluster::Release;
 use forebay_cluster::peer::PeerCall;
 use forebay_origin::Feed;
 
@@ -32,9 +31,6 @@ use leader::wait_as_leader;
 
 pub use error::SyncError;
 pub(crate) use leader::suspendable;
-
-/// The first release with barriers.
-pub const SYNC_SINCE: Release = Release::new(0, 5);
 
 const SCOPES: [Scope; 3] = [Scope::AllFeeds, Scope::Only(Feed::Wal), Scope::Only(Feed::Notify)];
 
@@ -92,7 +88,7 @@ async fn attempt(cache: &Cache, scope: Scope) -> Result<(), SyncError> {
         }
     }
     let answer = ask_leader(cache, scope).ok_or(SyncError::NoLeader)?.await.map_err(|_| SyncError::NoLeader)?;
-    serde_json::from_slice(&answer).unwrap_or(Err(SyncError::OlderRelease))
+    serde_json::from_slice(&answer).unwrap_or(Err(SyncError::UnreadableAnswer))
 }
 
 fn ask_leader(cache: &Cache, scope: Scope) -> Option<PeerCall> {

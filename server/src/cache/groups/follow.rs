@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use forebay_cluster::NodeNumber;
+use forebay_cluster::levels;
 use forebay_cluster::state::{ClusterState, GroupsText};
 use forebay_origin::{Fault, Feed, GroupConfig, Origin, parse_groups};
 use tokio::task::JoinSet;
@@ -13,8 +14,6 @@ use tracing::{error, info, warn};
 use super::{AgreedGroups, Sources, derived, differences, file, held, one_line, tables, unfollowed};
 use crate::cache::Cache;
 use crate::cache::freshness::sweep::revalidate_all;
-use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::core::member::level::HORIZONS;
 use crate::core::member::settings::GROUPS;
 
 /// Faults of the agreed groups have this text in place of a file name.
@@ -91,7 +90,7 @@ impl Follower {
     async fn invalidate_changed(&mut self, state: &ClusterState) {
         let Some(origin) = &self.cache.origin else { return };
         origin.set_older_cluster(state.formed_by().is_none());
-        origin.set_upgraded(state.level() >= HORIZONS);
+        origin.set_upgraded(state.level() >= levels::CHANGE_TABLE);
         // These come first, so that each entry of a new generation is stored by the new rules.
         let mut unfollowed = unfollowed::agreed(state);
         unfollowed.groups.extend(self.cache.groups.lacked_by_leader.lock().iter().cloned());
@@ -114,11 +113,9 @@ impl Follower {
         if *self.cache.groups.announced.borrow() != tables::agreed(state) {
             self.cache.groups.announced.send_replace(tables::agreed(state).to_owned());
         }
-        let has_older_members = state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE);
         let mut sources = self.cache.groups.sources.lock().await;
-        let is_changed = std::mem::replace(&mut sources.has_older_members, has_older_members) != has_older_members;
         let held = held::agreed(state);
-        let is_changed = is_changed || held != sources.held;
+        let is_changed = held != sources.held;
         sources.held = held;
         if is_changed && let Err(faults) = replace(&self.cache, origin, &sources).await {
             error!("the groups of --tables cannot be used: {}", one_line(&faults[0]));

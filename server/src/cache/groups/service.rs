@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use forebay_cluster::levels;
 use forebay_cluster::membership::groups::{
     AppliedGroups, ApplyGroups, AuditedGroups, GroupsError, GroupsHandler, ListedGroup, ListedGroups, VerifyGroups,
     WarmGroup, Warming,
@@ -17,7 +18,7 @@ use super::sets::sets_in;
 use super::warm::Warmings;
 use crate::cache::freshness::audit::verify::verify;
 use crate::cache::{Cache, CacheDriver};
-use crate::core::member::level::{HORIZONS, require_release};
+use crate::core::member::level::require_release;
 
 /// The groups service of one node.
 pub struct GroupsService {
@@ -46,7 +47,8 @@ impl GroupsHandler for GroupsService {
                 return Err(no_group(name));
             }
             if let Some(member) = self.cache.core.member() {
-                let required = require_release(&member.membership.state().borrow(), HORIZONS, "groups verify");
+                let required =
+                    require_release(&member.membership.state().borrow(), levels::GROUPS_VERIFY, "groups verify");
                 required.map_err(|error| GroupsError::Refused(error.to_string()))?;
             }
             let hint = "run the command again when `forebay cluster status` says that all slots are in place";

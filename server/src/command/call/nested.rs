@@ -47,10 +47,8 @@ impl Call<'_> {
         let result = request.run_guarded(self.node, self.session, keyspace, self.reply);
         if keyspace.lists_changes() && (keyspace.has_changed_others() || self.session.run.changes.is_some()) {
             // A single node saves the copy. If a replica arrives meanwhile, it gets the whole
-            // value. So does a replica that may not know the command, which a script can call.
-            let is_copied = command.has_one_key
-                && !self.node.topology.load().is_alone()
-                && command.spec.level.is_none_or(|level| self.node.has_level(level));
+            // value.
+            let is_copied = command.has_one_key && !self.node.topology.load().is_alone();
             let repeatable = is_copied.then(|| (args, &keys[0]));
             let changes = self.session.run.changes.get_or_insert_default();
             changes.end_command(command.full_name, keyspace.take_changed_keys(None), repeatable);

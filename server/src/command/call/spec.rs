@@ -8,7 +8,6 @@
 mod flags;
 mod keys;
 
-use forebay_cluster::Release;
 use forebay_resp::Args;
 use forebay_store::Keyspace;
 use smallvec::SmallVec;
@@ -149,8 +148,6 @@ pub struct Spec {
     /// The command's ACL categories for a user who may read all keys, if they differ. Such a user
     /// may run the command if its rules allow it by these categories or by the ordinary ones.
     pub reader_categories: Option<Categories>,
-    /// The feature level that a cluster needs for this command. `None` if every release has it.
-    pub level: Option<Release>,
     /// For a command that Redis Cluster restricts: returns the error with which the cluster port
     /// refuses these arguments.
     pub refused_in_cluster: Option<fn(Args<'_>) -> Option<&'static str>>,
@@ -211,7 +208,6 @@ impl Spec {
             event: None,
             code: None,
             reader_categories: None,
-            level: None,
             refused_in_cluster: None,
             variable_use: read_and_write,
         }
@@ -357,12 +353,6 @@ impl Spec {
     /// Sets [`Spec::reader_categories`].
     pub const fn for_readers(mut self, categories: Categories) -> Spec {
         self.reader_categories = Some(categories);
-        self
-    }
-
-    /// Sets the feature level.
-    pub const fn level(mut self, level: Release) -> Spec {
-        self.level = Some(level);
         self
     }
 

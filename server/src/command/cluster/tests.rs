@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use forebay_cluster::levels;
 use forebay_cluster::state::Placement;
 use forebay_cluster::{
     Applied, ClusterId, ClusterState, Description, Incarnation, NodeId, NodeNumber, SLOT_COUNT, StateChange, Topology,
@@ -69,7 +70,7 @@ fn announced(state: &ClusterState) -> Layout {
 /// Three nodes, of which one owns all slots.
 fn three_nodes_together() -> ClusterState {
     let mut state = three_nodes();
-    state.apply(StateChange::raise_level(Placement::SINCE));
+    state.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
     state.apply(StateChange::place(Placement::Together));
     settle(&mut state);
     state
@@ -221,7 +222,7 @@ fn a_replica_gets_no_reads_until_it_is_in_sync() {
 #[test]
 fn no_node_has_two_roles_while_slots_move_together() {
     let mut state = three_nodes();
-    state.apply(StateChange::raise_level(Placement::SINCE));
+    state.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
     state.apply(StateChange::place(Placement::Together));
     let layout = layout(&state, EntryPort::Direct, Replicas::OfMasters);
     assert_eq!(roles(&layout), ["master"; 3]);

@@ -12,7 +12,6 @@ use crate::base::events::Classes;
 use crate::command::argument::expire_options::{ExpireTime, Lifetime, TimeForm};
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Positions, Spec};
-use crate::core::member::level::MOVING_IN;
 
 /// These commands never change a key of a group, because its fields cannot get deadlines.
 const OF_DEADLINES: Flags = Flags::WRITE.union(Flags::FAST).union(Flags::CACHE_ONLY);
@@ -30,7 +29,6 @@ const ROUNDED_UP: &str = "Rounds up, as in Redis. Valkey rounds to the nearest s
 
 const fn setter(name: &'static str, summary: &'static str, syntax: &'static str) -> Spec {
     Spec::new(name, -6, OF_DEADLINES, Categories::HASH)
-        .level(MOVING_IN)
         .keys(UPDATED)
         .load(Load::Before)
         .differs(NOT_IN_GROUPS)
@@ -38,89 +36,86 @@ const fn setter(name: &'static str, summary: &'static str, syntax: &'static str)
 }
 
 const fn getter(name: &'static str, summary: &'static str) -> Spec {
-    let spec = Spec::new(name, -5, FAST_READ, Categories::HASH).level(MOVING_IN).keys(READ_OUT).load(Load::OnMiss);
+    let spec = Spec::new(name, -5, FAST_READ, Categories::HASH).keys(READ_OUT).load(Load::OnMiss);
     spec.docs("hash", "7.4.0", PER_FIELD, summary, FIELDS)
 }
 
-pub(crate) const TABLE: &[Spec] = &[
-    setter(
-        "hexpire",
-        "Sets fields to expire after some seconds.",
-        "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-    )
-    .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::SECONDS)),
-    setter(
-        "hexpireat",
-        "Sets fields to expire at a Unix time in seconds.",
-        "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-    )
-    .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::UNIX_SECONDS)),
-    setter(
-        "hpexpire",
-        "Sets fields to expire after some milliseconds.",
-        "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-    )
-    .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::MILLISECONDS)),
-    setter(
-        "hpexpireat",
-        "Sets fields to expire at a Unix time in milliseconds.",
-        "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-    )
-    .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
-    getter("hexpiretime", "Returns the expiry times of fields as Unix times in seconds.")
-        .differs(ROUNDED_UP)
-        .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_SECONDS)),
-    getter("hpexpiretime", "Returns the expiry times of fields as Unix times in milliseconds.")
-        .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
-    getter("httl", "Returns the remaining times of fields in seconds.")
-        .tips(CHANGING)
-        .differs(ROUNDED_UP)
-        .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::SECONDS)),
-    getter("hpttl", "Returns the remaining times of fields in milliseconds.")
-        .tips(CHANGING)
-        .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::MILLISECONDS)),
-    Spec::new("hpersist", -5, OF_DEADLINES, Categories::HASH)
-        .level(MOVING_IN)
-        .keys(UPDATED)
-        .load(Load::Before)
-        .on_keys(hpersist)
-        .docs("hash", "7.4.0", RANKED, "Removes the TTLs of fields.", FIELDS),
-    Spec::new("hgetdel", -5, Flags::WRITE.union(Flags::FAST), Categories::HASH)
-        .level(MOVING_IN)
-        .keys(TAKEN_FROM)
-        .load(Load::Before)
-        .on_keys(hgetdel)
-        .docs("hash", "8.0.0", PER_FIELD, "Returns the values of fields, and removes the fields.", FIELDS),
-    Spec::new("hgetex", -5, OF_DEADLINES, Categories::HASH)
-        .level(MOVING_IN)
-        .keys(ADDED_TO)
-        .load(Load::Before)
-        .on_keys(hgetex)
-        .differs("A time is refused for keys of groups.")
-        .docs(
-            "hash",
-            "8.0.0",
-            RANKED,
-            "Returns the values of fields, and sets or removes their TTLs.",
-            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
+pub(crate) const TABLE: &[Spec] =
+    &[
+        setter(
+            "hexpire",
+            "Sets fields to expire after some seconds.",
+            "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+        )
+        .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::SECONDS)),
+        setter(
+            "hexpireat",
+            "Sets fields to expire at a Unix time in seconds.",
+            "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+        )
+        .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::UNIX_SECONDS)),
+        setter(
+            "hpexpire",
+            "Sets fields to expire after some milliseconds.",
+            "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+        )
+        .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::MILLISECONDS)),
+        setter(
+            "hpexpireat",
+            "Sets fields to expire at a Unix time in milliseconds.",
+            "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+        )
+        .on_keys(|call, keyspace| hexpire(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
+        getter("hexpiretime", "Returns the expiry times of fields as Unix times in seconds.")
+            .differs(ROUNDED_UP)
+            .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_SECONDS)),
+        getter("hpexpiretime", "Returns the expiry times of fields as Unix times in milliseconds.")
+            .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::UNIX_MILLISECONDS)),
+        getter("httl", "Returns the remaining times of fields in seconds.")
+            .tips(CHANGING)
+            .differs(ROUNDED_UP)
+            .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::SECONDS)),
+        getter("hpttl", "Returns the remaining times of fields in milliseconds.")
+            .tips(CHANGING)
+            .on_keys(|call, keyspace| write_deadlines(call, keyspace, TimeForm::MILLISECONDS)),
+        Spec::new("hpersist", -5, OF_DEADLINES, Categories::HASH)
+            .keys(UPDATED)
+            .load(Load::Before)
+            .on_keys(hpersist)
+            .docs("hash", "7.4.0", RANKED, "Removes the TTLs of fields.", FIELDS),
+        Spec::new("hgetdel", -5, Flags::WRITE.union(Flags::FAST), Categories::HASH)
+            .keys(TAKEN_FROM)
+            .load(Load::Before)
+            .on_keys(hgetdel)
+            .docs("hash", "8.0.0", PER_FIELD, "Returns the values of fields, and removes the fields.", FIELDS),
+        Spec::new("hgetex", -5, OF_DEADLINES, Categories::HASH)
+            .keys(ADDED_TO)
+            .load(Load::Before)
+            .on_keys(hgetex)
+            .differs("A time is refused for keys of groups.")
+            .docs(
+                "hash",
+                "8.0.0",
+                RANKED,
+                "Returns the values of fields, and sets or removes their TTLs.",
+                "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] \
              FIELDS numfields field [field ...]",
-        ),
-    Spec::new("hsetex", -6, FAST_WRITE, Categories::HASH)
-        .level(MOVING_IN)
-        .keys(UPDATED)
-        .load(Load::Before)
-        .on_keys(hsetex)
-        .sets(fields_set_in_any_case)
-        .differs("A time is refused for keys of groups. `NX` and `XX` are conditions on the key, as in Valkey.")
-        .docs(
-            "hash",
-            "8.0.0",
-            RANKED,
-            "Sets fields with a TTL. `FNX` requires that none of them exists, and `FXX` that all exist.",
-            "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
+            ),
+        Spec::new("hsetex", -6, FAST_WRITE, Categories::HASH)
+            .keys(UPDATED)
+            .load(Load::Before)
+            .on_keys(hsetex)
+            .sets(fields_set_in_any_case)
+            .differs("A time is refused for keys of groups. `NX` and `XX` are conditions on the key, as in Valkey.")
+            .docs(
+                "hash",
+                "8.0.0",
+                RANKED,
+                "Sets fields with a TTL. `FNX` requires that none of them exists, and `FXX` that all exist.",
+                "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
-        ),
-];
+            ),
+    ];
 
 /// The replies for each field.
 const NO_FIELD: i64 = -2;

@@ -17,7 +17,6 @@ use crate::command::argument::expire_options::TimeForm;
 use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Merge, Spec};
 use crate::command::call::{Call, Flow};
-use crate::core::member::level::MOVING_IN;
 
 /// A restored value may take this many times `proto-max-bulk-len`, because its payload can be
 /// compressed. It never takes more than `maxmemory`.
@@ -30,14 +29,12 @@ pub(crate) const TABLE: &[Spec] = &[
     Spec::new("dump", 2, Flags::READONLY, Categories::KEYSPACE)
         .keys(READ)
         .load(Load::OnMiss)
-        .level(MOVING_IN)
         .on_keys(dump)
         .tips(&["nondeterministic_output"])
         .differs("The payload is not compressed, and has the oldest [RDB version](migrating.md#formats) for its value.")
         .docs("generic", "2.6.0", PER_ELEMENT, "Returns the value of a key as a payload for `RESTORE`.", "key"),
     Spec::new("forebay.dump", -2, Flags::READONLY, Categories::KEYSPACE)
         .keys(READ)
-        .level(MOVING_IN)
         .on_keys(dump_with_deadline)
         .tips(&["nondeterministic_output"])
         .docs(
@@ -67,7 +64,6 @@ pub(crate) const TABLE: &[Spec] = &[
         Categories::KEYSPACE.union(Categories::DANGEROUS),
     )
     .keys(&[KeySpec::one(KeyUse::OW.union(KeyUse::UPDATE))])
-    .level(MOVING_IN)
     .on_keys(restore)
     .differs(
         "Refused with `INGROUP` for a key of a group. Accepts the payloads of later releases of Redis and Valkey. \

@@ -15,7 +15,6 @@ use crate::command::argument::scores::parse_score;
 use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::call::{Call, permission};
-use crate::core::member::level::COLLECTIONS;
 
 const SORTED: KeySpec = KeySpec::one(KeyUse::RO.union(KeyUse::ACCESS));
 const STORED: KeySpec = KeySpec {
@@ -34,7 +33,6 @@ pub(crate) const TABLE: &[Spec] = &[
         Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLE_KEYS).union(Flags::OTHER_KEYS),
         Categories::LIST.union(Categories::SET).union(Categories::SORTEDSET).union(Categories::DANGEROUS),
     )
-    .level(COLLECTIONS)
     .keys(&[SORTED, STORED])
     .load(Load::AllBefore)
     .event(Classes::LIST, "sortstore")

@@ -15,7 +15,6 @@ use crate::command::call::spec::{Categories, Flags, Spec};
 use crate::command::call::{Call, Errand, Flow};
 use crate::command::key::dump::bad_payload;
 use crate::command::table::help;
-use crate::core::member::level::{MESSAGING, MOVING_IN};
 use crate::node::Node;
 use crate::redis::scripts::libraries::MAX_SOURCES;
 use crate::redis::scripts::request::{LibraryEdit, RestorePolicy, ScriptKind, ScriptTask};
@@ -40,7 +39,7 @@ const FUNCTION: &[Spec] = &[
         .on_node(|call| Ok(edit(call, LibraryEdit::Delete(call.text(2)))))
         .tips(ALL_SHARDS)
         .docs("scripting", "7.0.0", "O(1)", "Removes a library and its functions.", "library-name"),
-    row("dump", 2, Flags::empty()).level(MOVING_IN).on_node(dump).docs(
+    row("dump", 2, Flags::empty()).on_node(dump).docs(
         "scripting",
         "7.0.0",
         PER_FUNCTION,
@@ -70,13 +69,11 @@ const FUNCTION: &[Spec] = &[
         "[LIBRARYNAME library-name-pattern] [WITHCODE]",
     ),
     row("load", -3, Flags::WRITE.union(Flags::DENYOOM))
-        .level(MESSAGING)
         .on_node(load)
         .tips(ALL_SHARDS)
         .differs("One call reaches all nodes. A cluster client that calls each node needs `REPLACE`.")
         .docs("scripting", "7.0.0", "O(1)", "Adds a library, and returns its name.", "[REPLACE] function-code"),
     row("restore", -3, Flags::WRITE.union(Flags::DENYOOM))
-        .level(MOVING_IN)
         .on_node(restore)
         .tips(ALL_SHARDS)
         .differs("One call reaches all nodes. A cluster client that calls each node needs `REPLACE` or `FLUSH`.")
@@ -110,12 +107,7 @@ fn flush(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     if !has_flush_options(call) {
         return Err(CommandError::text("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
-    if call.node.has_level(MESSAGING) {
-        return Ok(edit(call, LibraryEdit::Flush));
-    }
-    // There are no functions yet, and an upgrade must not end by this command.
-    call.reply.ok();
-    Ok(Flow::Continue)
+    Ok(edit(call, LibraryEdit::Flush))
 }
 
 fn load(call: &mut Call<'_>) -> Result<Flow, CommandError> {

@@ -8,7 +8,6 @@ use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Spec};
 use crate::command::call::{Call, Flow};
 use crate::command::table::help;
-use crate::core::member::level::MESSAGING;
 use crate::redis::scripts::cache::{ScriptCache, ScriptOrigin};
 use crate::redis::scripts::request::{ScriptKind, ScriptTask};
 
@@ -69,7 +68,7 @@ const SCRIPT: &[Spec] = &[
         "Ends a long script that has not written, on any node.",
         "",
     ),
-    row("load", 3, Flags::STALE).level(MESSAGING).on_node(load).tips(ALL_NODES).docs(
+    row("load", 3, Flags::STALE).on_node(load).tips(ALL_NODES).docs(
         "scripting",
         "2.6.0",
         "O(N), N being the length of the script",
@@ -82,7 +81,7 @@ const BETWEEN_NODES: &[Spec] = &[
     of_nodes("flush", 2, "Removes the node's scripts.", "").on_node(flush_here),
     of_nodes("get", 3, "Returns the source of a script.", "sha1").on_node(get),
     of_nodes("kill", 3, "Ends a long script.", "<SCRIPT | FUNCTION>").on_node(kill_here),
-    of_nodes("put", 4, "Caches a script.", "<EVAL | LOAD> script").level(MESSAGING).on_node(put),
+    of_nodes("put", 4, "Caches a script.", "<EVAL | LOAD> script").on_node(put),
 ];
 
 pub(super) const fn row(name: &'static str, arity: i16, flags: Flags) -> Spec {

@@ -17,7 +17,6 @@ use crate::command::call::spec::{Categories, Flags, Positions, Spec};
 use crate::command::call::{Call, Errand, Flow};
 use crate::command::session::EntryPort;
 use crate::command::table::help;
-use crate::core::member::level::MESSAGING;
 use crate::node::Node;
 use kind::Value;
 use parameter::{Access, Effect, Parameter};
@@ -125,9 +124,7 @@ fn set(call: &mut Call<'_>) -> Result<Flow, CommandError> {
     }
     let events = changes.iter().find(|(parameter, _)| matches!(parameter.effect, Effect::EventClasses));
     if let Some(classes) = events.and_then(|(_, letters)| Classes::parse(&letters.to_string())) {
-        // Earlier releases accept the empty value, so it must not finish an upgrade.
-        let is_new = !(classes | call.node.pubsub.channels.classes()).is_empty();
-        if call.node.cluster.as_ref().is_some_and(|cluster| is_new || cluster.state().borrow().level() >= MESSAGING) {
+        if call.node.cluster.is_some() {
             return Ok(Flow::Errand(Errand::ShareClasses(classes)));
         }
         call.node.pubsub.channels.set_classes(classes);

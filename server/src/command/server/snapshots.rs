@@ -3,7 +3,6 @@
 use crate::base::error::CommandError;
 use crate::command::call::spec::{Categories, Flags, Merge, Spec};
 use crate::command::call::{Call, Errand, Flow};
-use crate::core::member::level::MOVING_IN;
 use crate::keyspace::snapshot::save::SaveError;
 
 const SAVES: Flags = Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::NO_ASYNC_LOADING);
@@ -12,7 +11,6 @@ pub(crate) static TABLE: &[Spec] = &[
     Spec::new("bgsave", -1, SAVES, Categories::empty())
         .on_node(bgsave)
         .everywhere(Merge::AllOk)
-        .level(MOVING_IN)
         .differs("At port 6379, all nodes save. During a save, it begins the next one afterwards, as with `SCHEDULE`.")
         .docs("server", "1.0.0", "O(1)", "Begins to save a snapshot.", "[SCHEDULE]"),
     Spec::new(
@@ -29,7 +27,6 @@ pub(crate) static TABLE: &[Spec] = &[
     Spec::new("save", 1, SAVES.union(Flags::NO_MULTI), Categories::empty())
         .on_node(save)
         .everywhere(Merge::AllOk)
-        .level(MOVING_IN)
         .differs("At port 6379, all nodes save. Only the calling client waits.")
         .docs("server", "1.0.0", "O(N), N being the number of keys", "Saves a snapshot, and waits for its end.", ""),
 ];

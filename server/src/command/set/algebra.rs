@@ -10,7 +10,6 @@ use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::elements::Elements;
-use crate::core::member::level::COLLECTIONS;
 
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM);
 const ALL_READ: &[KeySpec] = &[KeySpec::range(KeyUse::RO.union(KeyUse::ACCESS), 1, -1, 1)];
@@ -77,7 +76,7 @@ const fn read(name: &'static str) -> Spec {
 }
 
 const fn store(name: &'static str) -> Spec {
-    Spec::new(name, -3, WRITE, Categories::SET).level(COLLECTIONS).keys(STORED).load(Load::AllBefore)
+    Spec::new(name, -3, WRITE, Categories::SET).keys(STORED).load(Load::AllBefore)
 }
 
 /// Combines sets, of which `None` stands for a missing one. Calls a function with each member of

@@ -14,7 +14,6 @@ use crate::command::argument::scores::parse_score;
 use crate::command::call::Call;
 use crate::command::call::options::OptionParser;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY.union(Flags::MOVABLE_KEYS);
 const WRITE: Flags = Flags::WRITE.union(Flags::DENYOOM).union(Flags::MOVABLE_KEYS);
@@ -83,7 +82,7 @@ const fn read(name: &'static str) -> Spec {
 const fn store(name: &'static str) -> Spec {
     const KEYS: &[KeySpec] =
         &[KeySpec::at(KeyUse::OW.union(KeyUse::UPDATE), 1), KeySpec::counted(KeyUse::RO.union(KeyUse::ACCESS), 2)];
-    Spec::new(name, -4, WRITE, Categories::SORTEDSET).level(COLLECTIONS).keys(KEYS).load(Load::AllBefore)
+    Spec::new(name, -4, WRITE, Categories::SORTEDSET).keys(KEYS).load(Load::AllBefore)
 }
 
 /// The way in which sets are combined.

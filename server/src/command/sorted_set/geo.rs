@@ -13,7 +13,6 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Positions, Spec};
-use crate::core::member::level::MOVING_IN;
 use grid::Point;
 use query::{Dialect, destination, parse_point, parse_unit};
 use search::search;
@@ -31,7 +30,6 @@ const AFTER_MEMBER: u16 = 5;
 
 pub(crate) const TABLE: &[Spec] = &[
     Spec::new("geoadd", -5, GROW.union(Flags::ONLY_NAMED), Categories::GEO)
-        .level(MOVING_IN)
         .keys(UPDATED)
         .load(Load::Before)
         .event(Classes::SORTED_SET, "zadd")
@@ -127,7 +125,6 @@ pub(crate) const TABLE: &[Spec] = &[
          BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
     ),
     Spec::new("geosearchstore", -8, GROW, Categories::GEO)
-        .level(MOVING_IN)
         .keys(&[KeySpec::one(STORED), KeySpec::at(SEARCHED, 2)])
         .load(Load::AllBefore)
         .event(Classes::SORTED_SET, "geosearchstore")
@@ -149,7 +146,6 @@ const fn read(name: &'static str, arity: i16) -> Spec {
 /// A search with the options STORE and STOREDIST.
 const fn storing(name: &'static str, arity: i16) -> Spec {
     Spec::new(name, arity, GROW.union(Flags::MOVABLE_KEYS), Categories::GEO)
-        .level(MOVING_IN)
         .load(Load::AllBefore)
         .event(Classes::SORTED_SET, "georadiusstore")
 }

@@ -9,7 +9,6 @@ use super::scored_members::{Form, write_members};
 use crate::base::error::CommandError;
 use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::COLLECTIONS;
 
 const READ: Flags = Flags::READONLY;
 const FAST_READ: Flags = READ.union(Flags::FAST);
@@ -59,7 +58,6 @@ pub(crate) const TABLE: &[Spec] = &[
         "key min max [WITHSCORES] [LIMIT offset count]",
     ),
     Spec::new("zrangestore", -5, WRITE.union(Flags::DENYOOM), Categories::SORTEDSET)
-        .level(COLLECTIONS)
         .keys(&[KeySpec::at(KeyUse::OW.union(KeyUse::UPDATE), 1), KeySpec::at(KeyUse::RO.union(KeyUse::ACCESS), 2)])
         .load(Load::AllBefore)
         .on_keys(zrangestore)
@@ -123,7 +121,7 @@ const fn count(name: &'static str) -> Spec {
 }
 
 const fn remove(name: &'static str) -> Spec {
-    Spec::new(name, 4, WRITE, Categories::SORTEDSET).level(COLLECTIONS).keys(DELETED_FROM).load(Load::Before)
+    Spec::new(name, 4, WRITE, Categories::SORTEDSET).keys(DELETED_FROM).load(Load::Before)
 }
 
 /// The members that a command selects.

@@ -8,18 +8,15 @@ use crate::base::error::CommandError;
 use crate::base::events::Classes;
 use crate::command::call::Call;
 use crate::command::call::spec::{Begin, Categories, Find, Flags, KeySpec, KeyUse, Load, Spec};
-use crate::core::member::level::MOVING_IN;
 
 pub(crate) static TABLE: &[Spec] = &[
     Spec::new("delifeq", 3, WRITE_FAST, Categories::STRING)
-        .level(MOVING_IN)
         .keys(&[KeySpec::one(KeyUse::RM.union(KeyUse::ACCESS).union(KeyUse::DELETE))])
         .load(Load::Before)
         .on_keys(delifeq)
         .differs("From Valkey 9.0.")
         .docs("string", "9.0.0", "O(1)", "Removes a key if its value equals the given string.", "key value"),
     Spec::new("msetex", -4, GROW.union(Flags::MOVABLE_KEYS), Categories::STRING)
-        .level(MOVING_IN)
         .keys(&[KeySpec {
             uses: KeyUse::OW.union(KeyUse::UPDATE),
             begin: Begin::Index(1),

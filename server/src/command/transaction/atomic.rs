@@ -2,7 +2,6 @@
 //! transaction, and FOREBAY.RUN for its changes of one key on replicas. FOREBAY.VERSION is for
 //! WATCH. With FOREBAY.NESTED, tests change keys that a request does not declare.
 
-use forebay_cluster::Release;
 use forebay_resp::Args;
 use forebay_store::{Key, Keyspace, ReadOptions, parse_integer};
 
@@ -14,7 +13,6 @@ use crate::command::call::Call;
 use crate::command::call::spec::{Categories, Flags, KeySpec, KeyUse, Load, Spec};
 use crate::command::table::Table;
 use crate::command::{scripting, statistics};
-use crate::core::member::level::{COLLECTIONS, MESSAGING};
 use crate::keyspace::upkeep::room;
 
 const FOR_CLIENTS: Flags = Flags::INTERNAL.union(Flags::GETS_BUSY);
@@ -38,9 +36,7 @@ pub(crate) const TABLE: &[Spec] = &[
     row("forebay.exec_shrink", WRITE, "Runs the commands of a transaction that needs no further memory."),
     row("forebay.exec_ro", READ, "Runs the commands of a transaction that only reads.")
         .tips(&["nondeterministic_output"]),
-    row("forebay.exec_scripts", SCRIPTS, "Runs the commands of a transaction that has scripts.")
-        .level(MESSAGING)
-        .on_keys(exec_scripts),
+    row("forebay.exec_scripts", SCRIPTS, "Runs the commands of a transaction that has scripts.").on_keys(exec_scripts),
     Spec::new("forebay.run", -4, Flags::WRITE.union(Flags::INTERNAL), Categories::empty())
         .keys(&[KeySpec::one(WRITE_USE)])
         .on_keys(run)
@@ -52,29 +48,23 @@ pub(crate) const TABLE: &[Spec] = &[
             "key <argc arg [arg ...] ...>",
         ),
     Spec::new("forebay.version", 2, READ, Categories::empty())
-        .level(COLLECTIONS)
         .keys(&[KeySpec::one(KeyUse::RO)])
         .load(Load::OnMiss)
         .on_keys(version)
         .tips(&["nondeterministic_output"])
         .docs("transactions", "7.2.0", "O(1)", "Returns a number that changes with the value of a key.", "key"),
-    Spec::new("forebay.nested", -3, NESTED, Categories::empty())
-        .level(Release::new(0, 5))
-        .keys(&[KeySpec::one(WRITE_USE)])
-        .on_keys(nested)
-        .docs(
-            "server",
-            "7.2.0",
-            "Depends on the command",
-            "For tests: runs a command at the owner of a key, without declaring the command's keys.",
-            "key command [arg [arg ...]]",
-        ),
+    Spec::new("forebay.nested", -3, NESTED, Categories::empty()).keys(&[KeySpec::one(WRITE_USE)]).on_keys(nested).docs(
+        "server",
+        "7.2.0",
+        "Depends on the command",
+        "For tests: runs a command at the owner of a key, without declaring the command's keys.",
+        "key command [arg [arg ...]]",
+    ),
 ];
 
 /// A command that runs a transaction.
 const fn row(name: &'static str, flags: Flags, summary: &'static str) -> Spec {
     Spec::new(name, -5, flags, Categories::empty())
-        .level(COLLECTIONS)
         .keys(KEYS)
         .variable_use(use_of_key)
         .load(Load::AllBefore)

@@ -16,7 +16,6 @@ use crate::base::memory;
 use crate::cache::freshness::fill::LoadOutcome;
 use crate::cache::freshness::memory::LoadFacts;
 use crate::cache::freshness::{fill, parts};
-use crate::engine::gates;
 use crate::keyspace::upkeep::room::make_room;
 use crate::replication::Recorded;
 
@@ -195,9 +194,7 @@ impl Inner {
         let (value, maxmemory) = (loaded.value.as_ref(), self.node.settings.maxmemory.load(Relaxed));
         let bytes = value.map_or(0, Value::bytes) as u64;
         let candidate = Candidate { key_hash: key.hash(), bytes, is_awaited: flight.is_awaited.load(Relaxed) };
-        self.admission.admits(candidate, maxmemory, memory::used)
-            && make_room(&self.node.upkeep, now)
-            && gates::may_store(&self.node, value)
+        self.admission.admits(candidate, maxmemory, memory::used) && make_room(&self.node.upkeep, now)
     }
 
     /// The rules of a loaded value's group, if it and this node still serve the key.

@@ -24,7 +24,7 @@ use crate::node::Node;
 use crate::redis::clients::{Client, Order};
 use crate::redis::pubsub::changes::{CHANGED, RELOAD};
 use crate::redis::pubsub::channels::ChannelKind;
-use crate::redis::pubsub::{check_releases, subscriptions_known};
+use crate::redis::pubsub::subscriptions_known;
 use crate::redis::users::Account;
 
 /// These responses last, so they must leave room for other requests.
@@ -68,9 +68,6 @@ pub(super) async fn get(
 
 /// The reason why no events would arrive. A frontend does not know the groups.
 fn refusal(node: &Node, group: &[u8]) -> Option<(StatusCode, &'static str)> {
-    if check_releases(&node.pubsub).is_err() {
-        return Some((StatusCode::SERVICE_UNAVAILABLE, "some nodes are too old to announce changes: upgrade them\n"));
-    }
     let groups = node.cache.origin.as_ref().map(|origin| origin.groups());
     let exists = groups.is_some_and(|groups| groups.iter().any(|known| known.name.as_bytes() == group));
     (!exists && !node.is_frontend()).then_some((StatusCode::NOT_FOUND, "no such group; FOREBAY.GROUPS lists them\n"))

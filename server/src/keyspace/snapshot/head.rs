@@ -12,12 +12,11 @@ use std::io;
 use std::path::Path;
 
 use forebay_cluster::state::{ClusterId, Position};
-use forebay_cluster::{Release, SLOT_COUNT};
+use forebay_cluster::{Release, SLOT_COUNT, levels};
 use forebay_rdb::{RdbError, RdbItem, RdbReader, write};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::FileHead;
-use crate::core::member::level::MOVING_IN;
 
 const FORMAT: &[u8] = b"forebay-format";
 const CLUSTER: &[u8] = b"forebay-cluster";
@@ -71,7 +70,7 @@ pub(super) fn read(path: &Path) -> Result<Option<FileHead>, Unreadable> {
 }
 
 pub(super) fn write(head: &FileHead, out: &mut Vec<u8>) {
-    write::aux(out, FORMAT, MOVING_IN.to_string().as_bytes());
+    write::aux(out, FORMAT, levels::SNAPSHOT_FILES.to_string().as_bytes());
     if let Some(cluster) = head.cluster {
         write::aux(out, CLUSTER, cluster.to_string().as_bytes());
     }

@@ -13,7 +13,6 @@ use tracing::{debug, warn};
 
 use super::{Snapshots, load, schedule};
 use crate::cache::groups::held;
-use crate::core::member::level::MOVING_IN;
 use crate::core::member::replication::report_positions;
 
 /// The pause after a failed proposal, and between two looks at members that are away.
@@ -62,9 +61,7 @@ async fn mark(snapshots: &Snapshots, membership: &Membership, state: &ClusterSta
     let (snapshots, id) = (&snapshots, &snapshots.core.identity.node_id);
     let mark = state.snapshot_mark(id);
     if mark == SnapshotMark::GivenUp || snapshots.interval.is_some() {
-        // During an upgrade, the saves report why they fail.
-        let is_upgrading = state.level() < MOVING_IN && state.members().nth(1).is_some();
-        return is_upgrading || schedule::mark_as_awaited(snapshots).await.is_ok();
+        return schedule::mark_as_awaited(snapshots).await.is_ok();
     }
     let is_idle = *snapshots.requests.borrow() == 0 && !snapshots.core.gates.is_draining();
     let is_needless = mark == SnapshotMark::Awaited && is_idle && snapshots.file.lock().is_none();

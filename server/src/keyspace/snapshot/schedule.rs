@@ -12,7 +12,6 @@ use tracing::{debug, error, info};
 
 use super::Snapshots;
 use super::save::{SaveError, SaveTerms, Saved, save};
-use crate::core::member::level::MOVING_IN;
 
 /// A save waits this long for slots that the node is being sent. Then it leaves them out, because
 /// their owners save them, too.
@@ -100,7 +99,7 @@ async fn save_on_a_thread(snapshots: &Arc<Snapshots>, terms: SaveTerms) -> Resul
 /// Makes the cluster wait for this node's snapshot. Without that, the file would never be read.
 ///
 /// # Errors
-/// When an upgrade is not finished, or the cluster does not agree in time.
+/// When the cluster does not agree in time.
 pub async fn mark_as_awaited(snapshots: &Snapshots) -> Result<(), String> {
     let Some(member) = snapshots.core.member().filter(|_| snapshots.path.is_some()) else { return Ok(()) };
     let id = &snapshots.core.identity.node_id;
@@ -115,16 +114,6 @@ pub async fn mark_as_awaited(snapshots: &Snapshots) -> Result<(), String> {
         SnapshotMark::None => {}
     }
     let marking = async {
-        if state.level() < MOVING_IN {
-            // Raising the level would shut out old frontends, and end the way back.
-            if !snapshots.core.topology.load().is_alone() {
-                return Err(
-                    "the cluster uses the formats of an earlier release: run `forebay cluster finish-upgrade`".into()
-                );
-            }
-            let raised = member.raise_level(MOVING_IN, "save").await;
-            raised.map_err(|error| error.to_string().trim_start_matches("ERR ").to_owned())?;
-        }
         let marked = member.membership.propose(StateChange::mark_snapshot(id, SnapshotMark::Awaited)).await;
         marked.map_err(|error| error.to_string())?;
         let mut states = member.membership.state();

@@ -17,7 +17,6 @@ use super::channels::sources::Source;
 use super::channels::wire;
 use super::channels::wire::{Ask, InterestUpdate, ListenerRequest, SourceAnswer};
 use crate::core::member::Cluster;
-use crate::core::member::level::MESSAGING;
 
 /// The longest wait for an answer. It includes the transfer of a large message.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,10 +33,6 @@ pub async fn listen(pubsub: Arc<PubSub>) -> Infallible {
     let (mut states, mut links) = (cluster.state(), FuturesUnordered::new());
     loop {
         let state = Arc::clone(&states.borrow_and_update());
-        // A node that was rolled back publishes no events.
-        if super::check_releases(&pubsub).is_err() {
-            pubsub.channels.cut_off_subscribers();
-        }
         for member in others(&pubsub, &state) {
             let link = |source| Link { pubsub: &pubsub, cluster, member: member.clone(), source };
             links.extend(pubsub.channels.add_source(member.number).map(|source| link(source).run()));
@@ -68,11 +63,8 @@ pub async fn subscriptions_known(pubsub: &PubSub) {
     channels.has_confirmed.store(true, Relaxed);
 }
 
-/// The other members, except those of releases without pub/sub.
 fn others<'s>(pubsub: &PubSub, state: &'s ClusterState) -> impl Iterator<Item = &'s Member> {
-    state
-        .members()
-        .filter(|member| member.description.id != pubsub.core.identity.node_id && member.release() >= MESSAGING)
+    state.members().filter(|member| member.description.id != pubsub.core.identity.node_id)
 }
 
 /// The requests to one source.

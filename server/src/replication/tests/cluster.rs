@@ -117,9 +117,6 @@ fn run_command(store: &Store, keyspace: &mut Keyspace<'_>, db: u16, args: Args<'
 impl Node {
     fn new(number: NodeNumber, incarnation: Incarnation, now: &Arc<AtomicI64>) -> Arc<Node> {
         let replication = Arc::new(Replication::default());
-        replication.sends_together.store(true, Relaxed);
-        replication.sends_joint.store(true, Relaxed);
-        replication.sends_thinned.store(true, Relaxed);
         Arc::new(Node {
             number,
             incarnation,

@@ -1,6 +1,7 @@
 //! A command changes keys of several slots, and its owner dies: the replicas have all changes of
 //! the command or none.
 
+use forebay_cluster::levels;
 use forebay_cluster::state::{Placement, StateChange};
 
 use super::*;
@@ -28,7 +29,7 @@ fn the_death_of_an_owner_leaves_all_changes_of_a_command_or_none() {
         run(async move {
             let mut random = Random(0x9e37_79b9_7f4a_7c15u64.wrapping_mul(seed));
             let mut cluster = TestCluster::new(3, 3);
-            cluster.state.apply(StateChange::raise_level(Placement::SINCE));
+            cluster.state.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
             cluster.state.apply(StateChange::place(Placement::Together));
             cluster.settle(&slots()).await;
             let owner = cluster.owner(0);

@@ -24,9 +24,9 @@
 //!    because no other journal counts.
 //!
 //! A member that has been down for a minute ([`Standing::Lost`]) could delay the writes to the
-//! database for days, and a member of version 0.2 or earlier offers its records without a report.
-//! The owner does not wait for these members. It then writes the slot's records without a claim,
-//! and relies on the records that it remembers as done (`REMEMBERED` in [`crate::writes::behind`]).
+//! database for days, so the owner does not wait for it. The owner then writes the slot's records
+//! without a claim, and relies on the records that it remembers as done (`REMEMBERED` in
+//! [`crate::writes::behind`]).
 //! With `--min-acks` above 1, a member can be lost as soon as it is down. It still gets its minute.
 //!
 //! A node that has lost its Raft log still has its journal. It is removed from the cluster, and
@@ -44,7 +44,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use forebay_cluster::membership::{Membership, Timing};
 use forebay_cluster::state::{Applied, ClusterState, Member, SlotSet, Standing, StateChange, Subject};
-use forebay_cluster::{NodeNumber, Release, SLOT_COUNT};
+use forebay_cluster::{NodeNumber, SLOT_COUNT};
 use forebay_journal::cutoffs::{Cutoffs, JournalReport};
 use forebay_journal::record::{KeyRecord, Version};
 use forebay_resp::take_number;
@@ -67,9 +67,6 @@ const WAITING: Duration = Duration::from_secs(5);
 
 /// The time for which a removed member still counts, unless its node has joined again.
 const RETURNS_WITHIN: Duration = Duration::from_secs(10);
-
-/// The first release whose nodes report on their journals.
-const REPORTS_SINCE: Release = Release::new(0, 3);
 
 /// The members whose journals count.
 struct Members {
@@ -170,7 +167,7 @@ fn claimable(writes: &Writes, state: &ClusterState, members: &Members, cutoffs: 
     let behind = &writes.behind;
     let members: Vec<&Member> = members.all.iter().map(|(member, _)| member).collect();
     let has_offered = |member: &Member, since| cutoffs.offered_by(member.number) >= since;
-    let is_waited_for = |member: &Member| member.standing != Standing::Lost && member.release() >= REPORTS_SINCE;
+    let is_waited_for = |member: &Member| member.standing != Standing::Lost;
     let mut claimable = Vec::new();
     let mut unclaimed = behind.unclaimed.lock();
     unclaimed.0.retain(|slot, takeover| {

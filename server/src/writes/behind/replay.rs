@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
+use forebay_cluster::levels;
 use forebay_journal::record::{Changes, KeyRecord};
 use forebay_journal::sources::Sources;
 use forebay_origin::NewValue;
@@ -14,7 +15,6 @@ use tracing::info;
 
 use super::state::record;
 use super::{LINGER, flush, owner_since, store_key};
-use crate::core::member::level::SOURCES;
 use crate::writes::{Writes, scratch};
 
 /// A reply to `FOREBAY.PENDING`: the owner has the record, and will write it to the database.
@@ -122,7 +122,7 @@ fn record_to_store(
 
 /// True while further journals may arrive, if all nodes can read a record with its sources.
 pub(super) fn keeps_sources(writes: &Writes, slot: u16) -> bool {
-    writes.core.has_level(SOURCES) && writes.behind.unclaimed.lock().0.contains_key(&slot)
+    writes.core.has_level(levels::JOURNAL_SOURCES) && writes.behind.unclaimed.lock().0.contains_key(&slot)
 }
 
 /// Stores a pending record.

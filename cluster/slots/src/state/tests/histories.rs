@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::release::levels;
 use proptest::prelude::*;
 
 use super::world::World;
@@ -145,7 +146,7 @@ impl History {
             Step::Remove(node) => self.change_member(node, |number| StateChange::Remove { number }),
             Step::Rebalance => self.apply(StateChange::Rebalance),
             Step::Place(placement) => {
-                self.apply(StateChange::raise_level(Placement::SINCE));
+                self.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
                 self.apply(StateChange::place(placement));
             }
             Step::Write => self.write(),

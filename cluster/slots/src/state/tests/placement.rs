@@ -2,11 +2,12 @@
 
 use super::world::World;
 use super::*;
+use crate::release::levels;
 
 /// A settled cluster of four nodes, with all slots on one owner.
 fn together(copies: u8) -> World {
     let mut world = World::settled(4, copies);
-    world.apply(StateChange::raise_level(Placement::SINCE));
+    world.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
     world.apply(StateChange::place(Placement::Together));
     world.settle();
     world
@@ -66,7 +67,7 @@ fn slots_that_were_together_are_spread_again() {
 #[test]
 fn replicas_are_in_other_availability_zones_than_the_owner() {
     let mut world = World::new(2);
-    world.apply(StateChange::raise_level(Placement::SINCE));
+    world.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
     for (node, zone) in [(0, "a"), (1, "a"), (2, "b")] {
         world.start(Description { zone: Some(zone.to_owned()), ..description(node) });
         world.apply(StateChange::place(Placement::Together));
@@ -83,7 +84,7 @@ fn slots_are_placed_together_when_all_nodes_can_do_it() {
     let mut world = World::settled(2, 2);
     let old = Description { version: "0.3.0".to_owned(), ..description(2) };
     let number = world.start(old.clone());
-    world.apply(StateChange::raise_level(Placement::SINCE));
+    world.apply(StateChange::raise_level(levels::PLACEMENT_TOGETHER));
     world.apply(StateChange::place(Placement::Together));
     world.settle();
     assert_eq!(world.state.placement(), Placement::Spread);

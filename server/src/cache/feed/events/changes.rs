@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use forebay_cluster::levels;
 use forebay_feed::{Affected, AffectedKeys, FeedChange, Seen};
 use forebay_origin::{Feed, Lookup, Xid, is_plain_part};
 use forebay_resp::{bulks, take_number};
@@ -19,8 +20,6 @@ use crate::base::guards::Guard;
 use crate::base::telemetry::commits::AppliedCommit;
 use crate::cache::freshness::parts;
 use crate::cache::freshness::parts::Listed;
-use crate::cache::freshness::sync::SYNC_SINCE;
-use crate::core::member::level::ROSTERS;
 use crate::redis::pubsub::changes as announce;
 
 /// The most keys or parts in one request.
@@ -210,12 +209,7 @@ impl EventHandler {
     }
 
     fn can_all_list(&self, parts: &[Bytes]) -> bool {
-        let Some(member) = self.driver.cache.core.member().filter(|member| !member.has_level(ROSTERS)) else {
-            return true;
-        };
-        let state = Arc::clone(&member.membership.state().borrow());
-        parts.iter().all(|part| is_plain_part(part))
-            && state.oldest_member().is_none_or(|it| it.release() >= SYNC_SINCE)
+        self.driver.cache.core.has_level(levels::FOLDED_CAPTURES) || parts.iter().all(|part| is_plain_part(part))
     }
 }
 

@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use forebay_cluster::levels;
 use forebay_origin::roster;
 use parking_lot::Mutex;
 
 use super::changes::Commit;
 use super::{EventHandler, until_done};
 use crate::cache::freshness::parts::Listed;
-use crate::core::member::level::ROSTERS;
 use crate::redis::pubsub::changes as announce;
 
 /// How long a group counts as filled after a node has listed keys, or has not answered.
@@ -133,7 +133,7 @@ impl EventHandler {
 
     fn has_roster(&self, group: &str) -> bool {
         let cache = &self.driver.cache;
-        cache.core.member().is_none_or(|member| member.has_level(ROSTERS))
+        cache.core.member().is_none_or(|member| member.has_level(levels::SMALL_GROUP_LISTS))
             && cache.origin.as_ref().is_some_and(|origin| origin.groups().with_roster(group.as_bytes()).is_some())
     }
 }

@@ -28,8 +28,8 @@ pub enum SyncError {
     Late(Duration),
     #[error("CLUSTERDOWN the node that reads the change feed cannot be reached")]
     NoLeader,
-    #[error("ERR FOREBAY.SYNC needs version {} or later on all nodes: upgrade the others first", super::SYNC_SINCE)]
-    OlderRelease,
+    #[error("ERR this node cannot read the feed leader's answer: check that all nodes run the same release")]
+    UnreadableAnswer,
 }
 
 /// The most groups that an error names. With `--tables`, there can be thousands.

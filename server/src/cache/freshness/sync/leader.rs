@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
+use forebay_cluster::levels;
 use forebay_feed::BarrierError;
 use forebay_origin::{Feed, WriteStrategy};
 use futures_util::future::join;
 
-use super::{RETRY_PAUSE, SYNC_SINCE, Scope, SyncError};
+use super::{RETRY_PAUSE, Scope, SyncError};
 use crate::cache::Cache;
-use crate::core::member::level::{SETS, require_release};
+use crate::core::member::level::require_release;
 
 /// Waits for the barriers of the feeds. The caller sets a time limit.
 ///
@@ -50,9 +51,6 @@ pub(super) async fn wait_as_leader(cache: &Cache, scope: Scope) -> Result<(), Sy
 async fn await_agreed_groups(cache: &Cache) -> Result<(), SyncError> {
     let Some(member) = cache.core.member() else { return Ok(()) };
     let state = member.membership.state().borrow().clone();
-    if state.oldest_member().is_some_and(|member| member.release() < SYNC_SINCE) {
-        return Err(SyncError::OlderRelease);
-    }
     let mut epochs = cache.core.changes.subscribe();
     epochs.wait_for(|epoch| *epoch >= state.epoch()).await.map(drop).map_err(|_| SyncError::NoLeader)
 }
@@ -99,7 +97,11 @@ fn suspended(cache: &Cache) -> BTreeSet<String> {
 /// replaces or removes within seconds of a migration.
 pub(crate) fn suspendable(cache: &Cache, feed: Feed) -> BTreeSet<String> {
     let (Some(origin), Some(view)) = (&cache.origin, cache.freshness.view_of(feed)) else { return BTreeSet::new() };
-    if cache.core.member().is_some_and(|it| require_release(&it.membership.state().borrow(), SETS, "").is_err()) {
+    if cache
+        .core
+        .member()
+        .is_some_and(|it| require_release(&it.membership.state().borrow(), levels::SUSPENDED_GROUPS, "").is_err())
+    {
         return BTreeSet::new();
     }
     let groups = origin.groups();

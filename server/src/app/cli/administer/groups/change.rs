@@ -4,6 +4,7 @@ use std::io;
 use std::io::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
+use forebay_cluster::levels::NAMED_SETS;
 use forebay_cluster::membership::admin::Admin;
 use forebay_cluster::membership::groups::{AppliedGroups, ApplyGroups, ListedGroup};
 use forebay_origin::{Fault, GroupsFile, read_groups};
@@ -13,7 +14,6 @@ use crate::app::cli::administer::AdministerError;
 use crate::app::config::{ChangeOptions, is_setting};
 use crate::cache::groups::differences;
 use crate::cache::groups::history::{History, KeptVersion};
-use crate::core::member::level::SETS;
 
 pub(super) async fn apply(admin: &Admin, file: &str, options: &ChangeOptions) -> Result<(), AdministerError> {
     let text = read(file)?;
@@ -81,7 +81,7 @@ async fn send(admin: &Admin, wanted: ApplyGroups) -> Result<(), AdministerError>
     let listed = if needs_sets { admin.list_groups().await? } else { Default::default() };
     let applied = match wanted {
         ApplyGroups { set: Some(_), .. } | ApplyGroups { restores: Some(_), .. } if !listed.knows_sets => {
-            let problem = format!("sets and rollbacks need a node of version {SETS} or later");
+            let problem = format!("sets and rollbacks need a node of version {NAMED_SETS} or later");
             return Err(AdministerError::Refused(format!("{problem}\n  hint: upgrade the cluster first")));
         }
         _ if is_dry_run && !listed.knows_sets => compare(&listed.groups, &wanted).map_err(AdministerError::Faults)?,
@@ -105,7 +105,7 @@ fn compare(present: &[ListedGroup], ApplyGroups { text, file, .. }: &ApplyGroups
             before.push(group);
         }
     }
-    let notes = vec![format!("a node before version {SETS} checks no SQL in a dry run: run `forebay check`")];
+    let notes = vec![format!("a node before version {NAMED_SETS} checks no SQL in a dry run: run `forebay check`")];
     Ok(AppliedGroups { notes, ..differences(&before, &read_groups(text, file)?.groups) })
 }
 
