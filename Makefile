@@ -209,7 +209,6 @@ check-code: check-rust-version
 	redis-tests/scripts/setup check
 	.ci/lint-scripts
 	$(call LINT,Cargo.toml,$(TARGET))
-	$(call LINT,cluster/histogram/Cargo.toml,$(TARGET))
 	cargo clippy -p forebay-allocator --features system --all-targets -- -D warnings
 
 check-project check-platforms:

@@ -20,6 +20,7 @@ pub mod lease;
 mod life;
 mod log;
 mod machine;
+mod messages;
 mod network;
 mod node;
 mod origin;

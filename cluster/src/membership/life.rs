@@ -25,7 +25,7 @@ use super::machine::Machine;
 use super::network::Network;
 use super::node::{LocalNode, RaftNode};
 use super::proposing::{AttemptResult, Proposal, ProposeError};
-use super::raft::{self, Command, Raft, Timer, raft_id};
+use super::raft::{self, Command, Raft, raft_id};
 use super::summary::{Summary, SummaryWriter};
 use crate::release::Release;
 use crate::slots::NodeNumber;
@@ -331,10 +331,9 @@ impl LocalNode {
 
     /// Renews the lease until this incarnation is declared down.
     async fn renew(&self, raft_node: &RaftNode) -> Result<(), Ended> {
-        let (mut metrics, timer) = (raft_node.raft.metrics(), Timer(&raft_node.raft));
+        let mut metrics = raft_node.raft.metrics();
         loop {
             if self.lease.is_over() {
-                drop(timer);
                 // The node is shutting down, and must not join again.
                 return std::future::pending().await;
             }
@@ -369,9 +368,6 @@ impl LocalNode {
                 Verdict::Removed => return Err("this node was removed from the cluster".to_owned()),
             }
             let is_alone = verdict == Verdict::Granted && self.lease.remaining(sent).is_none();
-            // A grant proves that the leader has a quorum. If the leader dies, a renewal fails
-            // before the earliest election, so a follower's timer runs again in time.
-            timer.set_running(verdict != Verdict::Granted);
             if is_alone {
                 // If another node asks to join, this lease gets an end, and Raft's log changes.
                 let _either = tokio::time::timeout(self.timing.lease / 2, metrics.changed()).await;

@@ -11,8 +11,8 @@ use forebay_proto::raft::{Answer, Call};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use serde::Serialize;
@@ -22,6 +22,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::book::AddressBook;
 use super::channels::Channels;
+use super::messages::{AppendReply, VoteCall};
 use super::raft::{Snapshot, Types, Vote, number_of};
 use super::wire::{self, MAX_MESSAGE};
 use crate::state::{ClusterId, Standing};
@@ -160,7 +161,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         if !self.is_due(Instant::now()) {
             return Err(unreachable(format!("the node is away, and is called every {LOST_PAUSE:?}")));
         }
@@ -170,7 +171,8 @@ impl RaftNetworkV2<Types> for PeerClient {
             if request.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIMEOUT) };
         let answer = self.call(&request, timeout, |mut client, call| async move { client.append(call).await }).await;
         self.note(answer.is_ok(), Instant::now());
-        answer
+        let result = AppendReply::into_result(answer?, request.prev_log_id, request.last_log_id());
+        result.ok_or_else(|| unreachable("the node reports a conflict at the beginning of the log"))
     }
 
     async fn vote(
@@ -178,7 +180,8 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(&request, option.soft_ttl(), |mut client, call| async move { client.vote(call).await }).await
+        self.call(&VoteCall::of(request), option.soft_ttl(), |mut client, call| async move { client.vote(call).await })
+            .await
     }
 
     async fn pre_vote(
@@ -186,7 +189,12 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(&request, option.soft_ttl(), |mut client, call| async move { client.pre_vote(call).await }).await
+        self.call(
+            &VoteCall::of(request),
+            option.soft_ttl(),
+            |mut client, call| async move { client.pre_vote(call).await },
+        )
+        .await
     }
 
     async fn full_snapshot(

@@ -69,10 +69,11 @@ pub(super) fn config(timing: &Timing) -> Result<Arc<Config>, String> {
         heartbeat_interval: milliseconds(timing.heartbeat.max(timing.election_min / 2)),
         election_timeout_min: milliseconds(timing.election_min),
         election_timeout_max: milliseconds(timing.election_max),
+        // The leader triggers its heartbeats itself (`leading`).
+        enable_tick: false,
         enable_pre_vote: Some(true),
-        // Only one process may lead in a term. After a restart, the log on disk may lack entries
-        // that followers have already received. A process that resumed its leadership would write
-        // other entries at their indexes.
+        // A former leader that restarts waits for an ordinary election, which begins with a pre-vote.
+        // Otherwise its higher term would depose the present leader.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
@@ -83,23 +84,6 @@ pub(super) fn config(timing: &Timing) -> Result<Arc<Config>, String> {
         ..Config::default()
     };
     config.validate().map(Arc::new).map_err(|error| error.to_string())
-}
-
-/// Raft's timer, which starts elections and sends a leader's heartbeats. It wakes the node a
-/// hundred times a second, so it is stopped while the cluster has a leader, which then sends its
-/// heartbeats itself ([`leading`](super::leading)). It runs again when this value is dropped.
-pub(super) struct Timer<'r>(pub(super) &'r Raft);
-
-impl Timer<'_> {
-    pub(super) fn set_running(&self, is_running: bool) {
-        self.0.runtime_config().tick(is_running);
-    }
-}
-
-impl Drop for Timer<'_> {
-    fn drop(&mut self) {
-        self.set_running(true);
-    }
 }
 
 /// A node's number as an openraft id.

@@ -6,12 +6,16 @@ use std::time::Instant;
 
 use forebay_proto::raft::raft_server::{Raft as RaftService, RaftServer};
 use forebay_proto::raft::{Answer, Call, Grant, Renewal, Verdict};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status};
 
+use super::messages::{AppendReply, VoteCall};
 use super::node::{LocalNode, RaftNode};
-use super::raft::{Snapshot, SnapshotMeta, Vote};
+use super::raft::{Snapshot, SnapshotMeta, Types, Vote};
 use super::wire::{self, MAX_MESSAGE};
 use crate::slots::NodeNumber;
 use crate::state::Incarnation;
@@ -61,17 +65,17 @@ impl RaftHandler {
 #[tonic::async_trait]
 impl RaftService for RaftHandler {
     async fn append(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {
-        let answer = self.answer(call, |raft_node, question| raft_node.raft.append_entries(question)).await?;
+        let answer = self.answer(call, RaftNode::append).await?;
         self.0.heartbeat.notify_waiters();
         Ok(answer)
     }
 
     async fn pre_vote(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {
-        self.answer(call, |raft_node, question| raft_node.raft.pre_vote(question)).await
+        self.answer(call, |raft_node, question| raft_node.raft.pre_vote(raft_node.vote_request(question))).await
     }
 
     async fn vote(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {
-        self.answer(call, |raft_node, question| raft_node.raft.vote(question)).await
+        self.answer(call, |raft_node, question| raft_node.raft.vote(raft_node.vote_request(question))).await
     }
 
     async fn install_snapshot(&self, call: Request<Call>) -> Result<Response<Answer>, Status> {
@@ -93,6 +97,17 @@ impl RaftService for RaftHandler {
         let verdict =
             self.0.raft_node().map_or(Verdict::NotNow, |raft_node| self.0.grant(raft_node, run, renewal.epoch));
         Ok(Response::new(Grant { verdict: verdict.into() }))
+    }
+}
+
+impl RaftNode {
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<AppendReply, RaftError<Types>> {
+        let last = request.last_log_id();
+        Ok(AppendReply::of(self.raft.append_entries(request).await?, last))
+    }
+
+    fn vote_request(&self, call: VoteCall) -> VoteRequest<Types> {
+        call.into_request(self.raft.metrics().borrow_watched().vote)
     }
 }
 

@@ -112,7 +112,7 @@ impl LocalNode {
             snapshot: metrics.as_ref().and_then(|metrics| metrics.snapshot).map(|id| id.index),
             voters: membership.map(|membership| membership.voter_ids().map(number_of).collect()).unwrap_or_default(),
             learners: membership
-                .map(|membership| membership.learner_ids().map(number_of).collect())
+                .map(|membership| membership.non_write_voter_ids().map(number_of).collect())
                 .unwrap_or_default(),
             silence: self.raft_node.get().map(|raft_node| raft_node.grants.lock().silence(now)).unwrap_or_default(),
             lease: self.lease.remaining(now),

@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use openraft::entry::RaftEntry;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteResponse};
 use openraft::{BasicNode, EntryPayload, Membership};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::super::messages::{AppendReply, VoteCall};
 use super::super::raft::{Command, Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote};
 use super::super::wire;
 use crate::slots::NodeNumber;
@@ -71,11 +70,11 @@ fn messages_of_raft_have_the_recorded_bytes() {
         &AppendEntriesRequest::<Types> { vote, prev_log_id: last, entries, leader_commit: last },
         "030102010103c8010103c901000103c801",
     );
-    check(&AppendEntriesResponse::<Types>::Success, "00");
-    check(&AppendEntriesResponse::<Types>::PartialSuccess(last), "010103c801");
-    check(&AppendEntriesResponse::<Types>::Conflict, "02");
-    check(&AppendEntriesResponse::<Types>::HigherVote(vote), "0303010201");
-    check(&VoteRequest::<Types> { vote, last_log_id: last, leadership_transfer: true }, "030102010103c80101");
+    check(&AppendReply::Success, "00");
+    check(&AppendReply::PartialSuccess(last), "010103c801");
+    check(&AppendReply::Conflict, "02");
+    check(&AppendReply::HigherVote(vote), "0303010201");
+    check(&VoteCall { vote, last_log_id: last, is_transfer: true }, "030102010103c80101");
     check(&VoteResponse::<Types> { vote, vote_granted: true, last_log_id: last }, "03010201010103c801");
     check(&SnapshotResponse::<Types> { vote }, "03010201");
     check(&TransferLeaderRequest::<Types>::new(vote, 1, last), "03010201010103c801");
