@@ -9,8 +9,8 @@ pub struct Release {
     minor: u32,
 }
 
-/// The feature levels: the first format that has each feature. A running cluster has the level of
-/// one of the [`Release::UPGRADE_SOURCES`], or of this release.
+/// The feature levels: the first format that has each feature. A node raises any other level
+/// to that of one of the [`Release::UPGRADE_SOURCES`] when it joins.
 pub mod levels {
     use super::Release;
 

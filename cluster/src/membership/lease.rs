@@ -36,7 +36,7 @@
 //!    yet. M grants nothing before it has applied an entry of its own term, and thus all earlier
 //!    entries. From then on, its state shows that (n, i) has ended. The earlier leader had followed
 //!    rule 1 or 4. (A process that restarts forgets which incarnations it has recorded as ended. So
-//!    it can lead only in a later term: `raft::config`.)
+//!    it can lead only in a later term, as openraft ensures.)
 //! 4. A node that shuts down ends its lease for good, and then reports its own end. The leader
 //!    records this, and never grants (n, i) a lease again. So the leader need not wait for
 //!    `down_after`.

@@ -73,7 +73,7 @@ impl LocalNode {
         }
         loop {
             self.join_again(raft_node).await?;
-            self.check_members().await?;
+            self.check_members(Release::current()).await?;
             self.round_level_up().await?;
             self.number.send_replace(Some(raft_node.identity.number));
             self.set_phase(format!("member {} of cluster {}", raft_node.identity.number, raft_node.identity.cluster));

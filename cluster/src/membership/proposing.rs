@@ -13,7 +13,6 @@ use super::grants::{Alive, has_ended};
 use super::node::{LocalNode, RaftNode};
 use super::raft::Command;
 use super::{releases, wire};
-use crate::release::Release;
 use crate::slots::NodeNumber;
 use crate::state::{Applied, ClusterId, Description, Incarnation, Member, Standing, StateChange};
 
@@ -203,9 +202,6 @@ impl LocalNode {
             {
                 Some(AttemptResult::NotNow("the cluster is being formed".to_owned()))
             }
-            StateChange::Join { description, .. } if Release::of(&description.version) < Release::OLDEST_PEER => {
-                return AttemptResult::Never(releases::too_old(description));
-            }
             StateChange::Down { number, incarnation } => {
                 // A node that shuts down reports its own end.
                 let is_leaving =
@@ -216,6 +212,9 @@ impl LocalNode {
             }
             StateChange::Lose { .. } => return AttemptResult::Never("only the leader declares a node lost".to_owned()),
             StateChange::Join { description, incarnation } => {
+                if let Some(why) = releases::obstacle(&state, description) {
+                    return AttemptResult::Never(why);
+                }
                 let admitted = self.admit(raft_node, description, *incarnation, proposal.log_of, timeout).await;
                 admitted.err()
             }

@@ -9,8 +9,11 @@
 //! 2. Before it serves, it greets each member that is listed with such a release. It exits if one
 //!    answers with that release, and has then changed nothing that prevents a rollback.
 //! 3. Then it raises the feature level, so that leaders of all releases refuse these processes.
-//! 4. The level cannot rise while such a member is down, and a leader of an earlier release admits it
-//!    again. So this node goes on greeting the members of step 2.
+//! 4. The level cannot rise while such a member is listed, even if it is down. Nodes of the upgrade
+//!    sources then keep to that member's formats, and admit it again. So steps 1 and 2 then apply to
+//!    all earlier releases.
+//! 5. Such a member can still become the leader while the nodes restart, and admit itself. So this
+//!    node goes on greeting those that are listed as running.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,34 +23,33 @@ use futures_util::future::join_all;
 use super::node::LocalNode;
 use super::proposing::{Proposal, ProposeError};
 use crate::release::Release;
-use crate::state::{ClusterId, Description, StateChange};
+use crate::state::{ClusterId, ClusterState, Description, StateChange};
 
 /// The pause between two greetings of a member that is listed with an outdated release.
 const GREETING_INTERVAL: Duration = Duration::from_secs(1);
 
 impl LocalNode {
     /// # Errors
-    /// When a member of `cluster` answers at one of the addresses with an outdated release.
+    /// When a member of `cluster` answers at one of the addresses with a release that this node cannot
+    /// work with.
     pub(super) async fn check_releases(&self, cluster: ClusterId, addresses: &[String]) -> Result<(), String> {
         let greetings = join_all(addresses.iter().map(|address| self.greet(address))).await;
-        let members = greetings.into_iter().flatten().filter(|it| it.identity.is_some_and(|(of, _)| of == cluster));
-        let outdated = members.map(|it| it.description).find(|it| Release::of(&it.version) < Release::OLDEST_PEER);
-        outdated.map_or(Ok(()), |member| Err(too_old(&member)))
+        let mut members = greetings.into_iter().flatten().filter(|it| it.identity.is_some_and(|(of, _)| of == cluster));
+        members.find_map(|member| obstacle(&self.state(), &member.description)).map_or(Ok(()), Err)
     }
 
-    /// # Errors
-    /// When a member runs an outdated release.
-    pub(super) async fn check_members(&self) -> Result<(), String> {
+    /// As [`Self::check_releases`], for the members that are listed with a release before `release`.
+    pub(super) async fn check_members(&self, release: Release) -> Result<(), String> {
         let state = self.state();
-        let addresses = Vec::from_iter(state.outdated_members().map(|member| member.description.peer_address()));
-        self.check_releases(state.cluster(), &addresses).await
+        let members = state.serving_before(release).filter(|_| state.outdated_member().is_some());
+        self.check_releases(state.cluster(), &Vec::from_iter(members.map(|it| it.description.peer_address()))).await
     }
 
     /// Ends this node as soon as a member runs an outdated release.
     pub(super) async fn watch_releases(self: Arc<LocalNode>) {
         let mut states = self.state.subscribe();
-        while states.wait_for(|state| state.outdated_members().next().is_some()).await.is_ok() {
-            if let Err(why) = self.check_members().await {
+        while states.wait_for(|state| state.serving_before(Release::OLDEST_PEER).next().is_some()).await.is_ok() {
+            if let Err(why) = self.check_members(Release::OLDEST_PEER).await {
                 self.fail(why);
                 return std::future::pending().await;
             }
@@ -60,7 +62,7 @@ impl LocalNode {
     /// # Errors
     /// When the cluster refuses the change for good.
     pub(super) async fn round_level_up(&self) -> Result<(), String> {
-        let level = self.state().level();
+        let level = self.state().wanted_level();
         if level == level.rounded_up() {
             return Ok(());
         }
@@ -74,6 +76,22 @@ impl LocalNode {
             tokio::time::sleep(self.timing.greeting).await;
         }
     }
+}
+
+/// The reason why this node cannot be in one cluster with a running process, if there is one.
+pub(super) fn obstacle(state: &ClusterState, process: &Description) -> Option<String> {
+    let release = Release::of(&process.version);
+    if release < Release::OLDEST_PEER {
+        return Some(too_old(process));
+    }
+    let outdated = state.outdated_member().filter(|_| release < Release::current())?;
+    Some(format!(
+        "versions {release} and {} cannot run together while node {} is a member with version {}\n  hint: upgrade this \
+         member to version {release} first, or take it out with `forebay cluster remove {1}`",
+        Release::current(),
+        outdated.number,
+        outdated.description.version
+    ))
 }
 
 /// Says why this process cannot work with a member.

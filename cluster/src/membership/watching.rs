@@ -18,6 +18,7 @@ use tonic::{Code, Status, Streaming};
 use super::channels::dial;
 use super::{releases, service, wire};
 use crate::discovery::Seeds;
+use crate::release::Release;
 use crate::state::{ClusterId, ClusterState, Member, Standing};
 use crate::{Access, refusal};
 
@@ -301,7 +302,7 @@ impl Watcher {
                 state.cluster()
             )));
         }
-        if let Some(member) = state.outdated_members().find(|member| member.standing != Standing::Drained) {
+        if let Some(member) = state.serving_before(Release::OLDEST_PEER).next() {
             return Err(Status::permission_denied(releases::too_old(&member.description)));
         }
         // Set before the state is published, because a task that the state wakes may call

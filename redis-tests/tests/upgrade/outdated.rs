@@ -1,7 +1,10 @@
 //! Processes of 0.4.1 are too old to run beside this release, which says so.
 
-use forebay_redis_tests::cluster::node::NodeProcess;
+use std::path::Path;
+
+use forebay_redis_tests::cluster::node::{NodeProcess, TIMEOUT};
 use forebay_redis_tests::cluster::nodes::{Cluster, ClusterOptions};
+use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 use forebay_redis_tests::server::{RELEASE_0_4, forebay_binary, old_forebay_binary, release_binary};
 
@@ -21,13 +24,13 @@ fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one()
     node.terminate();
     assert!(node.await_end().success());
     node.set_program(&forebay_binary());
-    assert_exits_with_advice(node);
+    assert_exits_with(node, &ADVICE);
     node.set_program(&release_binary(RELEASE_0_4));
     node.restart();
     cluster.await_settled();
 
     let newcomer = cluster.prepare_node();
-    assert_exits_with_advice(&mut cluster.nodes[newcomer]);
+    assert_exits_with(&mut cluster.nodes[newcomer], &ADVICE);
     let status = cluster.command(0, &["status"]).expect("a status");
     assert!(!status.contains(&cluster.nodes[newcomer].host().to_string()), "the node has joined: {status}");
 
@@ -42,6 +45,23 @@ fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one()
     cluster.frontends[frontend].assert_serves();
 }
 
+/// The member holds the feature level back, so the nodes of the later release keep to its formats.
+#[test]
+fn a_member_of_0_4_that_is_down_prevents_a_rolling_upgrade_but_not_a_restart_of_all_nodes() {
+    let mut cluster = start_outdated();
+    cluster.nodes[2].kill();
+    restart_all(&mut cluster.nodes[..2], &old_forebay_binary());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.set_program(&forebay_binary());
+    assert_exits_with(node, &["is a member with version 0.4.1", "forebay cluster remove"]);
+
+    restart_all(&mut cluster.nodes[..2], &forebay_binary());
+    assert_eq!(cluster.nodes[0].connect().command("XADD stream 1-1 field value"), Reply::bulk("1-1"));
+    let needed = cluster.nodes[0].data().join("release");
+    assert!(eventually(TIMEOUT, || std::fs::read_to_string(&needed).is_ok_and(|text| text == "0.9\n")));
+}
+
 /// Such a frontend knows no users, so it would be a way around their rules.
 #[test]
 fn a_frontend_of_0_4_forwards_nothing_even_before_the_upgrade_is_finished() {
@@ -52,11 +72,7 @@ fn a_frontend_of_0_4_forwards_nothing_even_before_the_upgrade_is_finished() {
     let mut client = cluster.frontends[frontend].connect();
     assert_eq!(client.command("SET k v"), Reply::ok());
 
-    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
-    for node in &mut cluster.nodes {
-        node.set_program(&forebay_binary());
-        node.start();
-    }
+    restart_all(&mut cluster.nodes, &forebay_binary());
     cluster.await_settled();
     cluster.frontends[frontend].await_words(&["uses format 0.9", "this frontend has version 0.4"]);
     assert_eq!(cluster.nodes[0].connect().command("ACL SETUSER default -get"), Reply::ok());
@@ -73,8 +89,17 @@ fn start_outdated() -> Cluster {
     cluster
 }
 
-fn assert_exits_with_advice(node: &mut NodeProcess) {
+fn restart_all(nodes: &mut [NodeProcess], program: &Path) {
+    nodes.iter_mut().for_each(NodeProcess::kill_if_running);
+    for node in nodes.iter_mut() {
+        node.set_program(program);
+        node.start();
+    }
+    nodes.iter().for_each(NodeProcess::await_ready);
+}
+
+fn assert_exits_with(node: &mut NodeProcess, words: &[&str]) {
     node.start();
     assert!(!node.await_end().success(), "{node} reports no error");
-    node.await_words(&ADVICE);
+    node.await_words(words);
 }

@@ -275,8 +275,8 @@ impl SlotLog {
     }
 
     /// Sends no digests to the present replicas until their next full syncs. Call this before the
-    /// replicas are sent the removal of an entry that the owner keeps. If `tells` is true, they
-    /// learn that they lack entries.
+    /// replicas are sent the removal of an entry that the owner keeps. They learn that they lack
+    /// entries.
     pub(super) fn skip_digests(&mut self, slot: u16) {
         let untold = |replica: &&Replica| replica.is_sent_effects() && !replica.skips_digests;
         for replica in self.replicas.iter().filter(untold) {

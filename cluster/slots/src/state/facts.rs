@@ -21,7 +21,6 @@ const MAX_FACTS_OF_CHANGE: usize = 16;
 pub(super) const MAX_FACT: usize = 1 << 20;
 
 /// The prefix of facts that begin with their version. Only the next version can replace one.
-/// They need the level 0.6.
 const VERSIONED: &str = "versioned/";
 
 /// How often each group was invalidated, and the texts of the facts by name.
@@ -84,7 +83,7 @@ impl Facts {
     }
 
     /// If the counters of `groups` do not fit, returns a fact that makes room for them. It removes
-    /// the counters of the groups for which `is_used` is false. It needs the level 0.5.
+    /// the counters of the groups for which `is_used` is false.
     pub fn room_for(&self, groups: &[String], is_used: impl Fn(&str) -> bool) -> Option<Fact> {
         let unused = || self.generations.keys().map(String::as_str).filter(|group| !is_used(group)).collect::<Vec<_>>();
         (self.count_with(groups) > MAX_GROUPS).then(|| Subject::ForgottenGroups.fact(unused().join("\0")))

@@ -18,8 +18,8 @@
 //! 3. [`ClusterState::apply`] refuses a process that wants to join with a release below the level.
 //!    So a new or restarted member never lowers the level.
 //!
-//! Nodes before version 0.3 do not have rule 3. While such a node is a member, the level is below
-//! 0.3, and no format depends on a level below that.
+//! A member before [`Release::OLDEST_PEER`] can hold the level below the formats that this release
+//! always uses. The crate `forebay-cluster` makes sure that no such member runs.
 
 use super::{ClusterState, Description, Member, Refusal, Standing, StateChange, Subject};
 use crate::release::Release;
@@ -27,9 +27,13 @@ use crate::release::Release;
 impl ClusterState {
     /// The newest release whose formats the cluster uses.
     pub fn level(&self) -> Release {
-        let stored = self.facts.items(Subject::Level).map(|(release, _)| release);
-        let wanted = stored.map(Release::of).max().unwrap_or(Release::OLDEST);
+        let wanted = self.wanted_level();
         self.oldest_member().map_or(wanted, |oldest| wanted.min(oldest.release()))
+    }
+
+    /// The level that the cluster has as soon as no older member holds it back.
+    pub fn wanted_level(&self) -> Release {
+        self.facts.items(Subject::Level).map(|(release, _)| Release::of(release)).max().unwrap_or(Release::OLDEST)
     }
 
     /// The release that has formed the cluster. `None` if that was before version 0.10, or if the cluster
@@ -43,11 +47,16 @@ impl ClusterState {
         self.members().min_by_key(|member| member.release())
     }
 
-    /// The members of releases before [`Release::OLDEST_PEER`] that are not known to have ended.
-    /// After a restart of all nodes with a later release, each is listed until it has joined again.
-    pub fn outdated_members(&self) -> impl Iterator<Item = &Member> {
-        let may_run = |member: &&Member| !matches!(member.standing, Standing::Down | Standing::Lost);
-        self.members().filter(|member| member.release() < Release::OLDEST_PEER).filter(may_run)
+    /// A member that is listed with a release before [`Release::OLDEST_PEER`]. After a restart of all
+    /// nodes with a later release, each is listed so until it has joined again.
+    pub fn outdated_member(&self) -> Option<&Member> {
+        self.oldest_member().filter(|member| member.release() < Release::OLDEST_PEER)
+    }
+
+    /// The members that may serve, and that are listed with a release before `release`.
+    pub fn serving_before(&self, release: Release) -> impl Iterator<Item = &Member> {
+        let may_serve = |it: &&Member| !matches!(it.standing, Standing::Down | Standing::Lost | Standing::Drained);
+        self.members().filter(may_serve).filter(move |member| member.release() < release)
     }
 
     /// Refuses a process that cannot read the formats that the cluster uses.

@@ -12,7 +12,7 @@
 //!    awaited while any slot lacks an owner.
 //!
 //! So `Synced`, `HandOver` and `Report` settle only their own slots, with the same result as if they
-//! settled all. Releases up to 0.8 settle all, and can be in the same cluster.
+//! settled all. Releases up to 0.8 settle all, and their stored logs must give the same states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

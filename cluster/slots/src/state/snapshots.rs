@@ -4,8 +4,6 @@
 //! each awaited member has reported the position of its snapshot. The highest position wins. Without
 //! awaited members or [kept copies](super::kept_copies), a lost slot is served again at once, and is
 //! empty.
-//!
-//! The marks are facts, which only clusters at the level 0.8 store.
 
 use super::{ClusterState, Member, Slot, StateChange, Subject};
 use crate::slots::NodeNumber;

@@ -93,9 +93,6 @@ async fn run(request: &ViewRequest<'_>, arguments: &[&[u8]]) -> Result<ParsedRep
         return Err((StatusCode::BAD_REQUEST, format!("`db` must be below {databases}")));
     }
     match api::run_in(request.engine, session, arguments).await {
-        ParsedReply::Error(line) if line.starts_with("ERR unknown command") => {
-            Err((StatusCode::SERVICE_UNAVAILABLE, "the key's owner runs an earlier release: upgrade it".to_owned()))
-        }
         error @ ParsedReply::Error(_) => Err(api::refusal(error)),
         reply => Ok(reply),
     }
