@@ -10,7 +10,7 @@ use crate::mutations::Mutation;
 use crate::run::{Case, Report};
 use crate::system::cpu_time;
 
-/// True if no case has a violation.
+/// True if no case has a violation, except that each case without a guard must notice that.
 pub(crate) fn run(cases: impl Iterator<Item = Case> + Send, twice: bool) -> bool {
     let (mut total, mut runs, mut failed) = (Report::default(), 0, 0);
     run_while(cases, twice, |case, report| {
@@ -19,8 +19,12 @@ pub(crate) fn run(cases: impl Iterator<Item = Case> + Send, twice: bool) -> bool
         total.glitches += report.glitches;
         total.requests += report.requests;
         total.simulated += report.simulated;
-        if let Some(violation) = report.violation {
-            print(case, &violation);
+        let problem = match (report.violation, case.without) {
+            (None, Some(_)) => Some("the missing guard is not noticed".to_owned()),
+            (violation, without) => violation.filter(|violation| without.is_none_or(|it| !it.explains(violation))),
+        };
+        if let Some(problem) = problem {
+            print(case, &problem);
             failed += 1;
         }
         true

@@ -14,6 +14,7 @@ use std::cell::{Cell, RefCell};
 use forebay::base::guards::Guard;
 use forebay_redis_tests::checker::history::History;
 use forebay_redis_tests::checker::transaction_order::Transaction;
+use forebay_redis_tests::reply::Reply;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
@@ -22,6 +23,7 @@ use crate::faults::Fault;
 use crate::run::World;
 use crate::system::{millis, one_of};
 use pool::Pool;
+pub(crate) use pool::{CLUSTER_PORT, OPEN_PORT, PADDED, Session};
 
 /// A kind of request, with its check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,14 +73,23 @@ impl Clients {
             floors,
         };
         let clients: &Clients = Box::leak(Box::new(clients));
+        // The first connection to a node switches the guard off.
+        for machine in world.members() {
+            clients.call(machine.name, "PING").await;
+        }
         clients.write_archive().await;
         clients.tasks.spawn_local(async move {
-            while !clients.tasks.is_closed() {
+            while !clients.tasks.is_closed() && !world.plan.requests.is_empty() {
                 clients.tasks.spawn_local(clients.send(one_of(&world.plan.requests)));
                 sleep(millis(0..8)).await;
             }
         });
         clients
+    }
+
+    /// Sends requests that semicolons separate, and returns the first reply when all have arrived.
+    pub(crate) async fn call(&self, node: &'static str, requests: &str) -> Reply {
+        self.pool.call(node, requests).await
     }
 
     pub(crate) async fn stop(&self) {
@@ -125,7 +136,7 @@ impl Clients {
     /// The word for a value in a request, at times with the mark for padding.
     fn sized(&self, value: u64) -> String {
         let is_large = self.world.plan.has_large_values && rand::random_bool(0.3);
-        format!("{}{value}", if is_large { pool::PADDED } else { "" })
+        format!("{}{value}", if is_large { PADDED } else { "" })
     }
 
     fn era(&self) -> u32 {

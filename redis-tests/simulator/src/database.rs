@@ -43,6 +43,8 @@ pub(crate) struct Database {
     replica_stalled_until: Duration,
     pub(crate) feed_stalled_until: Duration,
     pub(crate) slow_until: Duration,
+    /// No load gets its reply before this time.
+    pub(crate) loads_held_until: Duration,
     /// The end of the last exception to the [`LIMIT`].
     pub(crate) reachable_since: Duration,
 }
@@ -219,7 +221,7 @@ impl Database {
         let work = if now() < self.slow_until { millis(0..500) } else { millis(0..5) };
         match request {
             ModelRequest::Load { keys } if keys.is_empty() => [Duration::ZERO; 2],
-            ModelRequest::Load { .. } => [Duration::ZERO, work],
+            ModelRequest::Load { .. } => [Duration::ZERO, work.max(self.loads_held_until.saturating_sub(now()))],
             ModelRequest::Write { .. } => [work, Duration::ZERO],
             ModelRequest::Poll { .. } => [self.feed_stalled_until.saturating_sub(now()), Duration::ZERO],
         }

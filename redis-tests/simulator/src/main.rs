@@ -57,11 +57,11 @@ struct Options {
     /// Play this scene in place of random faults
     #[arg(long, group = "mode")]
     scene: Option<Scene>,
-    /// Play all scenes with each seed
+    /// Play all scenes with each seed, and those of the guards also without their guard
     #[arg(long, group = "mode")]
     scenes: bool,
     /// Switch this guard off, and search for a seed that notices it. A replay fails if it does
-    #[arg(long, group = "mode", value_name = "GUARD")]
+    #[arg(long, conflicts_with_all = ["scenes", "guards"], value_name = "GUARD")]
     #[arg(value_parser = PossibleValuesParser::new(MUTATIONS.iter().map(|mutation| mutation.guard.as_str())))]
     without: Option<String>,
     /// Do the same for one guard after another
@@ -104,9 +104,14 @@ fn passes(options: &Options) -> bool {
     } else if let Some(mutation) = without {
         campaign::search(cases, mutation)
     } else if options.scenes {
-        let scenes = |case| Scene::value_variants().iter().map(move |scene| Case { scene: Some(*scene), ..case });
-        campaign::run(Vec::from_iter(cases.flat_map(scenes)).into_iter(), options.twice)
+        campaign::run(Vec::from_iter((first..=last).flat_map(all_scenes)).into_iter(), options.twice)
     } else {
         campaign::run(cases, options.twice)
     }
+}
+
+fn all_scenes(seed: u64) -> impl Iterator<Item = Case> {
+    let guarded = Scene::value_variants().iter().map(|scene| (*scene, None));
+    let unguarded = MUTATIONS.iter().flat_map(|it| it.scenes.iter().map(move |scene| (*scene, Some(it))));
+    guarded.chain(unguarded).map(move |(scene, without)| Case { seed, scene: Some(scene), without })
 }

@@ -6,6 +6,7 @@ use forebay::base::guards::Guard;
 use crate::clients::Request;
 use crate::faults::Fault::{self, *};
 use crate::plan::Plan;
+use crate::scenes::Scene;
 
 const STALE_ROW: &[&str] = &["a read of item"];
 const STALE_READ: &[&str] = &["a read of item", "not linearizable", "after its expiry"];
@@ -16,6 +17,8 @@ const EXPIRED_ROW: &str = "after a read or a FOREBAY.SYNC has shown";
 /// A guard to switch off.
 pub(crate) struct Mutation {
     pub(crate) guard: Guard,
+    /// Each of these fails without the guard.
+    pub(crate) scenes: &'static [Scene],
     /// A search skips the seeds with other plans.
     pub(crate) matters_in: fn(&Plan) -> bool,
     /// A violation without any of these words is a bug of its own.
@@ -23,40 +26,60 @@ pub(crate) struct Mutation {
 }
 
 pub(crate) static MUTATIONS: [Mutation; 19] = [
-    Mutation::new(Guard::Drop, STALE_ROW, keeps_rows),
-    Mutation::new(Guard::Changes, STALE_ROW, keeps_rows),
-    Mutation::new(Guard::Floor, STALE_ROW, |plan| plan.read_replicas > 0 && has(plan, &[LaggingReplica])),
-    Mutation::new(Guard::Loads, STALE_ROW, |plan| {
+    Mutation::new(Guard::Drop, &[Scene::ChangedRow], STALE_ROW, keeps_rows),
+    Mutation::new(Guard::Changes, &[Scene::OvertakenLoad], STALE_ROW, keeps_rows),
+    Mutation::new(Guard::Floor, &[Scene::ForgottenChange], STALE_ROW, |plan| {
+        plan.read_replicas > 0 && has(plan, &[LaggingReplica])
+    }),
+    Mutation::new(Guard::Loads, &[Scene::LaggingReadReplica], STALE_ROW, |plan| {
         plan.read_replicas > 1 && !keeps_rows(plan) && has(plan, &[LaggingReplica])
     }),
-    Mutation::new(Guard::Replicas, &["a read of item", "a pending write"], |plan| {
+    Mutation::new(Guard::Replicas, &[Scene::MissedRemoval], &["a read of item", "a pending write"], |plan| {
         keeps_rows(plan) && plan.min_acks < plan.copies && has(plan, &[GradualIsolation])
     }),
-    Mutation::new(Guard::Redelivery, STALE_ROW, keeps_rows),
-    Mutation::new(Guard::Gaps, STALE_ROW, |plan| keeps_rows(plan) && has(plan, &[DroppedSlot])),
-    Mutation::new(Guard::Lease, STALE_READ, |plan| has(plan, &[Isolation, GradualIsolation])),
-    Mutation::new(Guard::Record, &["only a part"], |plan| {
+    Mutation::new(Guard::Redelivery, &[Scene::FailedReport], STALE_ROW, keeps_rows),
+    Mutation::new(Guard::Gaps, &[Scene::DroppedSlot], STALE_ROW, |plan| keeps_rows(plan) && has(plan, &[DroppedSlot])),
+    Mutation::new(Guard::Lease, &[Scene::IsolatedOwner], STALE_READ, |plan| has(plan, &[Isolation, GradualIsolation])),
+    Mutation::new(Guard::Record, &[Scene::TornTransaction], &["only a part"], |plan| {
         plan.has_large_values && plan.copies > 1 && transacts(plan) && has(plan, &[GradualIsolation])
     }),
-    Mutation::new(Guard::Watch, &["replaced the same number"], transacts),
-    Mutation::new(Guard::Suspensions, STALE_READ, reads_replicas),
-    Mutation::new(Guard::Resumes, STALE_READ, |plan| reads_replicas(plan) && plan.copies > 2),
-    Mutation::new(Guard::WriteOrder, STALE_READ, |plan| plan.is_together && plan.requests.contains(&Request::Register)),
-    Mutation::new(Guard::ReadLease, STALE_READ, reads_replicas),
-    Mutation::new(Guard::Handovers, STALE_READ, |plan| {
+    Mutation::new(Guard::Watch, &[Scene::WatchedKey], &["replaced the same number"], transacts),
+    Mutation::new(
+        Guard::Suspensions,
+        &[Scene::ReadAfterWrite, Scene::ReadAfterMessage, Scene::ReadAfterListing],
+        STALE_READ,
+        reads_replicas,
+    ),
+    Mutation::new(Guard::Resumes, &[Scene::ReadAfterRead], STALE_READ, |plan| reads_replicas(plan) && plan.copies > 2),
+    Mutation::new(
+        Guard::WriteOrder,
+        &[Scene::ReadAfterLaterWrite, Scene::ReadAfterLaterTransaction],
+        STALE_READ,
+        |plan| plan.is_together && plan.requests.contains(&Request::Register),
+    ),
+    Mutation::new(Guard::ReadLease, &[Scene::ReadWhileCutOff], STALE_READ, reads_replicas),
+    Mutation::new(Guard::Handovers, &[Scene::ReadAfterHandover], STALE_READ, |plan| {
         reads_replicas(plan) && plan.min_acks < plan.copies && plan.has_glitches && has(plan, &[Terminate, Drain])
     }),
-    Mutation::new(Guard::Revalidations, STALE_ROW, |plan| {
+    Mutation::new(Guard::Revalidations, &[Scene::ReadAfterTruncate], STALE_ROW, |plan| {
         reads_replicas(plan) && keeps_rows(plan) && has(plan, &[Truncate]) && plan.requests.contains(&Request::Sync)
     }),
-    Mutation::new(Guard::Clocks, &["after its expiry", EXPIRED_ROW], expires_at_replicas),
-    Mutation::new(Guard::Lacking, &["its expiry", EXPIRED_ROW], expires_at_replicas),
-    Mutation::new(Guard::Horizon, &["was replaced at"], |plan| keeps_rows(plan) && has(plan, &[LaggingFeed])),
+    Mutation::new(Guard::Clocks, &[Scene::ReadAfterExpiry], &["after its expiry", EXPIRED_ROW], expires_at_replicas),
+    Mutation::new(Guard::Lacking, &[Scene::ReadOfLostEntry], &["its expiry", EXPIRED_ROW], expires_at_replicas),
+    Mutation::new(Guard::Horizon, &[Scene::StalledFeed], &["was replaced at"], |plan| {
+        keeps_rows(plan) && has(plan, &[LaggingFeed])
+    }),
 ];
 
 impl Mutation {
-    const fn new(guard: Guard, symptoms: &'static [&'static str], matters_in: fn(&Plan) -> bool) -> Mutation {
-        Mutation { guard, matters_in, symptoms }
+    const fn new(
+        guard: Guard,
+        scenes: &'static [Scene],
+        symptoms: &'static [&'static str],
+        matters_in: fn(&Plan) -> bool,
+    ) -> Mutation {
+        assert!(!scenes.is_empty(), "each guard needs a scene");
+        Mutation { guard, scenes, matters_in, symptoms }
     }
 
     pub(crate) fn explains(&self, violation: &str) -> bool {

@@ -97,7 +97,7 @@ pub(crate) fn run(case: Case, shows_requests: bool) -> ! {
         std::panic::set_hook(Box::new(|panic| fail(panic.to_string())));
         system::start(case.seed);
         let plan = case.scene.map_or_else(Plan::draw, Scene::plan);
-        if case.without.is_some_and(|mutation| !(mutation.matters_in)(&plan)) {
+        if case.scene.is_none() && case.without.is_some_and(|mutation| !(mutation.matters_in)(&plan)) {
             REPORT.with_borrow_mut(|report| report.is_skipped = true);
             end(None);
         }

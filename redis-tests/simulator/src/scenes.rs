@@ -1,5 +1,10 @@
 //! Scripts in place of random faults. A seed means another run after each change of the product, so
-//! a bug that a seed has found gets a scene. The clients and their checks are those of any run.
+//! each guard, and each bug that a seed has found, gets a scene. The checks are those of any run.
+
+mod fences;
+mod owners;
+mod read_leases;
+mod stage;
 
 use std::time::Duration;
 
@@ -16,6 +21,7 @@ use crate::operator;
 use crate::plan::Plan;
 use crate::run::{World, settle};
 use crate::system::{TICK, now};
+use stage::{Stage, owns};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -46,11 +52,58 @@ pub(crate) enum Scene {
     Journals,
     /// The announcement of a former feed leader arrives after that of the present one
     FormerLeader,
+    /// A cached row changes
+    ChangedRow,
+    /// A row changes while the reply to its load is under way
+    OvertakenLoad,
+    /// A new owner, which has not seen a row's change, loads from a lagging read replica
+    ForgottenChange,
+    /// Loads alternate between a current and a lagging read replica while the feed lags
+    LaggingReadReplica,
+    /// A replica takes over before the removal of a changed row has reached it
+    MissedRemoval,
+    /// A row changes while its owner is paused, and a replica takes over
+    FailedReport,
+    /// The replication slot is dropped with a change that the feed has not read
+    DroppedSlot,
+    /// The feed stalls for longer than the limit on staleness
+    StalledFeed,
+    /// A client reads at an isolated owner after a write at its successor
+    IsolatedOwner,
+    /// An owner is isolated while it sends a large transaction to its replicas
+    TornTransaction,
+    /// A watched key changes before EXEC
+    WatchedKey,
+    /// A client reads at a slow replica after the reply to a write
+    ReadAfterWrite,
+    /// The same after a message that was published behind the write
+    ReadAfterMessage,
+    /// The same after KEYS has shown a deletion
+    ReadAfterListing,
+    /// The same after another replica has shown the write
+    ReadAfterRead,
+    /// The same after the owner has shown the writer's next write
+    ReadAfterLaterWrite,
+    /// The same after the owner has shown the writer's next transaction
+    ReadAfterLaterTransaction,
+    /// A client reads at a replica that its owner cannot reach
+    ReadWhileCutOff,
+    /// A client reads at a replica that has missed a handover
+    ReadAfterHandover,
+    /// A client reads at a replica after the invalidation of a whole group
+    ReadAfterTruncate,
+    /// A client reads an expired key at a replica whose clock is behind
+    ReadAfterExpiry,
+    /// A client reads a key with a TTL at a replica whose clock is ahead
+    ReadOfLostEntry,
 }
 
 impl Scene {
     pub(crate) fn plan(self) -> Plan {
         let plan = Plan { has_database: true, requests: vec![Request::Row], ..Plan::plain() };
+        // The scenes of guards send all requests themselves.
+        let keys = Plan { is_together: false, ..Plan::plain() };
+        let rows = Plan { is_together: false, has_database: true, ..Plan::plain() };
         match self {
             Scene::LateRead => Plan { copies: 1, ..plan },
             Scene::ClockStep | Scene::SlowReplica | Scene::Claim | Scene::FormerLeader => plan,
@@ -66,10 +119,31 @@ impl Scene {
                 let requests = vec![Request::Row, Request::Register, Request::Collection, Request::WriteBehind];
                 Plan { requests, ..plan }
             }
+            Scene::ChangedRow
+            | Scene::OvertakenLoad
+            | Scene::MissedRemoval
+            | Scene::FailedReport
+            | Scene::DroppedSlot
+            | Scene::StalledFeed => rows,
+            Scene::ForgottenChange => Plan { read_replicas: 1, ..rows },
+            Scene::LaggingReadReplica => Plan { read_replicas: 2, row_ttl: "100ms", ..rows },
+            Scene::IsolatedOwner | Scene::TornTransaction | Scene::WatchedKey => keys,
+            Scene::ReadAfterWrite
+            | Scene::ReadAfterMessage
+            | Scene::ReadAfterListing
+            | Scene::ReadAfterRead
+            | Scene::ReadAfterLaterWrite
+            | Scene::ReadAfterLaterTransaction
+            | Scene::ReadWhileCutOff
+            | Scene::ReadAfterHandover
+            | Scene::ReadAfterExpiry
+            | Scene::ReadOfLostEntry => Plan { replica_reads: "always", ..keys },
+            Scene::ReadAfterTruncate => Plan { replica_reads: "always", ..rows },
         }
     }
 
-    pub(crate) async fn play(self, world: &'static World, clients: &Clients, faults: &mut Faults) {
+    pub(crate) async fn play(self, world: &'static World, clients: &'static Clients, faults: &mut Faults) {
+        let stage = || Stage::new(world, clients);
         match self {
             Scene::LateRead => late_read(world, faults).await,
             Scene::ClockStep => clock_step(world, faults).await,
@@ -83,6 +157,28 @@ impl Scene {
             Scene::FormerLeader => former_leader(world).await,
             Scene::Claim => claim(world, clients, faults).await,
             Scene::Journals => journals(world, clients, faults).await,
+            Scene::ChangedRow => stage().changed_row().await,
+            Scene::OvertakenLoad => stage().overtaken_load().await,
+            Scene::ForgottenChange => stage().forgotten_change().await,
+            Scene::LaggingReadReplica => stage().lagging_read_replica(faults).await,
+            Scene::MissedRemoval => stage().missed_removal().await,
+            Scene::FailedReport => stage().failed_report(faults).await,
+            Scene::DroppedSlot => stage().dropped_slot(faults).await,
+            Scene::StalledFeed => stage().stalled_feed(faults).await,
+            Scene::IsolatedOwner => stage().isolated_owner(faults).await,
+            Scene::TornTransaction => stage().torn_transaction(faults).await,
+            Scene::WatchedKey => stage().watched_key().await,
+            Scene::ReadAfterWrite => stage().read_after_write().await,
+            Scene::ReadAfterMessage => stage().read_after_message().await,
+            Scene::ReadAfterListing => stage().read_after_listing().await,
+            Scene::ReadAfterRead => stage().read_after_read().await,
+            Scene::ReadAfterLaterWrite => stage().read_after_flag("SET KEY new; SET FLAG new").await,
+            Scene::ReadAfterLaterTransaction => stage().read_after_flag("SET KEY new; MULTI; SET FLAG new; EXEC").await,
+            Scene::ReadWhileCutOff => stage().read_while_cut_off().await,
+            Scene::ReadAfterHandover => stage().read_after_handover(faults).await,
+            Scene::ReadAfterTruncate => stage().read_after_truncate(faults).await,
+            Scene::ReadAfterExpiry => stage().read_after_expiry().await,
+            Scene::ReadOfLostEntry => stage().read_of_a_lost_entry().await,
         }
     }
 }
@@ -289,17 +385,18 @@ async fn next_owner(world: &World) -> &Machine {
 }
 
 fn is_owner(machine: &Machine) -> bool {
-    machine.node().is_some_and(|node| node.roles.get(slot_of(database::item(0).as_bytes())).serves())
+    owns(machine, &database::item(0))
+}
+
+fn is_leader(machine: &Machine) -> bool {
+    let node = machine.node().expect("the cluster is whole");
+    node.member().and_then(|member| member.membership.leader()) == node.topology.load().number_here()
 }
 
 /// The three nodes. The first owns all slots, and the second is not the Raft leader.
 fn cast(world: &World) -> [&Machine; 3] {
     let mut machines = [0, 1, 2].map(|index| &world.machines[index]);
-    machines.sort_by_key(|machine| {
-        let node = machine.node().expect("the cluster is whole");
-        let leader = node.member().and_then(|member| member.membership.leader());
-        (!is_owner(machine), leader == node.topology.load().number_here())
-    });
+    machines.sort_by_key(|machine| (!is_owner(machine), is_leader(machine)));
     machines
 }
 

@@ -18,6 +18,9 @@ use crate::run::{REPORT, fail};
 use crate::system::now;
 use crate::trace;
 
+pub(crate) const OPEN_PORT: u16 = 6379;
+pub(crate) const CLUSTER_PORT: u16 = 6380;
+
 /// A node answers or refuses a request within this time, unless it is paused.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -26,7 +29,7 @@ const CROWD: usize = 16;
 
 /// A value with this prefix is sent with padding, and fills a frame of replication. Replies come
 /// without the padding.
-pub(super) const PADDED: &str = "large:";
+pub(crate) const PADDED: &str = "large:";
 const PADDING: usize = 70_000;
 
 type Idle = Rc<RefCell<Vec<TcpStream>>>;
@@ -44,6 +47,9 @@ pub(super) struct Connection<'p> {
     stream: Option<TcpStream>,
     idle: Idle,
 }
+
+/// A connection outside the pool, for requests that give it a state.
+pub(crate) struct Session(TcpStream);
 
 impl Pool {
     pub(super) fn new(without: Option<Guard>) -> Pool {
@@ -102,7 +108,7 @@ impl Connection<'_> {
     }
 
     async fn connect(&self) -> io::Result<TcpStream> {
-        let mut stream = TcpStream::connect((self.node, 6379)).await?;
+        let mut stream = TcpStream::connect((self.node, OPEN_PORT)).await?;
         if let Some(guard) = self.pool.without.map(Guard::as_str) {
             exchange(&mut stream, &format!("DEBUG GUARD {guard} 0"), &mut Vec::new()).await?;
         }
@@ -116,12 +122,37 @@ impl Drop for Connection<'_> {
     }
 }
 
+impl Session {
+    pub(crate) async fn open(node: &str, port: u16) -> Session {
+        Session(TcpStream::connect((node, port)).await.expect("the node runs"))
+    }
+
+    pub(crate) async fn call(&mut self, request: &str) -> Reply {
+        self.0.write_all(&encode_words(request)).await.expect("the node runs");
+        self.next_reply().await
+    }
+
+    pub(crate) async fn next_reply(&mut self) -> Reply {
+        let mut replies = Vec::new();
+        let read = timeout(TIMEOUT, read_replies(&mut self.0, 1, &mut replies)).await;
+        read.expect("the node replies in time").expect("the node runs");
+        replies.remove(0)
+    }
+}
+
 async fn exchange(stream: &mut TcpStream, requests: &str, replies: &mut Vec<Reply>) -> io::Result<()> {
-    let requests =
-        Vec::from_iter(requests.split(';').map(|it| encode(&Vec::from_iter(it.split_whitespace().map(pad)))));
+    let requests = Vec::from_iter(requests.split(';').map(encode_words));
     stream.write_all(&requests.concat()).await?;
+    read_replies(stream, requests.len(), replies).await
+}
+
+fn encode_words(request: &str) -> Vec<u8> {
+    encode(&Vec::from_iter(request.split_whitespace().map(pad)))
+}
+
+async fn read_replies(stream: &mut TcpStream, count: usize, replies: &mut Vec<Reply>) -> io::Result<()> {
     let mut input = Vec::new();
-    while replies.len() < requests.len() {
+    while replies.len() < count {
         if let Some((reply, length)) = Reply::read(&input).expect("a valid reply") {
             replies.push(unpad(reply));
             input.drain(..length);

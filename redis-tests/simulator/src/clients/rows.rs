@@ -31,13 +31,21 @@ impl Clients {
     }
 
     pub(crate) async fn sync_and_read(&self, node: &'static str) {
-        let committed = Vec::from_iter((0..ITEMS).map(|row| self.world.database.borrow().present(&item(row))));
-        if self.pool.call(node, "FOREBAY.SYNC").await == Reply::ok() {
-            for (floor, version) in self.floors.iter().zip(committed) {
-                floor.set(floor.get().max(version));
-            }
+        if self.sync(node).await {
             self.read_row(self.world.any_member().name, rand::random_range(0..ITEMS)).await;
         }
+    }
+
+    /// True if `FOREBAY.SYNC` has succeeded.
+    pub(crate) async fn sync(&self, node: &'static str) -> bool {
+        let committed = Vec::from_iter((0..ITEMS).map(|row| self.world.database.borrow().present(&item(row))));
+        if self.pool.call(node, "FOREBAY.SYNC").await != Reply::ok() {
+            return false;
+        }
+        for (floor, version) in self.floors.iter().zip(committed) {
+            floor.set(floor.get().max(version));
+        }
+        true
     }
 
     pub(super) async fn await_feed(&self) {

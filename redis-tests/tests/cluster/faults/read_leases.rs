@@ -55,7 +55,9 @@ struct Stage {
     last_value: u64,
 }
 
+/// It must win its races. In CI, the simulator plays the same scenes.
 #[test]
+#[ignore = "needs an idle machine: run it by make test-long"]
 fn each_guard_of_read_leases_prevents_a_wrong_read() {
     let mut stage = Stage::start();
     for (guard, scene) in SCENES {
