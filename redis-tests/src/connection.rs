@@ -14,6 +14,10 @@ const REPLY_DEADLINE: Duration = Duration::from_secs(20);
 /// The largest reply in bytes that a test may ask for.
 const REPLY_LIMIT: usize = 1 << 30;
 
+/// The bytes of a connection's first read, and of its largest.
+const FIRST_CHUNK: usize = 4 << 10;
+const LARGEST_CHUNK: usize = 64 << 10;
+
 /// The RESP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -26,6 +30,8 @@ pub struct Connection {
     stream: TcpStream,
     /// Received bytes that follow the last returned reply.
     unread: Vec<u8>,
+    /// The buffer for reads. It grows with the replies, because a test can have thousands of clients.
+    chunk: Vec<u8>,
     /// Time limit for a reply.
     timeout: Duration,
     /// True after the server has closed the connection without a reset.
@@ -60,7 +66,7 @@ impl Connection {
         let stream = TcpStream::connect_timeout(&address, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_write_timeout(Some(timeout))?;
-        Ok(Self { stream, unread: Vec::new(), timeout, has_ended: false })
+        Ok(Self { stream, unread: Vec::new(), chunk: vec![0; FIRST_CHUNK], timeout, has_ended: false })
     }
 
     /// Sends `args` as one command and returns the raw bytes of its reply.
@@ -133,7 +139,10 @@ impl Connection {
         loop {
             if self.unread.len() >= frame_at || ends_a_line(&self.unread) {
                 if let Some(length) = frame_length(&self.unread)? {
-                    return Ok(self.unread.drain(..length).collect());
+                    // Without optimization, collecting the drained bytes is many times slower.
+                    let reply = self.unread[..length].to_vec();
+                    self.unread.drain(..length);
+                    return Ok(reply);
                 }
                 frame_at = self.unread.len() * 2;
             }
@@ -178,14 +187,16 @@ impl Connection {
         {
             return Err(error.into());
         }
-        let mut chunk = [0; 64 * 1024];
-        match self.stream.read(&mut chunk) {
+        match self.stream.read(&mut self.chunk) {
             Ok(0) => {
                 self.has_ended = true;
                 Err(ReplyError::Closed)
             }
             Ok(length) => {
-                self.unread.extend_from_slice(&chunk[..length]);
+                self.unread.extend_from_slice(&self.chunk[..length]);
+                if length == self.chunk.len() {
+                    self.chunk = vec![0; (2 * length).min(LARGEST_CHUNK)];
+                }
                 Ok(())
             }
             // The kernel does not resume a read with a timeout after the process was stopped and

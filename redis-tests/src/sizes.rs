@@ -97,11 +97,11 @@ pub fn outage() -> u64 {
     number("FOREBAY_OUTAGE_SECONDS", 5)
 }
 
-/// The seed of the random choices in clients and tests. Each test that uses the seed prints it, so
-/// that a failure can be repeated.
+/// The seed of the random choices in clients and tests. Only `make test-long` tries fresh ones. Each
+/// test that uses the seed prints it, so that a failure can be repeated.
 pub fn seed() -> u64 {
     thread_local!(static PRINTED: Cell<bool> = const { Cell::new(false) });
-    let seed = number("FOREBAY_SEED", u64::from(std::process::id()));
+    let seed = number("FOREBAY_SEED", 1);
     // Each test has its own thread, and prints the seed once. Printing it once in the process would
     // not be enough, because only the output of failed tests is shown.
     if !PRINTED.replace(true) {

@@ -24,6 +24,10 @@ const PROXIES_FROM: usize = 49;
 /// Frontends have the addresses that nodes from this number on would have.
 const FRONTENDS_FROM: usize = 39;
 
+/// The `--node-timeout` of the tests that inject no fault. They run side by side, so a healthy node can
+/// get no CPU time for longer than the default.
+const LONG_NODE_TIMEOUT: &str = "10s";
+
 /// Options of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
@@ -132,6 +136,7 @@ impl Cluster {
         let arguments = self.arguments(number, &directory);
         command.args(arguments).current_dir(&directory).stdin(Stdio::null());
         command.envs((!self.options.has_audit).then_some(("FOREBAY_AUDIT_INTERVAL", "off")));
+        command.envs(is_without_faults().then_some(("FOREBAY_NODE_TIMEOUT", LONG_NODE_TIMEOUT)));
         let address = self.network.address(number);
         let advertised = self.advertised(number);
         if self.options.has_link_proxies {
@@ -258,20 +263,20 @@ impl Cluster {
     /// When they do not agree within `limit`. The message has the reason.
     pub fn await_settled_within(&self, members: usize, limit: Duration) {
         let copies = self.copies().min(members);
-        let mut said = String::new();
-        let is_settled = eventually(limit, || {
-            said = self.running().find_map(|node| node.unsettled(members, copies)).unwrap_or_default();
-            said.is_empty()
-        });
-        assert!(is_settled, "the cluster does not settle: {said}");
+        let is_settled = eventually(limit, || self.is_settled_with(members));
+        let reason = || self.running().find_map(|node| node.unsettled(members, copies)).unwrap_or_default();
+        assert!(is_settled, "the cluster does not settle: {}", reason());
     }
 
     /// True if all running nodes agree that they own all slots and have all replicas.
     pub fn is_settled(&self) -> bool {
-        let members = self.running().count();
+        self.is_settled_with(self.running().count())
+    }
+
+    fn is_settled_with(&self, members: usize) -> bool {
         let copies = self.copies().min(members);
         // INFO is asked first, because it costs the nodes much less than CLUSTER SLOTS.
-        self.running().all(|node| node.info("cluster", "cluster_settled").as_deref() == Some("1"))
+        self.running().all(NodeProcess::has_no_moves)
             && self.running().all(|node| node.unsettled(members, copies).is_none())
     }
 
@@ -320,6 +325,11 @@ impl Drop for Cluster {
             }
         }
     }
+}
+
+/// True if .config/nextest.toml runs this test side by side with others.
+fn is_without_faults() -> bool {
+    std::env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "without-faults")
 }
 
 #[cfg(test)]

@@ -115,9 +115,15 @@ impl NodeProcess {
             .view()
             .ok_or_else(|| "no valid reply to CLUSTER SLOTS".to_owned())
             .and_then(|view| view.settled(if is_together() { 1 } else { members }, copies));
-        let has_moves = || self.info("cluster", "cluster_settled").as_deref() != Some("1");
-        let settled = settled.and_then(|()| if has_moves() { Err("slots still move".to_owned()) } else { Ok(()) });
+        let settled =
+            settled.and_then(|()| if self.has_no_moves() { Ok(()) } else { Err("slots still move".to_owned()) });
         settled.err().map(|why| format!("{self}: {why}"))
+    }
+
+    /// False also if the node does not reply.
+    pub(super) fn has_no_moves(&self) -> bool {
+        let info = Connection::open(self.address()).ok().and_then(|mut client| client.call(&["INFO", "cluster"]).ok());
+        info.is_some_and(|info| String::from_utf8_lossy(&info).contains("cluster_settled:1"))
     }
 
     /// Returns a field of INFO.

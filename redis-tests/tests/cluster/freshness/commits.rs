@@ -54,183 +54,6 @@ fn a_commit_is_seen_on_every_node_and_causes_one_load() {
     cluster.await_equal_replicas(&names, TIMEOUT);
 }
 
-#[test]
-fn no_invalidation_is_lost_when_a_node_dies() {
-    let (database, mut cluster) = start();
-    for victim in 0..3 {
-        let before = format!("round {victim}");
-        database.sql(&format!("UPDATE things SET name = '{before} ' || id"));
-        let mut clients: Vec<Connection> = cluster.nodes.iter().map(|node| node.connect()).collect();
-        await_all(&mut clients, &before);
-        let after = format!("death of {victim}");
-        cluster.nodes[victim].kill();
-        // Each node has a replica of every key, and the feed leader confirms a change to the
-        // database only when all replicas have applied it. So this change stays unconfirmed until
-        // the cluster has detected the death, even if the victim is not the feed leader.
-        database.sql(&format!("UPDATE things SET name = '{after} ' || id"));
-        let mut clients: Vec<Connection> = cluster.running().map(|node| node.connect()).collect();
-        await_all(&mut clients, &after);
-        cluster.nodes[victim].restart();
-        cluster.await_settled();
-        let mut clients: Vec<Connection> = cluster.nodes.iter().map(|node| node.connect()).collect();
-        await_all(&mut clients, &after);
-    }
-}
-
-/// Many clients on all nodes read one key all the time. Meanwhile, the key's row changes again and
-/// again, and the node that owns the key is killed.
-#[test]
-fn a_hot_key_causes_one_load_for_each_commit_and_new_owner() {
-    let (database, mut cluster) = start();
-    let name = "thing:7";
-    let owner = cluster.owner_of(name);
-    await_all(&mut [cluster.nodes[owner].connect()], "thing");
-    let addresses = cluster.addresses();
-    let ends = AtomicBool::new(false);
-    database.reset_statistics();
-    let (changes, half) = (40, 20);
-    thread::scope(|scope| {
-        let _over = StopOnDrop::new(&ends);
-        for number in 0..48 {
-            let (addresses, ends) = (&addresses, &ends);
-            scope.spawn(move || {
-                let mut client = FailoverClient::new(addresses.clone(), number, Duration::from_secs(2));
-                while !ends.load(Relaxed) {
-                    client.call(&["GET", name]);
-                }
-            });
-        }
-        for change in 1..=changes {
-            if change == half {
-                cluster.nodes[owner].kill();
-            }
-            database.sql(&format!("UPDATE things SET name = 'change {change}' WHERE id = 7"));
-            let expected = Reply::bulk(&format!("change {change}"));
-            let is_seen = || {
-                let node = cluster.running().next().expect("two nodes are left");
-                node.connect().command(&format!("GET {name}")) == expected
-            };
-            assert!(eventually(TIMEOUT, is_seen), "change {change} is not seen");
-        }
-    });
-    let loads = database.statement_count("FROM things");
-    println!("{loads} loads of one key for {changes} commits and one new owner, by 48 clients");
-    assert!(loads <= changes + 1, "{loads}");
-}
-
-/// The feed leader is cut off from the other nodes. Meanwhile, the rows of some of its own keys
-/// change. The feed leader must not serve the new values before all replicas have removed the old
-/// ones. Otherwise clients read the old values again after its death. The second run switches this
-/// protection off, and must find such old values.
-#[test]
-fn a_value_seen_before_its_owner_died_is_not_followed_by_an_older_one() {
-    let went_back = |guard: &str| {
-        let (database, mut cluster) =
-            start_with(ClusterOptions { has_link_proxies: true, ..ClusterOptions::default() });
-        await_all(&mut cluster.nodes.iter().map(|node| node.connect()).collect::<Vec<_>>(), "thing");
-        let names: Vec<String> = (1..=ROWS).map(|id| format!("thing:{id}")).collect();
-        cluster.await_equal_replicas(&names, TIMEOUT);
-        set_guard(&cluster, "copies", guard);
-        let follows = |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
-        let feed_leader = (0..3).find(follows).expect("a node follows the feed");
-        let owned: Vec<String> =
-            cluster.owned_of(feed_leader, &names).into_iter().take(10).map(|at| names[at].clone()).collect();
-        let ids = owned.iter().map(|name| name.replace("thing:", "")).collect::<Vec<_>>().join(", ");
-
-        cluster.set_links(LinkConditions { is_cut: true, ..LinkConditions::default() });
-        database.sql(&format!("UPDATE things SET name = 'new ' || id WHERE id IN ({ids})"));
-        let began = Instant::now();
-        let mut seen = BTreeSet::new();
-        while began.elapsed() < CUT {
-            for name in &owned {
-                // A read that waits for the replicas gets no reply during the cut. So the client
-                // has a short timeout.
-                let mut client =
-                    Connection::open_within(cluster.nodes[feed_leader].direct(), ANSWERED).expect("the port is open");
-                if let Ok(raw) = client.call(&["GET", name]) {
-                    let reply = Reply::parse(&raw);
-                    if matches!(&reply, Reply::Bulk(text) if text.starts_with(b"new")) {
-                        seen.insert(name.clone());
-                    }
-                }
-            }
-        }
-        let senders = database.sql("SELECT active_pid FROM pg_replication_slots WHERE active");
-        // A stopped WAL sender keeps the replication slot in use. So no other node can follow the
-        // feed and invalidate the stale values before the test reads them.
-        signal(&senders, "STOP");
-        cluster.nodes[feed_leader].kill();
-        cluster.set_links(LinkConditions::default());
-        let went_back = seen.iter().filter(|name| {
-            let mut reply = Reply::NilBulk;
-            let is_answered = || {
-                let node = cluster.running().next().expect("two nodes are left");
-                reply = node.connect().command(&format!("GET {name}"));
-                matches!(reply, Reply::Bulk(_))
-            };
-            assert!(eventually(TIMEOUT, is_answered), "{name}: {reply}");
-            !matches!(&reply, Reply::Bulk(text) if text.starts_with(b"new"))
-        });
-        let went_back = went_back.count();
-        signal(&senders, "CONT");
-        println!(
-            "guard copies = {guard}: {} keys, {} seen as changed during the cut, {went_back} stale afterwards",
-            owned.len(),
-            seen.len()
-        );
-        went_back
-    };
-    assert_eq!(went_back("1"), 0);
-    assert!(went_back("0") > 0, "no stale value without the wait for replicas");
-}
-
-/// First the feed leader hangs, and then another node. The other nodes must get the changes of
-/// their keys before the hanging node continues. Each row changes in a transaction of its own. The
-/// feed leader applies only a limited number of transactions at the same time, and more than this
-/// number wait for the hanging node.
-#[test]
-#[ignore = "long: run it by make test-long"]
-fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
-    let (database, cluster) = start();
-    for role in ["the feed leader", "another node"] {
-        let follows = |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
-        let feed_leader = (0..3).find(follows).expect("a node follows the feed");
-        let victim = if role == "another node" { (feed_leader + 1) % 3 } else { feed_leader };
-        let (commits, should_stop) = (Mutex::new(vec![Instant::now()]), AtomicBool::new(false));
-        let commit = || {
-            let next = commits.lock().expect("no reader panicked").len();
-            database.sql(&format!(
-                "DO $$ BEGIN FOR n IN 1..{ROWS} LOOP UPDATE things SET name = '{next} ' || id WHERE id = n; COMMIT; END LOOP; END $$"
-            ));
-            commits.lock().expect("no reader panicked").push(Instant::now());
-            next
-        };
-        let first = commit();
-        await_all(&mut cluster.nodes.iter().map(NodeProcess::connect).collect::<Vec<_>>(), &first.to_string());
-        cluster.nodes[victim].pause();
-        let living = cluster.others(victim);
-        thread::scope(|scope| {
-            let read = |node: usize| longest_delay(&cluster, node, &commits, &should_stop);
-            let readers: Vec<_> = living.iter().map(|node| scope.spawn(move || read(*node))).collect();
-            let stop = StopOnDrop::new(&should_stop);
-            let began = Instant::now();
-            while began.elapsed() < HANGS {
-                commit();
-                thread::sleep(Duration::from_millis(100));
-            }
-            let last = commit();
-            let mut clients: Vec<Connection> = living.iter().map(|node| cluster.nodes[*node].connect()).collect();
-            await_all(&mut clients, &last.to_string());
-            drop(stop);
-            let delay = readers.into_iter().map(|reader| reader.join().expect("it reads")).max().unwrap_or_default();
-            println!("{role} hangs: the other nodes serve replaced rows for {delay:?} at most");
-        });
-        cluster.nodes[victim].resume();
-        cluster.await_settled();
-        cluster.await_feed("wal");
-    }
-}
-
 /// Reads the keys that a node owns. Returns the longest time after which a read has still returned
 /// a replaced value. Value number `n` was replaced at `commits[n + 1]`.
 fn longest_delay(cluster: &Cluster, node: usize, commits: &Mutex<Vec<Instant>>, should_stop: &AtomicBool) -> Duration {
@@ -306,6 +129,190 @@ fn the_freshness_meter_samples_owners_and_replicas() {
 
         println!("{}", printed(&cluster));
     });
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn no_invalidation_is_lost_when_a_node_dies() {
+        let (database, mut cluster) = start();
+        for victim in 0..3 {
+            let before = format!("round {victim}");
+            database.sql(&format!("UPDATE things SET name = '{before} ' || id"));
+            let mut clients: Vec<Connection> = cluster.nodes.iter().map(|node| node.connect()).collect();
+            await_all(&mut clients, &before);
+            let after = format!("death of {victim}");
+            cluster.nodes[victim].kill();
+            // Each node has a replica of every key, and the feed leader confirms a change to the
+            // database only when all replicas have applied it. So this change stays unconfirmed until
+            // the cluster has detected the death, even if the victim is not the feed leader.
+            database.sql(&format!("UPDATE things SET name = '{after} ' || id"));
+            let mut clients: Vec<Connection> = cluster.running().map(|node| node.connect()).collect();
+            await_all(&mut clients, &after);
+            cluster.nodes[victim].restart();
+            cluster.await_settled();
+            let mut clients: Vec<Connection> = cluster.nodes.iter().map(|node| node.connect()).collect();
+            await_all(&mut clients, &after);
+        }
+    }
+
+    /// Many clients on all nodes read one key all the time. Meanwhile, the key's row changes again and
+    /// again, and the node that owns the key is killed.
+    #[test]
+    fn a_hot_key_causes_one_load_for_each_commit_and_new_owner() {
+        let (database, mut cluster) = start();
+        let name = "thing:7";
+        let owner = cluster.owner_of(name);
+        await_all(&mut [cluster.nodes[owner].connect()], "thing");
+        let addresses = cluster.addresses();
+        let ends = AtomicBool::new(false);
+        database.reset_statistics();
+        let (changes, half) = (40, 20);
+        thread::scope(|scope| {
+            let _over = StopOnDrop::new(&ends);
+            for number in 0..48 {
+                let (addresses, ends) = (&addresses, &ends);
+                scope.spawn(move || {
+                    let mut client = FailoverClient::new(addresses.clone(), number, Duration::from_secs(2));
+                    while !ends.load(Relaxed) {
+                        client.call(&["GET", name]);
+                    }
+                });
+            }
+            for change in 1..=changes {
+                if change == half {
+                    cluster.nodes[owner].kill();
+                }
+                database.sql(&format!("UPDATE things SET name = 'change {change}' WHERE id = 7"));
+                let expected = Reply::bulk(&format!("change {change}"));
+                let is_seen = || {
+                    let node = cluster.running().next().expect("two nodes are left");
+                    node.connect().command(&format!("GET {name}")) == expected
+                };
+                assert!(eventually(TIMEOUT, is_seen), "change {change} is not seen");
+            }
+        });
+        let loads = database.statement_count("FROM things");
+        println!("{loads} loads of one key for {changes} commits and one new owner, by 48 clients");
+        assert!(loads <= changes + 1, "{loads}");
+    }
+
+    /// The feed leader is cut off from the other nodes. Meanwhile, the rows of some of its own keys
+    /// change. The feed leader must not serve the new values before all replicas have removed the old
+    /// ones. Otherwise clients read the old values again after its death. The second run switches this
+    /// protection off, and must find such old values.
+    #[test]
+    fn a_value_seen_before_its_owner_died_is_not_followed_by_an_older_one() {
+        let went_back = |guard: &str| {
+            let (database, mut cluster) =
+                start_with(ClusterOptions { has_link_proxies: true, ..ClusterOptions::default() });
+            await_all(&mut cluster.nodes.iter().map(|node| node.connect()).collect::<Vec<_>>(), "thing");
+            let names: Vec<String> = (1..=ROWS).map(|id| format!("thing:{id}")).collect();
+            cluster.await_equal_replicas(&names, TIMEOUT);
+            set_guard(&cluster, "copies", guard);
+            let follows =
+                |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
+            let feed_leader = (0..3).find(follows).expect("a node follows the feed");
+            let owned: Vec<String> =
+                cluster.owned_of(feed_leader, &names).into_iter().take(10).map(|at| names[at].clone()).collect();
+            let ids = owned.iter().map(|name| name.replace("thing:", "")).collect::<Vec<_>>().join(", ");
+
+            cluster.set_links(LinkConditions { is_cut: true, ..LinkConditions::default() });
+            database.sql(&format!("UPDATE things SET name = 'new ' || id WHERE id IN ({ids})"));
+            let began = Instant::now();
+            let mut seen = BTreeSet::new();
+            while began.elapsed() < CUT {
+                for name in &owned {
+                    // A read that waits for the replicas gets no reply during the cut. So the client
+                    // has a short timeout.
+                    let mut client = Connection::open_within(cluster.nodes[feed_leader].direct(), ANSWERED)
+                        .expect("the port is open");
+                    if let Ok(raw) = client.call(&["GET", name]) {
+                        let reply = Reply::parse(&raw);
+                        if matches!(&reply, Reply::Bulk(text) if text.starts_with(b"new")) {
+                            seen.insert(name.clone());
+                        }
+                    }
+                }
+            }
+            let senders = database.sql("SELECT active_pid FROM pg_replication_slots WHERE active");
+            // A stopped WAL sender keeps the replication slot in use. So no other node can follow the
+            // feed and invalidate the stale values before the test reads them.
+            signal(&senders, "STOP");
+            cluster.nodes[feed_leader].kill();
+            cluster.set_links(LinkConditions::default());
+            let went_back = seen.iter().filter(|name| {
+                let mut reply = Reply::NilBulk;
+                let is_answered = || {
+                    let node = cluster.running().next().expect("two nodes are left");
+                    reply = node.connect().command(&format!("GET {name}"));
+                    matches!(reply, Reply::Bulk(_))
+                };
+                assert!(eventually(TIMEOUT, is_answered), "{name}: {reply}");
+                !matches!(&reply, Reply::Bulk(text) if text.starts_with(b"new"))
+            });
+            let went_back = went_back.count();
+            signal(&senders, "CONT");
+            println!(
+                "guard copies = {guard}: {} keys, {} seen as changed during the cut, {went_back} stale afterwards",
+                owned.len(),
+                seen.len()
+            );
+            went_back
+        };
+        assert_eq!(went_back("1"), 0);
+        assert!(went_back("0") > 0, "no stale value without the wait for replicas");
+    }
+
+    /// First the feed leader hangs, and then another node. The other nodes must get the changes of
+    /// their keys before the hanging node continues. Each row changes in a transaction of its own. The
+    /// feed leader applies only a limited number of transactions at the same time, and more than this
+    /// number wait for the hanging node.
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn changes_invalidate_the_keys_of_other_nodes_while_a_node_hangs() {
+        let (database, cluster) = start();
+        for role in ["the feed leader", "another node"] {
+            let follows =
+                |node: &usize| cluster.nodes[*node].info("forebay", "feed_wal").as_deref() == Some("following");
+            let feed_leader = (0..3).find(follows).expect("a node follows the feed");
+            let victim = if role == "another node" { (feed_leader + 1) % 3 } else { feed_leader };
+            let (commits, should_stop) = (Mutex::new(vec![Instant::now()]), AtomicBool::new(false));
+            let commit = || {
+                let next = commits.lock().expect("no reader panicked").len();
+                database.sql(&format!(
+                "DO $$ BEGIN FOR n IN 1..{ROWS} LOOP UPDATE things SET name = '{next} ' || id WHERE id = n; COMMIT; END LOOP; END $$"
+            ));
+                commits.lock().expect("no reader panicked").push(Instant::now());
+                next
+            };
+            let first = commit();
+            await_all(&mut cluster.nodes.iter().map(NodeProcess::connect).collect::<Vec<_>>(), &first.to_string());
+            cluster.nodes[victim].pause();
+            let living = cluster.others(victim);
+            thread::scope(|scope| {
+                let read = |node: usize| longest_delay(&cluster, node, &commits, &should_stop);
+                let readers: Vec<_> = living.iter().map(|node| scope.spawn(move || read(*node))).collect();
+                let stop = StopOnDrop::new(&should_stop);
+                let began = Instant::now();
+                while began.elapsed() < HANGS {
+                    commit();
+                    thread::sleep(Duration::from_millis(100));
+                }
+                let last = commit();
+                let mut clients: Vec<Connection> = living.iter().map(|node| cluster.nodes[*node].connect()).collect();
+                await_all(&mut clients, &last.to_string());
+                drop(stop);
+                let delay =
+                    readers.into_iter().map(|reader| reader.join().expect("it reads")).max().unwrap_or_default();
+                println!("{role} hangs: the other nodes serve replaced rows for {delay:?} at most");
+            });
+            cluster.nodes[victim].resume();
+            cluster.await_settled();
+            cluster.await_feed("wal");
+        }
+    }
 }
 
 /// Switches a protection against stale values on (`1`) or off (`0`), on all nodes.

@@ -203,49 +203,54 @@ fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
     for (guard, first) in GUARDS {
         bench.set_guard(guard, 0);
         numbers.start = numbers.start.max(first);
-        let difference = numbers.find_map(|number| bench.run(World::new(seed, number, 20), "wal").err());
-        let difference = difference.unwrap_or_else(|| panic!("no old value without the guard {guard}"));
+        let difference =
+            numbers.find_map(|number| Some((number, bench.run(World::new(seed, number, 20), "wal").err()?)));
+        let (world, difference) = difference.unwrap_or_else(|| panic!("no old value without the guard {guard}"));
         assert!(!difference.contains(" is (error)") && !difference.contains(" is -"), "{difference}");
-        println!("without {guard}: {}", difference.lines().next().unwrap_or_default());
+        println!("without {guard}, in world {world}: {}", difference.lines().next().unwrap_or_default());
         bench.set_guard(guard, 1);
     }
 }
 
-#[test]
-fn a_new_owner_finds_the_keys_of_a_part_that_it_has_not_loaded() {
-    let database = Database::start(FILMS);
-    let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &films("wal")));
-    let mut client = cluster.nodes[2].connect();
-    assert_eq!(client.command(SYNC), Reply::ok());
-    let mut pages = |customer| (0..40).map(|number| page(&mut client, customer, number)).collect::<Vec<_>>();
-    let (first, other) = (pages(1), pages(2));
-    cluster.nodes[0].kill();
-    database.sql("INSERT INTO payment SELECT 100000 + i, 1, i FROM generate_series(1, 400) i");
-    let mut control = cluster.nodes[1].connect();
-    assert!(eventually(TIMEOUT, || control.command(SYNC) == Reply::ok()));
-    assert!(pages(1).iter().zip(&first).all(|(new, old)| new != old && !new.is_nil()), "an old page has stayed");
-    assert_eq!(pages(2), other);
-}
+mod faults {
+    use super::*;
 
-#[test]
-fn all_nodes_serve_a_new_table_and_preload_their_own_keys() {
-    let database = Database::start(warm::PRODUCTS);
-    let options = ClusterOptions::with("--tables all").in_front_of(&database.url(), &warm::group(warm::PRELOAD));
-    let cluster = Cluster::start(options);
-    let mut client = cluster.nodes[1].connect();
-    assert_eq!(client.command(SYNC), Reply::ok());
-    client.await_reply("DBSIZE", &Reply::Integer(300));
-    database.sql("CREATE TABLE notes (id int PRIMARY KEY); INSERT INTO notes SELECT generate_series(1, 30)");
-    let exists = (1..=30).fold("EXISTS".to_owned(), |line, id| format!("{line} notes:{id}"));
-    client.await_reply(&exists, &Reply::Integer(30));
-    database.sql("DELETE FROM notes");
-    client.await_reply(&exists, &Reply::Integer(0));
+    #[test]
+    fn a_new_owner_finds_the_keys_of_a_part_that_it_has_not_loaded() {
+        let database = Database::start(FILMS);
+        let mut cluster = Cluster::start(ClusterOptions::default().in_front_of(&database.url(), &films("wal")));
+        let mut client = cluster.nodes[2].connect();
+        assert_eq!(client.command(SYNC), Reply::ok());
+        let mut pages = |customer| (0..40).map(|number| page(&mut client, customer, number)).collect::<Vec<_>>();
+        let (first, other) = (pages(1), pages(2));
+        cluster.nodes[0].kill();
+        database.sql("INSERT INTO payment SELECT 100000 + i, 1, i FROM generate_series(1, 400) i");
+        let mut control = cluster.nodes[1].connect();
+        assert!(eventually(TIMEOUT, || control.command(SYNC) == Reply::ok()));
+        assert!(pages(1).iter().zip(&first).all(|(new, old)| new != old && !new.is_nil()), "an old page has stayed");
+        assert_eq!(pages(2), other);
+    }
 
-    // A slot may arrive without its keys.
-    let leaving = cluster.owner_of("product:1000");
-    let mut client = cluster.nodes[cluster.others(leaving)[0]].connect();
-    assert_eq!(client.command("FLUSHALL"), Reply::ok());
-    cluster.nodes[leaving].terminate();
-    let is_preloaded = || matches!(client.command("DBSIZE"), Reply::Integer(50..));
-    assert!(eventually(TIMEOUT, is_preloaded), "the new owners do not load the keys of their new slots");
+    #[test]
+    fn all_nodes_serve_a_new_table_and_preload_their_own_keys() {
+        let database = Database::start(warm::PRODUCTS);
+        let options = ClusterOptions::with("--tables all").in_front_of(&database.url(), &warm::group(warm::PRELOAD));
+        let cluster = Cluster::start(options);
+        let mut client = cluster.nodes[1].connect();
+        assert_eq!(client.command(SYNC), Reply::ok());
+        client.await_reply("DBSIZE", &Reply::Integer(300));
+        database.sql("CREATE TABLE notes (id int PRIMARY KEY); INSERT INTO notes SELECT generate_series(1, 30)");
+        let exists = (1..=30).fold("EXISTS".to_owned(), |line, id| format!("{line} notes:{id}"));
+        client.await_reply(&exists, &Reply::Integer(30));
+        database.sql("DELETE FROM notes");
+        client.await_reply(&exists, &Reply::Integer(0));
+
+        // A slot may arrive without its keys.
+        let leaving = cluster.owner_of("product:1000");
+        let mut client = cluster.nodes[cluster.others(leaving)[0]].connect();
+        assert_eq!(client.command("FLUSHALL"), Reply::ok());
+        cluster.nodes[leaving].terminate();
+        let is_preloaded = || matches!(client.command("DBSIZE"), Reply::Integer(50..));
+        assert!(eventually(TIMEOUT, is_preloaded), "the new owners do not load the keys of their new slots");
+    }
 }

@@ -101,26 +101,30 @@ fn cross_slot(client: &mut Connection) -> Option<Reply> {
     pairs.map(|command| client.command(&command)).find(|reply| reply.is_error("CROSSSLOT"))
 }
 
-/// While the owner is dead, requests wait.
-#[test]
-fn transactions_wait_for_a_new_owner() {
-    let mut cluster = Cluster::start(ClusterOptions::with("--placement together --min-acks 2"));
-    let owner = (0..3).find(|node| owns_all(&mut cluster, *node)).expect("an owner");
-    let others: Vec<usize> = (0..3).filter(|node| *node != owner).collect();
-    let clients: Vec<Connection> = others.iter().map(|node| cluster.nodes[*node].connect()).collect();
-    cluster.nodes[owner].kill();
-    let threads = clients.into_iter().map(|mut client| {
-        thread::spawn(move || {
-            ["MULTI", "INCR one", "INCR other"].iter().for_each(|command| drop(client.command(command)));
-            client.command("EXEC")
-        })
-    });
-    let replies: Vec<Reply> = threads.map(|thread| thread.join().expect("a client ends")).collect();
-    let mut shown: Vec<String> = replies.iter().map(Reply::to_string).collect();
-    shown.sort();
-    assert_eq!(shown, ["[:1, :1]", "[:2, :2]"]);
-    cluster.nodes[owner].restart();
-    cluster.await_settled();
+mod faults {
+    use super::*;
+
+    /// While the owner is dead, requests wait.
+    #[test]
+    fn transactions_wait_for_a_new_owner() {
+        let mut cluster = Cluster::start(ClusterOptions::with("--placement together --min-acks 2"));
+        let owner = (0..3).find(|node| owns_all(&mut cluster, *node)).expect("an owner");
+        let others: Vec<usize> = (0..3).filter(|node| *node != owner).collect();
+        let clients: Vec<Connection> = others.iter().map(|node| cluster.nodes[*node].connect()).collect();
+        cluster.nodes[owner].kill();
+        let threads = clients.into_iter().map(|mut client| {
+            thread::spawn(move || {
+                ["MULTI", "INCR one", "INCR other"].iter().for_each(|command| drop(client.command(command)));
+                client.command("EXEC")
+            })
+        });
+        let replies: Vec<Reply> = threads.map(|thread| thread.join().expect("a client ends")).collect();
+        let mut shown: Vec<String> = replies.iter().map(Reply::to_string).collect();
+        shown.sort();
+        assert_eq!(shown, ["[:1, :1]", "[:2, :2]"]);
+        cluster.nodes[owner].restart();
+        cluster.await_settled();
+    }
 }
 
 fn owns_all(cluster: &mut Cluster, node: usize) -> bool {

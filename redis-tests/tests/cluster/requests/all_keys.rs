@@ -15,62 +15,6 @@ const IN_ONE_SLOT: usize = 300;
 /// integers above this one have no exact double.
 const LARGEST_INTEGER: u64 = 1 << 53;
 
-#[test]
-fn a_scan_lists_every_key_while_nodes_die_and_restart() {
-    let mut cluster = Cluster::start(ClusterOptions { nodes: 4, ..ClusterOptions::default() });
-    let names = fill(&cluster);
-    let mut scan = Scan::begin(&cluster);
-    for victim in 1..4 {
-        scan.continue_until(names.len() * (2 * victim - 1) / 8);
-        cluster.nodes[victim].kill();
-        scan.continue_until(names.len() * victim / 4);
-        cluster.nodes[victim].restart();
-        cluster.await_settled();
-    }
-    let mut scan_while_leaving = Scan::begin(&cluster);
-    scan_while_leaving.continue_until(names.len() / 4);
-    cluster.nodes[1].terminate();
-    assert!(cluster.nodes[1].await_end().success());
-    for (scan, name) in [(scan, "kills"), (scan_while_leaving, "a drain")] {
-        let seen = scan.finish();
-        // On a slow machine, all replicas of a slot may be declared dead, and then its keys are
-        // lost.
-        let mut client = cluster.nodes[0].connect();
-        let mut is_there = |name: &String| client.command(&format!("EXISTS {name}")) == Reply::Integer(1);
-        let there: Vec<_> = names.iter().filter(|name| is_there(name)).collect();
-        assert!(there.len() > KEYS / 2, "{name}: only {} keys are left", there.len());
-        let missing: Vec<_> = there.iter().filter(|name| !seen.contains(**name)).collect();
-        assert!(missing.is_empty(), "{name}: {} of {} are missing: {} …", missing.len(), there.len(), missing[0]);
-    }
-}
-
-#[test]
-fn commands_on_all_keys_wait_for_the_new_owner_after_a_death() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let names = fill(&cluster);
-    let expected = Reply::Integer(names.len() as i64);
-    let mut client = cluster.nodes[0].connect();
-    assert_eq!(client.command("DBSIZE"), expected);
-    let owners = |seen: &BTreeSet<String>| {
-        let seen: Vec<String> = seen.iter().cloned().collect();
-        (0..3).filter(|node| !cluster.owned_of(*node, &seen).is_empty()).count()
-    };
-    let picked: BTreeSet<String> = (0..200).map(|_| client.command("RANDOMKEY").words()).collect();
-    assert_eq!(owners(&picked), 3, "RANDOMKEY returns keys of all nodes");
-    for line in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100000", "RANDOMKEY"] {
-        cluster.nodes[2].kill();
-        let reply = client.command(line);
-        match line {
-            "DBSIZE" => assert_eq!(reply, expected),
-            "KEYS *" => assert_eq!(reply.items().map(<[Reply]>::len), Some(names.len())),
-            "RANDOMKEY" => assert!(names.contains(&reply.words()), "{reply}"),
-            _ => assert_eq!(reply.items().and_then(|items| items[1].items()).map(<[Reply]>::len), Some(names.len())),
-        }
-        cluster.nodes[2].restart();
-        cluster.await_settled();
-    }
-}
-
 /// Either the old or the new owner of a moving slot must remove its keys.
 #[test]
 fn flushall_empties_slots_that_are_moving() {
@@ -126,25 +70,6 @@ fn errors_match_redis_server_although_several_nodes_own_keys() {
     }
 }
 
-#[test]
-fn wait_does_not_count_replicas_of_a_dead_owner() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let names = fill(&cluster);
-    let [theirs, others] = [2, 1].map(|node| names[cluster.owned_of(node, &names)[0]].clone());
-    let mut client = cluster.nodes[0].connect();
-    assert_eq!(client.command(&format!("SET {theirs} x")), Reply::ok());
-    assert_eq!(client.command(&format!("SET {others} x")), Reply::ok());
-    assert_eq!(client.command("WAIT 2 30000"), Reply::Integer(2));
-    cluster.nodes[2].kill();
-    // The owner is dead, so it is unknown which replicas had its last write.
-    assert_eq!(client.command("WAIT 1 1000"), Reply::Integer(0));
-    assert_eq!(client.command(&format!("SET {theirs} y")), Reply::ok());
-    assert_eq!(client.command("WAIT 1 30000"), Reply::Integer(1), "the new owner replicates the write");
-    // WAIT also covers a command that is split over several owners.
-    assert_eq!(client.command(&format!("MSET {theirs} z {others} z")), Reply::ok());
-    assert_eq!(client.command("WAIT 1 30000"), Reply::Integer(1));
-}
-
 /// After READONLY, a node answers reads from its own replicas. A key that is missing there is
 /// loaded only once, by its owner.
 #[test]
@@ -187,6 +112,87 @@ fn an_owner_runs_the_requests_of_a_pipeline_in_order() {
         let replies: Vec<Reply> = (0..5).map(|_| Reply::parse(&client.read_raw().expect("a reply"))).collect();
         assert_eq!(replies[2], Reply::ok());
         assert_eq!(replies[4], Reply::bulk("after"), "round {round}");
+    }
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn a_scan_lists_every_key_while_nodes_die_and_restart() {
+        let mut cluster = Cluster::start(ClusterOptions { nodes: 4, ..ClusterOptions::default() });
+        let names = fill(&cluster);
+        let mut scan = Scan::begin(&cluster);
+        for victim in 1..4 {
+            scan.continue_until(names.len() * (2 * victim - 1) / 8);
+            cluster.nodes[victim].kill();
+            scan.continue_until(names.len() * victim / 4);
+            cluster.nodes[victim].restart();
+            cluster.await_settled();
+        }
+        let mut scan_while_leaving = Scan::begin(&cluster);
+        scan_while_leaving.continue_until(names.len() / 4);
+        cluster.nodes[1].terminate();
+        assert!(cluster.nodes[1].await_end().success());
+        for (scan, name) in [(scan, "kills"), (scan_while_leaving, "a drain")] {
+            let seen = scan.finish();
+            // On a slow machine, all replicas of a slot may be declared dead, and then its keys are
+            // lost.
+            let mut client = cluster.nodes[0].connect();
+            let mut is_there = |name: &String| client.command(&format!("EXISTS {name}")) == Reply::Integer(1);
+            let there: Vec<_> = names.iter().filter(|name| is_there(name)).collect();
+            assert!(there.len() > KEYS / 2, "{name}: only {} keys are left", there.len());
+            let missing: Vec<_> = there.iter().filter(|name| !seen.contains(**name)).collect();
+            assert!(missing.is_empty(), "{name}: {} of {} are missing: {} …", missing.len(), there.len(), missing[0]);
+        }
+    }
+
+    #[test]
+    fn commands_on_all_keys_wait_for_the_new_owner_after_a_death() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let names = fill(&cluster);
+        let expected = Reply::Integer(names.len() as i64);
+        let mut client = cluster.nodes[0].connect();
+        assert_eq!(client.command("DBSIZE"), expected);
+        let owners = |seen: &BTreeSet<String>| {
+            let seen: Vec<String> = seen.iter().cloned().collect();
+            (0..3).filter(|node| !cluster.owned_of(*node, &seen).is_empty()).count()
+        };
+        let picked: BTreeSet<String> = (0..200).map(|_| client.command("RANDOMKEY").words()).collect();
+        assert_eq!(owners(&picked), 3, "RANDOMKEY returns keys of all nodes");
+        for line in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100000", "RANDOMKEY"] {
+            cluster.nodes[2].kill();
+            let reply = client.command(line);
+            match line {
+                "DBSIZE" => assert_eq!(reply, expected),
+                "KEYS *" => assert_eq!(reply.items().map(<[Reply]>::len), Some(names.len())),
+                "RANDOMKEY" => assert!(names.contains(&reply.words()), "{reply}"),
+                _ => {
+                    assert_eq!(reply.items().and_then(|items| items[1].items()).map(<[Reply]>::len), Some(names.len()))
+                }
+            }
+            cluster.nodes[2].restart();
+            cluster.await_settled();
+        }
+    }
+
+    #[test]
+    fn wait_does_not_count_replicas_of_a_dead_owner() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let names = fill(&cluster);
+        let [theirs, others] = [2, 1].map(|node| names[cluster.owned_of(node, &names)[0]].clone());
+        let mut client = cluster.nodes[0].connect();
+        assert_eq!(client.command(&format!("SET {theirs} x")), Reply::ok());
+        assert_eq!(client.command(&format!("SET {others} x")), Reply::ok());
+        assert_eq!(client.command("WAIT 2 30000"), Reply::Integer(2));
+        cluster.nodes[2].kill();
+        // The owner is dead, so it is unknown which replicas had its last write.
+        assert_eq!(client.command("WAIT 1 1000"), Reply::Integer(0));
+        assert_eq!(client.command(&format!("SET {theirs} y")), Reply::ok());
+        assert_eq!(client.command("WAIT 1 30000"), Reply::Integer(1), "the new owner replicates the write");
+        // WAIT also covers a command that is split over several owners.
+        assert_eq!(client.command(&format!("MSET {theirs} z {others} z")), Reply::ok());
+        assert_eq!(client.command("WAIT 1 30000"), Reply::Integer(1));
     }
 }
 

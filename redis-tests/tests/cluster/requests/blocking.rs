@@ -30,46 +30,6 @@ const MOST_LOST: u64 = 5;
 /// The memory by which a node may grow while it serves waiting clients, in bytes.
 const GROWTH: u64 = 16 << 20;
 
-#[test]
-fn each_element_reaches_one_of_1000_waiting_clients_while_nodes_fail_join_and_leave() {
-    let seed = sizes::seed();
-    let mut cluster = Cluster::start(ClusterOptions::with("--min-acks 2"));
-    let addresses = cluster.addresses();
-    let clients = WaitingClients::start(CLIENTS, &addresses, seed);
-    let mut faults = NodeFaults::new(&mut cluster, None, seed);
-    // The memory of the first node is compared, so it must not restart.
-    faults.victims = 1..3;
-    let (began, mut memory) = (Instant::now(), Vec::new());
-    while began.elapsed() < sizes::check_time(0) || memory.len() < LEAST_FAULTS {
-        let fault = FAULTS[memory.len() % FAULTS.len()];
-        let unsure = clients.unsure();
-        let producers = Producers::start(PRODUCERS, &addresses, memory.len() as u64, seed);
-        clients.await_each_served(TIMEOUT);
-        faults.inject(fault);
-        clients.await_each_served(TIMEOUT);
-        let pushed = producers.end();
-        let most_lost = if fault == Fault::Kill { u64::MAX } else { MOST_LOST };
-        let most_lost = most_lost.min(clients.unsure() - unsure);
-        let (lost, slowest) = clients.await_taken(&pushed, addresses[0], most_lost);
-        memory.push(used_memory(&faults.cluster.nodes[0]));
-        println!(
-            "{:6.1?} {fault:?}: {} elements, {lost} lost in unsure replies, the slowest was taken after {slowest:.1?}, \
-             {} MiB, {:?}",
-            began.elapsed(),
-            pushed.len(),
-            memory[memory.len() - 1] >> 20,
-            clients.errors()
-        );
-    }
-    assert!(clients.repeated().is_empty(), "elements were taken several times: {:?}", clients.repeated());
-    // The memory rises and falls by some MiB, so only the lowest values are compared.
-    let (first, second) = memory.split_at(memory.len() / 2);
-    let [before, after] = [first, second].map(|half| half.iter().min().copied().unwrap_or_default());
-    assert!(after < before + GROWTH, "the memory of a node has grown: {memory:?}");
-    drop(cluster);
-    clients.end();
-}
-
 fn used_memory(node: &NodeProcess) -> u64 {
     node.connect().figure("memory", "used_memory")
 }
@@ -110,4 +70,48 @@ fn a_client_gets_its_element_although_the_slot_has_moved_while_it_waited() {
     assert_eq!(cluster.nodes[owner].connect().command("RPUSH queue a"), Reply::Integer(1));
     let reply = Reply::parse(&client.read_raw().expect("a reply"));
     assert_eq!(reply, Reply::Array(vec![Reply::bulk("queue"), Reply::bulk("a")]));
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn each_element_reaches_one_of_1000_waiting_clients_while_nodes_fail_join_and_leave() {
+        let seed = sizes::seed();
+        let mut cluster = Cluster::start(ClusterOptions::with("--min-acks 2"));
+        let addresses = cluster.addresses();
+        let clients = WaitingClients::start(CLIENTS, &addresses, seed);
+        let mut faults = NodeFaults::new(&mut cluster, None, seed);
+        // The memory of the first node is compared, so it must not restart.
+        faults.victims = 1..3;
+        let (began, mut memory) = (Instant::now(), Vec::new());
+        while began.elapsed() < sizes::check_time(0) || memory.len() < LEAST_FAULTS {
+            let fault = FAULTS[memory.len() % FAULTS.len()];
+            let unsure = clients.unsure();
+            let producers = Producers::start(PRODUCERS, &addresses, memory.len() as u64, seed);
+            clients.await_each_served(TIMEOUT);
+            faults.inject(fault);
+            clients.await_each_served(TIMEOUT);
+            let pushed = producers.end();
+            let most_lost = if fault == Fault::Kill { u64::MAX } else { MOST_LOST };
+            let most_lost = most_lost.min(clients.unsure() - unsure);
+            let (lost, slowest) = clients.await_taken(&pushed, addresses[0], most_lost);
+            memory.push(used_memory(&faults.cluster.nodes[0]));
+            println!(
+                "{:6.1?} {fault:?}: {} elements, {lost} lost in unsure replies, the slowest was taken after {slowest:.1?}, \
+             {} MiB, {:?}",
+                began.elapsed(),
+                pushed.len(),
+                memory[memory.len() - 1] >> 20,
+                clients.errors()
+            );
+        }
+        assert!(clients.repeated().is_empty(), "elements were taken several times: {:?}", clients.repeated());
+        // The memory rises and falls by some MiB, so only the lowest values are compared.
+        let (first, second) = memory.split_at(memory.len() / 2);
+        let [before, after] = [first, second].map(|half| half.iter().min().copied().unwrap_or_default());
+        assert!(after < before + GROWTH, "the memory of a node has grown: {memory:?}");
+        drop(cluster);
+        clients.end();
+    }
 }

@@ -258,50 +258,6 @@ fn the_misses_of_a_pipeline_are_one_query_at_each_owner() {
     assert_eq!(origin.database.statement_count("FROM products"), cluster.nodes.len() as u64);
 }
 
-/// Replies and pipelines that exceed the largest message between nodes. They are served, and other
-/// requests on the same connections between nodes are not affected.
-#[test]
-fn large_values_are_forwarded_without_affecting_other_requests() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let (node, view) = (&cluster.nodes[0], cluster.nodes[0].view().expect("a view"));
-    let is_elsewhere = |tag: &String| view.hosts(node.slot_of(tag))[0] != node.host().to_string();
-    let tag = (0..100).map(|n| format!("{{large:{n}}}")).find(is_elsewhere).expect("others own most keys");
-    let [big, huge] = [("big", 1 << 20), ("huge", 10 << 20)].map(|(name, size)| {
-        let (key, value) = (format!("{tag}:{name}"), (0..size).map(|at| (at % 251) as u8).collect::<Vec<u8>>());
-        assert_eq!(node.connect().call(&[b"SET", key.as_bytes(), &value]).expect("a reply"), b"+OK\r\n");
-        (key, value)
-    });
-    let address = node.address();
-    let should_stop = AtomicBool::new(false);
-    let count = |n: usize| {
-        let mut connection = connect(address);
-        let counted = (1..).take_while(|_| !should_stop.load(Relaxed));
-        let incr = |count| assert_eq!(connection.command(&format!("INCR {tag}:{n}")), Reply::Integer(count));
-        counted.map(incr).count()
-    };
-    let ask = || {
-        let mut keys = vec!["MGET"];
-        keys.resize(1 + 540, &big.0);
-        let mut asked = ReplyReader::of(address, &encode(&keys));
-        asked.expect_line("*540");
-        (0..540).for_each(|_| asked.expect_value(&big.1));
-        let mut pipeline = ReplyReader::of(address, &encode(&["GET", &huge.0]).repeat(20));
-        (0..20).for_each(|_| pipeline.expect_value(&huge.1));
-        let mut many: Vec<_> = (0..20).map(|_| ReplyReader::of(address, &encode(&["GET", &huge.0]))).collect();
-        many.iter_mut().for_each(|asked| asked.expect_value(&huge.1));
-    };
-    thread::scope(|scope| {
-        // The server assigns connections to its threads in turn, so some of these clients share a
-        // thread with the large requests.
-        let counting: Vec<_> = (0..4).map(|n| scope.spawn(move || count(n))).collect();
-        let asked = scope.spawn(ask).join();
-        should_stop.store(true, Relaxed);
-        let counts: Vec<usize> = counting.into_iter().map(|counts| counts.join().expect("no error")).collect();
-        println!("other clients counted meanwhile: {counts:?}");
-        assert!(asked.is_ok(), "a large request failed");
-    });
-}
-
 /// A node without `--join` and `--discover` is a cluster of one, and cluster clients can use it.
 #[test]
 fn a_single_node_serves_cluster_clients() {
@@ -317,6 +273,54 @@ fn a_single_node_serves_cluster_clients() {
         .collect();
     assert_eq!(hosts.len(), 1);
     assert_eq!(redis_cli(direct, &["-c"], "SET a 1\nSET b 2\nGET a\n"), "OK\nOK\n1\n");
+}
+
+mod faults {
+    use super::*;
+
+    /// Replies and pipelines that exceed the largest message between nodes. They are served, and other
+    /// requests on the same connections between nodes are not affected.
+    #[test]
+    fn large_values_are_forwarded_without_affecting_other_requests() {
+        let cluster = Cluster::start(ClusterOptions::default());
+        let (node, view) = (&cluster.nodes[0], cluster.nodes[0].view().expect("a view"));
+        let is_elsewhere = |tag: &String| view.hosts(node.slot_of(tag))[0] != node.host().to_string();
+        let tag = (0..100).map(|n| format!("{{large:{n}}}")).find(is_elsewhere).expect("others own most keys");
+        let [big, huge] = [("big", 1 << 20), ("huge", 10 << 20)].map(|(name, size)| {
+            let (key, value) = (format!("{tag}:{name}"), (0..size).map(|at| (at % 251) as u8).collect::<Vec<u8>>());
+            assert_eq!(node.connect().call(&[b"SET", key.as_bytes(), &value]).expect("a reply"), b"+OK\r\n");
+            (key, value)
+        });
+        let address = node.address();
+        let should_stop = AtomicBool::new(false);
+        let count = |n: usize| {
+            let mut connection = connect(address);
+            let counted = (1..).take_while(|_| !should_stop.load(Relaxed));
+            let incr = |count| assert_eq!(connection.command(&format!("INCR {tag}:{n}")), Reply::Integer(count));
+            counted.map(incr).count()
+        };
+        let ask = || {
+            let mut keys = vec!["MGET"];
+            keys.resize(1 + 540, &big.0);
+            let mut asked = ReplyReader::of(address, &encode(&keys));
+            asked.expect_line("*540");
+            (0..540).for_each(|_| asked.expect_value(&big.1));
+            let mut pipeline = ReplyReader::of(address, &encode(&["GET", &huge.0]).repeat(20));
+            (0..20).for_each(|_| pipeline.expect_value(&huge.1));
+            let mut many: Vec<_> = (0..20).map(|_| ReplyReader::of(address, &encode(&["GET", &huge.0]))).collect();
+            many.iter_mut().for_each(|asked| asked.expect_value(&huge.1));
+        };
+        thread::scope(|scope| {
+            // The server assigns connections to its threads in turn, so some of these clients share a
+            // thread with the large requests.
+            let counting: Vec<_> = (0..4).map(|n| scope.spawn(move || count(n))).collect();
+            let asked = scope.spawn(ask).join();
+            should_stop.store(true, Relaxed);
+            let counts: Vec<usize> = counting.into_iter().map(|counts| counts.join().expect("no error")).collect();
+            println!("other clients counted meanwhile: {counts:?}");
+            assert!(asked.is_ok(), "a large request failed");
+        });
+    }
 }
 
 // ---- helpers ------------------------------------------------------------------------------------

@@ -173,107 +173,6 @@ fn a_frontend_keeps_no_values_in_memory() {
 
 // ---- faults -------------------------------------------------------------------------------------
 
-/// Kills each node in turn, including the Raft leader and the node from which the frontend gets the
-/// topology.
-#[test]
-#[ignore = "long: run it by make test-long"]
-fn after_a_kill_errors_end_soon() {
-    let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    let options = load_options();
-    fill(&cluster.frontends[frontend], &options);
-    for victim in 0..cluster.nodes.len() {
-        let address = cluster.frontends[frontend].address();
-        let watched = watched_by(&cluster, frontend);
-        let load = Load::start(&options, &[address]);
-        load.await_right(sizes::answers(), TIMEOUT);
-        let fault = load.now();
-        cluster.nodes[victim].kill();
-        load.await_calm(sizes::answers(), TIMEOUT);
-        cluster.nodes[victim].restart();
-        cluster.await_settled();
-        load.await_right(sizes::answers(), TIMEOUT);
-        let report = load.end();
-        let (ended, slowest) = (report.errors_ended_after(fault), report.slowest(fault, fault + TIMEOUT));
-        println!(
-            "{} is killed {fault:.1?} after the start ({}): {report}\n    errors ended after {ended:.2?}, slowest reply {slowest:.2?}",
-            cluster.nodes[victim],
-            if watched == Some(victim) { "the frontend's source of the topology" } else { "another node" },
-        );
-        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-        assert!(report.failed_share_of_a_minute() <= 0.001, "more than 0.1 % of a minute's requests failed");
-    }
-}
-
-#[test]
-fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
-    let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    let options = load_options();
-    fill(&cluster.frontends[frontend], &options);
-    let load = Load::start(&options, &[cluster.frontends[frontend].address()]);
-    load.await_right(sizes::answers(), TIMEOUT);
-    let joined = cluster.add();
-    cluster.await_settled();
-    let host = cluster.nodes[joined].host().to_string();
-    let knows = |node: &NodeProcess| node.view().is_some_and(|view| view.shares().contains_key(&host));
-    assert!(eventually(TIMEOUT, || knows(&cluster.frontends[frontend])), "the frontend does not list {host}");
-    load.await_right(sizes::answers(), TIMEOUT);
-    // The frontend's only seed is drained and stopped for good.
-    cluster.command(1, &["drain", &format!("{}:{}", cluster.nodes[0].host(), PORTS.peer)]).expect("it is drained");
-    cluster.nodes[0].terminate();
-    assert!(cluster.nodes[0].await_end().success());
-    load.await_right(sizes::answers(), TIMEOUT);
-    let report = load.end();
-    println!("a node joins, the only seed is drained and stopped: {report}");
-    assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-    assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
-    assert!(cluster.frontends[frontend].is_ready());
-}
-
-#[test]
-#[ignore = "long: run it by make test-long"]
-fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
-    let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    let mut client = cluster.frontends[frontend].connect();
-    assert_eq!(client.command("SET kept x"), Reply::ok());
-    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
-    assert!(eventually(TIMEOUT, || !cluster.frontends[frontend].is_ready()), "the frontend is ready without a cluster");
-    for request in ["GET kept", "SET kept y", "DBSIZE", "MGET a b c d e f", "FLUSHALL"] {
-        let began = Instant::now();
-        let reply = client.command(request);
-        println!("{request}: {reply} after {:.1?}", began.elapsed());
-        assert!(reply.is_error("CLUSTERDOWN"), "{request}: {reply}");
-    }
-    assert_eq!(client.command("PING"), Reply::Simple(b"PONG".to_vec()));
-    assert_eq!(http::status(socket(cluster.frontends[frontend].host(), PORTS.http), "/health"), Some(200));
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-    cluster.frontends[frontend].await_ready();
-    let recovers = eventually(TIMEOUT, || client.command("SET again x") == Reply::ok());
-    assert!(recovers, "the frontend does not find the cluster again:\n{}", cluster.frontends[frontend].output_tail());
-    assert_eq!(client.command("GET again"), Reply::bulk("x"));
-}
-
-/// All nodes restart with empty disks, as container tasks without volumes do. They form a new
-/// cluster.
-#[test]
-fn a_frontend_exits_when_its_cluster_was_replaced() {
-    let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    assert_eq!(cluster.frontends[frontend].connect().command("SET lost x"), Reply::ok());
-    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
-    cluster.nodes.iter_mut().for_each(NodeProcess::wipe);
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-    let says_so = |node: &NodeProcess| node.unreadiness().is_some_and(|why| why.contains("belongs to another cluster"));
-    assert!(eventually(TIMEOUT, || says_so(&cluster.frontends[frontend])), "/ready does not give the reason");
-    assert!(!cluster.frontends[frontend].await_end().success(), "the frontend exits with success");
-    let output = cluster.frontends[frontend].output();
-    assert!(output.contains("this frontend cannot follow its cluster") && output.contains("hint:"), "{output}");
-    cluster.frontends[frontend].restart();
-    let mut client = cluster.frontends[frontend].connect();
-    assert_eq!(client.command("GET lost"), Reply::NilBulk);
-    assert_eq!(client.command("SET again x"), Reply::ok());
-}
-
 // ---- starts and stops ---------------------------------------------------------------------------
 
 #[test]
@@ -392,24 +291,137 @@ fn a_frontend_needs_a_certificate_and_has_its_own_password() {
     }
 }
 
-#[test]
-fn a_frontend_shuts_down_cleanly_under_load() {
-    let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
-    let second = cluster.add_frontend(&[1]);
-    let options = load_options();
-    fill(&cluster.frontends[frontend], &options);
-    let addresses = [frontend, second].map(|client| cluster.frontends[client].address());
-    let load = Load::start(&options, &addresses);
-    load.await_right(sizes::answers(), TIMEOUT);
-    cluster.frontends[frontend].terminate();
-    assert!(cluster.frontends[frontend].await_end().success());
-    load.await_right(sizes::answers(), TIMEOUT);
-    let report = load.end();
-    println!("one of two frontends shuts down: {report}");
-    assert!(report.wrong().is_empty(), "{:?}", report.wrong());
-    // Each client of the stopped frontend may lose one request, which was sent while the connection
-    // was being closed.
-    assert!(report.failed() <= options.clients, "{report}");
+mod faults {
+    use super::*;
+
+    /// Kills each node in turn, including the Raft leader and the node from which the frontend gets the
+    /// topology.
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn after_a_kill_errors_end_soon() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let options = load_options();
+        fill(&cluster.frontends[frontend], &options);
+        for victim in 0..cluster.nodes.len() {
+            let address = cluster.frontends[frontend].address();
+            let watched = watched_by(&cluster, frontend);
+            let load = Load::start(&options, &[address]);
+            load.await_right(sizes::answers(), TIMEOUT);
+            let fault = load.now();
+            cluster.nodes[victim].kill();
+            load.await_calm(sizes::answers(), TIMEOUT);
+            cluster.nodes[victim].restart();
+            cluster.await_settled();
+            load.await_right(sizes::answers(), TIMEOUT);
+            let report = load.end();
+            let (ended, slowest) = (report.errors_ended_after(fault), report.slowest(fault, fault + TIMEOUT));
+            println!(
+                "{} is killed {fault:.1?} after the start ({}): {report}\n    errors ended after {ended:.2?}, slowest reply {slowest:.2?}",
+                cluster.nodes[victim],
+                if watched == Some(victim) { "the frontend's source of the topology" } else { "another node" },
+            );
+            assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+            assert!(report.failed_share_of_a_minute() <= 0.001, "more than 0.1 % of a minute's requests failed");
+        }
+    }
+
+    #[test]
+    fn a_frontend_follows_a_join_and_survives_the_loss_of_its_seed() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let options = load_options();
+        fill(&cluster.frontends[frontend], &options);
+        let load = Load::start(&options, &[cluster.frontends[frontend].address()]);
+        load.await_right(sizes::answers(), TIMEOUT);
+        let joined = cluster.add();
+        cluster.await_settled();
+        let host = cluster.nodes[joined].host().to_string();
+        let knows = |node: &NodeProcess| node.view().is_some_and(|view| view.shares().contains_key(&host));
+        assert!(eventually(TIMEOUT, || knows(&cluster.frontends[frontend])), "the frontend does not list {host}");
+        load.await_right(sizes::answers(), TIMEOUT);
+        // The frontend's only seed is drained and stopped for good.
+        cluster.command(1, &["drain", &format!("{}:{}", cluster.nodes[0].host(), PORTS.peer)]).expect("it is drained");
+        cluster.nodes[0].terminate();
+        assert!(cluster.nodes[0].await_end().success());
+        load.await_right(sizes::answers(), TIMEOUT);
+        let report = load.end();
+        println!("a node joins, the only seed is drained and stopped: {report}");
+        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+        assert_eq!(report.failed(), 0, "requests failed: {:?}", report.kinds());
+        assert!(cluster.frontends[frontend].is_ready());
+    }
+
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn without_nodes_a_frontend_returns_clusterdown_and_recovers() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let mut client = cluster.frontends[frontend].connect();
+        assert_eq!(client.command("SET kept x"), Reply::ok());
+        cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+        assert!(
+            eventually(TIMEOUT, || !cluster.frontends[frontend].is_ready()),
+            "the frontend is ready without a cluster"
+        );
+        for request in ["GET kept", "SET kept y", "DBSIZE", "MGET a b c d e f", "FLUSHALL"] {
+            let began = Instant::now();
+            let reply = client.command(request);
+            println!("{request}: {reply} after {:.1?}", began.elapsed());
+            assert!(reply.is_error("CLUSTERDOWN"), "{request}: {reply}");
+        }
+        assert_eq!(client.command("PING"), Reply::Simple(b"PONG".to_vec()));
+        assert_eq!(http::status(socket(cluster.frontends[frontend].host(), PORTS.http), "/health"), Some(200));
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+        cluster.frontends[frontend].await_ready();
+        let recovers = eventually(TIMEOUT, || client.command("SET again x") == Reply::ok());
+        assert!(
+            recovers,
+            "the frontend does not find the cluster again:\n{}",
+            cluster.frontends[frontend].output_tail()
+        );
+        assert_eq!(client.command("GET again"), Reply::bulk("x"));
+    }
+
+    /// All nodes restart with empty disks, as container tasks without volumes do. They form a new
+    /// cluster.
+    #[test]
+    fn a_frontend_exits_when_its_cluster_was_replaced() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        assert_eq!(cluster.frontends[frontend].connect().command("SET lost x"), Reply::ok());
+        cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+        cluster.nodes.iter_mut().for_each(NodeProcess::wipe);
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+        let says_so =
+            |node: &NodeProcess| node.unreadiness().is_some_and(|why| why.contains("belongs to another cluster"));
+        assert!(eventually(TIMEOUT, || says_so(&cluster.frontends[frontend])), "/ready does not give the reason");
+        assert!(!cluster.frontends[frontend].await_end().success(), "the frontend exits with success");
+        let output = cluster.frontends[frontend].output();
+        assert!(output.contains("this frontend cannot follow its cluster") && output.contains("hint:"), "{output}");
+        cluster.frontends[frontend].restart();
+        let mut client = cluster.frontends[frontend].connect();
+        assert_eq!(client.command("GET lost"), Reply::NilBulk);
+        assert_eq!(client.command("SET again x"), Reply::ok());
+    }
+
+    #[test]
+    fn a_frontend_shuts_down_cleanly_under_load() {
+        let (mut cluster, frontend) = cluster_with_frontend(ClusterOptions::default());
+        let second = cluster.add_frontend(&[1]);
+        let options = load_options();
+        fill(&cluster.frontends[frontend], &options);
+        let addresses = [frontend, second].map(|client| cluster.frontends[client].address());
+        let load = Load::start(&options, &addresses);
+        load.await_right(sizes::answers(), TIMEOUT);
+        cluster.frontends[frontend].terminate();
+        assert!(cluster.frontends[frontend].await_end().success());
+        load.await_right(sizes::answers(), TIMEOUT);
+        let report = load.end();
+        println!("one of two frontends shuts down: {report}");
+        assert!(report.wrong().is_empty(), "{:?}", report.wrong());
+        // Each client of the stopped frontend may lose one request, which was sent while the connection
+        // was being closed.
+        assert!(report.failed() <= options.clients, "{report}");
+    }
 }
 
 // ---- helpers ------------------------------------------------------------------------------------

@@ -22,39 +22,6 @@ MULTI|HINCRBY KEY f 1|HEXPIRE KEY 4000 GT FIELDS 2 f 0|HEXPIRE KEY 0 FIELDS 1 1|
 
 const NAMES: &str = "a b c d e f g h 0 1";
 
-#[test]
-fn new_owner_has_the_fields_and_their_deadlines() {
-    let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2"));
-    cluster.nodes[0].shift_clock(OWNER_CLOCK);
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-    let tag = (0..).map(|number| format!("{{{number}}}")).find(|tag| cluster.owner_of(tag) == 0).expect("a tag");
-    let keys = ["small", "large"].map(|name| format!("{tag}{name}"));
-    let mut client = cluster.nodes[1].connect();
-    // Replicas get a small hash whole, and only the changed fields of a large one.
-    for (key, fields) in keys.iter().zip([2, 3000]) {
-        let pairs: String = (0..fields).map(|field| format!(" {field} 'some text'")).collect();
-        client.command(&format!("HSET {key}{pairs}"));
-        change_fields_that_seem_expired_to_replicas(&cluster, &mut client, key);
-    }
-    let values = r#"["11", "21", "30", nil, "51.5", "61", "70", "80", "some text", nil]"#;
-    let before = contents(&mut client, &keys);
-    assert!(before.iter().all(|(found, _)| found == values), "{before:?}");
-    cluster.await_equal_replicas(&[], TIMEOUT);
-    assert_no_repairs(&cluster);
-
-    cluster.nodes[0].kill();
-    client.await_reply(&format!("HLEN {}", keys[0]), &Reply::Integer(8));
-    assert_eq!(contents(&mut client, &keys), before);
-    assert_no_repairs(&cluster);
-
-    // The restarted node gets the deadlines by a full sync. The digests include them.
-    cluster.nodes[0].start();
-    cluster.await_settled();
-    cluster.await_equal_replicas(&[], TIMEOUT);
-    assert_eq!(contents(&mut cluster.nodes[0].connect(), &keys), before);
-}
-
 fn change_fields_that_seem_expired_to_replicas(cluster: &Cluster, client: &mut Connection, key: &str) {
     let expired = |node: usize| cluster.nodes[node].connect().figure("stats", "expired_subkeys");
     client.command(&SHORT.replace("KEY", key));
@@ -84,6 +51,43 @@ fn a_replica_serves_no_expired_field() {
         was_copied
     };
     assert!(eventually(TIMEOUT, was_copied), "the node gets no lease for the key");
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn new_owner_has_the_fields_and_their_deadlines() {
+        let mut cluster = Cluster::prepare(ClusterOptions::with("--min-acks 2"));
+        cluster.nodes[0].shift_clock(OWNER_CLOCK);
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+        let tag = (0..).map(|number| format!("{{{number}}}")).find(|tag| cluster.owner_of(tag) == 0).expect("a tag");
+        let keys = ["small", "large"].map(|name| format!("{tag}{name}"));
+        let mut client = cluster.nodes[1].connect();
+        // Replicas get a small hash whole, and only the changed fields of a large one.
+        for (key, fields) in keys.iter().zip([2, 3000]) {
+            let pairs: String = (0..fields).map(|field| format!(" {field} 'some text'")).collect();
+            client.command(&format!("HSET {key}{pairs}"));
+            change_fields_that_seem_expired_to_replicas(&cluster, &mut client, key);
+        }
+        let values = r#"["11", "21", "30", nil, "51.5", "61", "70", "80", "some text", nil]"#;
+        let before = contents(&mut client, &keys);
+        assert!(before.iter().all(|(found, _)| found == values), "{before:?}");
+        cluster.await_equal_replicas(&[], TIMEOUT);
+        assert_no_repairs(&cluster);
+
+        cluster.nodes[0].kill();
+        client.await_reply(&format!("HLEN {}", keys[0]), &Reply::Integer(8));
+        assert_eq!(contents(&mut client, &keys), before);
+        assert_no_repairs(&cluster);
+
+        // The restarted node gets the deadlines by a full sync. The digests include them.
+        cluster.nodes[0].start();
+        cluster.await_settled();
+        cluster.await_equal_replicas(&[], TIMEOUT);
+        assert_eq!(contents(&mut cluster.nodes[0].connect(), &keys), before);
+    }
 }
 
 /// The values and the deadlines of each hash.

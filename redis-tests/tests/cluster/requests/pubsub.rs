@@ -70,82 +70,11 @@ fn messages_and_keyspace_events_arrive_once_at_every_process() {
     }
 }
 
-#[test]
-fn frontend_that_hangs_catches_up_or_disconnects_its_subscribers() {
-    let cluster = with_frontend(ClusterOptions::default());
-    let (frontend, mut publisher) = (&cluster.frontends[0], cluster.nodes[0].connect());
-    let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
-    let mut publish_during_pause = |message: &str| {
-        frontend.pause();
-        for _ in 0..70 {
-            assert!(publisher.call(&["PUBLISH", "news", message]).expect("a reply").starts_with(b":"));
-        }
-        frontend.resume();
-    };
-    publish_during_pause("small");
-    assert!((0..70).all(|_| subscriber.next_message() == "news small"));
-
-    publish_during_pause(&"x".repeat(1 << 20));
-    frontend.await_words(&["subscribers are disconnected"]);
-    let end = std::iter::repeat_with(|| subscriber.read_raw()).find_map(Result::err);
-    assert!(matches!(end, Some(ReplyError::Closed)), "{end:?}");
-    let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
-    publisher.command("PUBLISH news again");
-    assert_eq!(subscriber.next_message(), "news again");
-}
-
-#[test]
-fn node_that_was_declared_down_repeats_no_message() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let mut subscriber = cluster.nodes[0].connect().subscribed("SUBSCRIBE news");
-    cluster.nodes[1].pause();
-    // This is confirmed only when the paused node is declared down.
-    let _other = cluster.nodes[0].connect().subscribed("SUBSCRIBE other");
-    cluster.nodes[1].resume();
-    cluster.await_settled();
-    let mut publisher = publisher_with_audience(&cluster.nodes[1], 1);
-    for number in 0..20 {
-        assert_eq!(publisher.command(&format!("PUBLISH news {number}")), Reply::Integer(1));
-        assert_eq!(subscriber.next_message(), format!("news {number}"));
-    }
-}
-
 /// Connects to a node, and waits until it counts this many subscribers of `news`.
 fn publisher_with_audience(node: &NodeProcess, subscribers: usize) -> Connection {
     let (mut publisher, count) = (node.connect(), format!(r#"["news", :{subscribers}]"#));
     assert!(eventually(TIMEOUT, || publisher.command("PUBSUB NUMSUB news").to_string() == count));
     publisher
-}
-
-/// A message is confirmed when its PUBLISH has a reply.
-#[test]
-fn killed_node_loses_only_unconfirmed_messages() {
-    const PIPELINE: usize = 100;
-    let mut cluster = with_frontend(ClusterOptions::default());
-    let staying = [&cluster.nodes[0], &cluster.frontends[0]];
-    let mut subscribers = staying.map(|process| process.connect().subscribed("SUBSCRIBE news"));
-    let mut publisher = publisher_with_audience(&cluster.nodes[1], 2);
-    for round in 0..sizes::rounds() {
-        let pipeline = |numbers: std::ops::Range<usize>| {
-            numbers.flat_map(|number| encode(&["PUBLISH", "news", &number.to_string()])).collect::<Vec<_>>()
-        };
-        publisher.send(&pipeline(0..PIPELINE)).expect("the node is up");
-        assert!((0..PIPELINE).all(|_| publisher.next_reply() == Reply::Integer(2)));
-        publisher.send(&pipeline(PIPELINE..2 * PIPELINE)).expect("the node is up");
-        cluster.nodes[1].kill();
-        let confirmed = PIPELINE + std::iter::from_fn(|| publisher.read_raw().ok()).count();
-        cluster.nodes[1].restart();
-        cluster.await_settled();
-        publisher = publisher_with_audience(&cluster.nodes[1], 2);
-        assert_eq!(publisher.command("PUBLISH news end"), Reply::Integer(2));
-        for subscriber in &mut subscribers {
-            let messages = std::iter::repeat_with(|| subscriber.next_message()).take_while(|text| text != "news end");
-            let arrived =
-                messages.zip(0..).inspect(|(text, number)| assert_eq!(*text, format!("news {number}"))).count();
-            assert!(arrived >= confirmed, "{arrived} of {confirmed} confirmed messages have arrived");
-            println!("kill {round}: {} messages sent, {confirmed} confirmed, {arrived} arrived", 2 * PIPELINE);
-        }
-    }
 }
 
 #[test]
@@ -186,31 +115,112 @@ fn server_sent_events(node: &NodeProcess, path: &str) -> impl FnMut() -> String 
     move || lines.by_ref().take(20).skip_while(|line| !line.starts_with("event:")).take(2).collect::<Vec<_>>().join(" ")
 }
 
-#[test]
-fn every_message_arrives_once_and_in_order_while_nodes_join_drain_and_restart() {
-    let mut cluster = with_frontend(ClusterOptions::default());
-    let (publishers, staying) = (sizes::clients(), [cluster.nodes[0].address(), cluster.frontends[0].address()]);
-    let joining = cluster.prepare_node();
-    let addresses: Vec<_> = cluster.nodes.iter().chain(&cluster.frontends).map(NodeProcess::address).collect();
-    let stop = AtomicBool::new(false);
-    let messages: usize = thread::scope(|scope| {
-        let start = |number: usize| {
-            let subscribe = |turn: usize| {
-                Connection::open(staying[turn % 2]).expect("a connection").subscribed(&format!("SUBSCRIBE {number}"))
-            };
-            let (subscribers, address, stop) =
-                ((0..10).map(subscribe).collect(), addresses[number % addresses.len()], &stop);
-            scope.spawn(move || publish_and_check(address, number, subscribers, stop))
+mod faults {
+    use super::*;
+
+    #[test]
+    fn frontend_that_hangs_catches_up_or_disconnects_its_subscribers() {
+        let cluster = with_frontend(ClusterOptions::default());
+        let (frontend, mut publisher) = (&cluster.frontends[0], cluster.nodes[0].connect());
+        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
+        let mut publish_during_pause = |message: &str| {
+            frontend.pause();
+            for _ in 0..70 {
+                assert!(publisher.call(&["PUBLISH", "news", message]).expect("a reply").starts_with(b":"));
+            }
+            frontend.resume();
         };
-        let stopping = StopOnDrop::new(&stop);
-        let (threads, began) = ((0..publishers).map(start).collect::<Vec<_>>(), Instant::now());
-        while began.elapsed() < sizes::check_time(1) {
-            join_drain_and_restart(&mut cluster, joining);
+        publish_during_pause("small");
+        assert!((0..70).all(|_| subscriber.next_message() == "news small"));
+
+        publish_during_pause(&"x".repeat(1 << 20));
+        frontend.await_words(&["subscribers are disconnected"]);
+        let end = std::iter::repeat_with(|| subscriber.read_raw()).find_map(Result::err);
+        assert!(matches!(end, Some(ReplyError::Closed)), "{end:?}");
+        let mut subscriber = frontend.connect().subscribed("SUBSCRIBE news");
+        publisher.command("PUBLISH news again");
+        assert_eq!(subscriber.next_message(), "news again");
+    }
+
+    #[test]
+    fn node_that_was_declared_down_repeats_no_message() {
+        let cluster = Cluster::start(ClusterOptions::default());
+        let mut subscriber = cluster.nodes[0].connect().subscribed("SUBSCRIBE news");
+        cluster.nodes[1].pause();
+        // This is confirmed only when the paused node is declared down.
+        let _other = cluster.nodes[0].connect().subscribed("SUBSCRIBE other");
+        cluster.nodes[1].resume();
+        cluster.await_settled();
+        let mut publisher = publisher_with_audience(&cluster.nodes[1], 1);
+        for number in 0..20 {
+            assert_eq!(publisher.command(&format!("PUBLISH news {number}")), Reply::Integer(1));
+            assert_eq!(subscriber.next_message(), format!("news {number}"));
         }
-        drop(stopping);
-        threads.into_iter().map(|thread| thread.join().expect("no message is lost")).sum()
-    });
-    println!("{publishers} publishers, {} subscribers: {messages} messages, each once and in order", 10 * publishers);
+    }
+
+    /// A message is confirmed when its PUBLISH has a reply.
+    #[test]
+    fn killed_node_loses_only_unconfirmed_messages() {
+        const PIPELINE: usize = 100;
+        let mut cluster = with_frontend(ClusterOptions::default());
+        let staying = [&cluster.nodes[0], &cluster.frontends[0]];
+        let mut subscribers = staying.map(|process| process.connect().subscribed("SUBSCRIBE news"));
+        let mut publisher = publisher_with_audience(&cluster.nodes[1], 2);
+        for round in 0..sizes::rounds() {
+            let pipeline = |numbers: std::ops::Range<usize>| {
+                numbers.flat_map(|number| encode(&["PUBLISH", "news", &number.to_string()])).collect::<Vec<_>>()
+            };
+            publisher.send(&pipeline(0..PIPELINE)).expect("the node is up");
+            assert!((0..PIPELINE).all(|_| publisher.next_reply() == Reply::Integer(2)));
+            publisher.send(&pipeline(PIPELINE..2 * PIPELINE)).expect("the node is up");
+            cluster.nodes[1].kill();
+            let confirmed = PIPELINE + std::iter::from_fn(|| publisher.read_raw().ok()).count();
+            cluster.nodes[1].restart();
+            cluster.await_settled();
+            publisher = publisher_with_audience(&cluster.nodes[1], 2);
+            assert_eq!(publisher.command("PUBLISH news end"), Reply::Integer(2));
+            for subscriber in &mut subscribers {
+                let messages =
+                    std::iter::repeat_with(|| subscriber.next_message()).take_while(|text| text != "news end");
+                let arrived =
+                    messages.zip(0..).inspect(|(text, number)| assert_eq!(*text, format!("news {number}"))).count();
+                assert!(arrived >= confirmed, "{arrived} of {confirmed} confirmed messages have arrived");
+                println!("kill {round}: {} messages sent, {confirmed} confirmed, {arrived} arrived", 2 * PIPELINE);
+            }
+        }
+    }
+
+    #[test]
+    fn every_message_arrives_once_and_in_order_while_nodes_join_drain_and_restart() {
+        let mut cluster = with_frontend(ClusterOptions::default());
+        let (publishers, staying) = (sizes::clients(), [cluster.nodes[0].address(), cluster.frontends[0].address()]);
+        let joining = cluster.prepare_node();
+        let addresses: Vec<_> = cluster.nodes.iter().chain(&cluster.frontends).map(NodeProcess::address).collect();
+        let stop = AtomicBool::new(false);
+        let messages: usize = thread::scope(|scope| {
+            let start = |number: usize| {
+                let subscribe = |turn: usize| {
+                    Connection::open(staying[turn % 2])
+                        .expect("a connection")
+                        .subscribed(&format!("SUBSCRIBE {number}"))
+                };
+                let (subscribers, address, stop) =
+                    ((0..10).map(subscribe).collect(), addresses[number % addresses.len()], &stop);
+                scope.spawn(move || publish_and_check(address, number, subscribers, stop))
+            };
+            let stopping = StopOnDrop::new(&stop);
+            let (threads, began) = ((0..publishers).map(start).collect::<Vec<_>>(), Instant::now());
+            while began.elapsed() < sizes::check_time(1) {
+                join_drain_and_restart(&mut cluster, joining);
+            }
+            drop(stopping);
+            threads.into_iter().map(|thread| thread.join().expect("no message is lost")).sum()
+        });
+        println!(
+            "{publishers} publishers, {} subscribers: {messages} messages, each once and in order",
+            10 * publishers
+        );
+    }
 }
 
 fn join_drain_and_restart(cluster: &mut Cluster, joining: usize) {

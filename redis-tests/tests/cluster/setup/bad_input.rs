@@ -39,104 +39,6 @@ fn an_unreachable_seed_is_logged_and_retried() {
     cluster.await_settled();
 }
 
-#[test]
-fn a_node_that_waits_for_others_shuts_down_on_sigterm() {
-    let mut cluster = Cluster::prepare(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
-    let node = &mut cluster.nodes[0];
-    node.start();
-    assert!(eventually(TIMEOUT, || node.connectable()), "the node does not open its ports");
-    node.terminate();
-    assert!(node.await_end().success(), "{}", node.output());
-}
-
-/// Two separate clusters have different values under the same keys, so they must never merge by
-/// accident.
-#[test]
-fn a_node_of_another_cluster_is_refused() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let mut elsewhere = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
-    elsewhere.nodes.iter_mut().for_each(NodeProcess::kill);
-    let stranger = cluster.prepare_node();
-    copy(&elsewhere.nodes[0].data(), &cluster.nodes[stranger].data());
-    cluster.nodes[stranger].start();
-    cluster.nodes[stranger].await_words(&["another cluster"]);
-    assert!(!cluster.nodes[stranger].is_ready(), "the node joined the cluster");
-    cluster.nodes[stranger].kill_if_running();
-    cluster.await_settled();
-    cluster.assert_serves();
-}
-
-/// This happens when a machine image is copied with its data directory.
-#[test]
-fn a_second_node_with_the_same_id_is_refused() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let id = cluster.nodes[0].connect().command("CLUSTER MYID");
-    let id = String::from_utf8_lossy(id.text().expect("an id")).into_owned();
-    let twin = cluster.prepare_node();
-    copy(&cluster.nodes[0].data(), &cluster.nodes[twin].data());
-    cluster.nodes[twin].start();
-    cluster.nodes[twin].await_words(&[&format!("node {id} is already running at {}", cluster.nodes[0].host())]);
-    assert!(!cluster.nodes[twin].await_end().success(), "the second node succeeded");
-    cluster.await_settled();
-    cluster.assert_serves();
-}
-
-#[test]
-fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let keys: Vec<String> = (0..200).map(|n| format!("kept:{n}")).collect();
-    let mut connection = cluster.nodes[0].connect();
-    for key in &keys {
-        assert_eq!(connection.command(&format!("SET {key} {key}")), Reply::ok());
-    }
-    assert_eq!(connection.command("WAIT 2 20000"), Reply::Integer(2), "a write is not on every node");
-    cluster.nodes[1].kill();
-    let log = largest_file(&cluster.nodes[1].data());
-    let mut bytes = fs::read(&log).expect("the log can be read");
-    // Overwrite every byte, like a disk that has lost its blocks.
-    bytes.iter_mut().enumerate().for_each(|(at, byte)| *byte = (at % 251) as u8);
-    fs::write(&log, bytes).expect("the log can be written");
-    cluster.nodes[1].start();
-    cluster.await_settled();
-    let name = log.file_name().expect("a name").to_string_lossy().into_owned();
-    assert_logs(&cluster.nodes[1], &[&name, "is damaged", "under a new number"]);
-    // Read the keys before anything is written, so that a new write cannot hide a lost one.
-    for node in cluster.running() {
-        let mut connection = node.connect();
-        keys.iter().for_each(|key| connection.await_reply(&format!("GET {key}"), &Reply::bulk(key)));
-    }
-    cluster.assert_serves();
-}
-
-/// The disk of one node is full while the cluster changes. The others are not affected, and the
-/// node recovers when there is space again.
-#[test]
-fn a_full_disk_affects_only_its_own_node() {
-    let mut cluster = Cluster::prepare(ClusterOptions::default());
-    let disk = SmallDisk::mount(&cluster.nodes[2].data());
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-    cluster.assert_serves();
-    disk.fill();
-    // A join changes the cluster's state many times, and each change is appended to the log.
-    cluster.add();
-    let others = [0, 1, 3];
-    let mut connections = others.map(|node| cluster.nodes[node].connect());
-    for n in 0..200 {
-        let reply = connections[n % others.len()].command(&format!("SET full:{n} {n}"));
-        assert_eq!(reply, Reply::Simple(b"OK".to_vec()), "full:{n}");
-    }
-    let node = &mut cluster.nodes[2];
-    if node.has_ended() {
-        assert_logs(node, &["space"]);
-    }
-    node.kill_if_running();
-    disk.empty();
-    node.restart();
-    cluster.await_settled();
-    cluster.assert_serves();
-}
-
 /// A peer may disappear without closing its connections. Then it does not reply to HTTP/2 pings
 /// either, and the node must close these connections.
 #[test]
@@ -156,6 +58,108 @@ fn silent_peer_connections_are_closed() {
         assert!(!said.is_empty(), "port {port} does not speak HTTP/2");
         let is_closed = ended.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::ConnectionReset);
         assert!(is_closed, "port {port} keeps the connection open: {ended:?}");
+    }
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn a_node_that_waits_for_others_shuts_down_on_sigterm() {
+        let mut cluster = Cluster::prepare(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
+        let node = &mut cluster.nodes[0];
+        node.start();
+        assert!(eventually(TIMEOUT, || node.connectable()), "the node does not open its ports");
+        node.terminate();
+        assert!(node.await_end().success(), "{}", node.output());
+    }
+
+    /// Two separate clusters have different values under the same keys, so they must never merge by
+    /// accident.
+    #[test]
+    fn a_node_of_another_cluster_is_refused() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let mut elsewhere = Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::default() });
+        elsewhere.nodes.iter_mut().for_each(NodeProcess::kill);
+        let stranger = cluster.prepare_node();
+        copy(&elsewhere.nodes[0].data(), &cluster.nodes[stranger].data());
+        cluster.nodes[stranger].start();
+        cluster.nodes[stranger].await_words(&["another cluster"]);
+        assert!(!cluster.nodes[stranger].is_ready(), "the node joined the cluster");
+        cluster.nodes[stranger].kill_if_running();
+        cluster.await_settled();
+        cluster.assert_serves();
+    }
+
+    /// This happens when a machine image is copied with its data directory.
+    #[test]
+    fn a_second_node_with_the_same_id_is_refused() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let id = cluster.nodes[0].connect().command("CLUSTER MYID");
+        let id = String::from_utf8_lossy(id.text().expect("an id")).into_owned();
+        let twin = cluster.prepare_node();
+        copy(&cluster.nodes[0].data(), &cluster.nodes[twin].data());
+        cluster.nodes[twin].start();
+        cluster.nodes[twin].await_words(&[&format!("node {id} is already running at {}", cluster.nodes[0].host())]);
+        assert!(!cluster.nodes[twin].await_end().success(), "the second node succeeded");
+        cluster.await_settled();
+        cluster.assert_serves();
+    }
+
+    #[test]
+    fn a_node_with_a_corrupted_raft_log_joins_again_and_no_key_is_lost() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let keys: Vec<String> = (0..200).map(|n| format!("kept:{n}")).collect();
+        let mut connection = cluster.nodes[0].connect();
+        for key in &keys {
+            assert_eq!(connection.command(&format!("SET {key} {key}")), Reply::ok());
+        }
+        assert_eq!(connection.command("WAIT 2 20000"), Reply::Integer(2), "a write is not on every node");
+        cluster.nodes[1].kill();
+        let log = largest_file(&cluster.nodes[1].data());
+        let mut bytes = fs::read(&log).expect("the log can be read");
+        // Overwrite every byte, like a disk that has lost its blocks.
+        bytes.iter_mut().enumerate().for_each(|(at, byte)| *byte = (at % 251) as u8);
+        fs::write(&log, bytes).expect("the log can be written");
+        cluster.nodes[1].start();
+        cluster.await_settled();
+        let name = log.file_name().expect("a name").to_string_lossy().into_owned();
+        assert_logs(&cluster.nodes[1], &[&name, "is damaged", "under a new number"]);
+        // Read the keys before anything is written, so that a new write cannot hide a lost one.
+        for node in cluster.running() {
+            let mut connection = node.connect();
+            keys.iter().for_each(|key| connection.await_reply(&format!("GET {key}"), &Reply::bulk(key)));
+        }
+        cluster.assert_serves();
+    }
+
+    /// The disk of one node is full while the cluster changes. The others are not affected, and the
+    /// node recovers when there is space again.
+    #[test]
+    fn a_full_disk_affects_only_its_own_node() {
+        let mut cluster = Cluster::prepare(ClusterOptions::default());
+        let disk = SmallDisk::mount(&cluster.nodes[2].data());
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+        cluster.assert_serves();
+        disk.fill();
+        // A join changes the cluster's state many times, and each change is appended to the log.
+        cluster.add();
+        let others = [0, 1, 3];
+        let mut connections = others.map(|node| cluster.nodes[node].connect());
+        for n in 0..200 {
+            let reply = connections[n % others.len()].command(&format!("SET full:{n} {n}"));
+            assert_eq!(reply, Reply::Simple(b"OK".to_vec()), "full:{n}");
+        }
+        let node = &mut cluster.nodes[2];
+        if node.has_ended() {
+            assert_logs(node, &["space"]);
+        }
+        node.kill_if_running();
+        disk.empty();
+        node.restart();
+        cluster.await_settled();
+        cluster.assert_serves();
     }
 }
 

@@ -45,32 +45,6 @@ fn nodes_discover_each_other_by_srv_records_with_ports() {
     cluster.assert_serves();
 }
 
-#[test]
-fn during_a_dns_outage_only_new_nodes_wait() {
-    let (mut cluster, mut dns) = prepare(3, NAME);
-    (0..3).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
-    dns.start();
-    cluster.nodes.iter_mut().for_each(NodeProcess::start);
-    cluster.await_settled();
-
-    dns.stop();
-    cluster.assert_serves();
-    // A restarted node finds its cluster without DNS, because it has stored the other nodes'
-    // addresses.
-    cluster.nodes[1].kill();
-    cluster.nodes[1].restart();
-    cluster.await_settled();
-    let fourth = prepare_node(&mut cluster, &dns, NAME);
-    cluster.nodes[fourth].start();
-    await_unreadiness(&cluster.nodes[fourth], &["dns:forebay.test cannot be resolved"]);
-    cluster.nodes[..fourth].iter().for_each(NodeProcess::assert_serves);
-
-    dns.start();
-    cluster.await_settled();
-    cluster.nodes[fourth].await_words(&["dns:forebay.test resolves to"]);
-    cluster.assert_serves();
-}
-
 /// The node logs the unknown name once and not at every retry. Another node still joins by
 /// `--join`.
 #[test]
@@ -106,6 +80,36 @@ fn a_node_that_discovers_only_itself_waits_and_joins_a_later_cluster() {
     (0..2).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
     (0..2).for_each(|node| cluster.nodes[node].start());
     cluster.await_settled();
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn during_a_dns_outage_only_new_nodes_wait() {
+        let (mut cluster, mut dns) = prepare(3, NAME);
+        (0..3).for_each(|node| dns.add_address(NAME, cluster.nodes[node].host()));
+        dns.start();
+        cluster.nodes.iter_mut().for_each(NodeProcess::start);
+        cluster.await_settled();
+
+        dns.stop();
+        cluster.assert_serves();
+        // A restarted node finds its cluster without DNS, because it has stored the other nodes'
+        // addresses.
+        cluster.nodes[1].kill();
+        cluster.nodes[1].restart();
+        cluster.await_settled();
+        let fourth = prepare_node(&mut cluster, &dns, NAME);
+        cluster.nodes[fourth].start();
+        await_unreadiness(&cluster.nodes[fourth], &["dns:forebay.test cannot be resolved"]);
+        cluster.nodes[..fourth].iter().for_each(NodeProcess::assert_serves);
+
+        dns.start();
+        cluster.await_settled();
+        cluster.nodes[fourth].await_words(&["dns:forebay.test resolves to"]);
+        cluster.assert_serves();
+    }
 }
 
 // ---- helpers ------------------------------------------------------------------------------------

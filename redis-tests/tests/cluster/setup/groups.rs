@@ -176,66 +176,77 @@ fn a_load_in_flight_is_discarded_when_its_group_changes() {
     }
 }
 
-#[test]
-fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
-    let database = database();
-    let mut cluster = start(&database);
-    let listed = cluster.forebay(0, &["groups", "list"]).expect("the command succeeds");
-    assert!(listed.contains("no groups were applied") && listed.contains("own:{id}"), "{listed}");
-    assert_eq!(cluster.nodes[0].connect().command("GET own:7"), Reply::bulk("own 7"));
-    apply(&mut cluster, 0, &groups("agreed", "")).expect("the groups are right");
-    let joined = cluster.add();
-    cluster.await_settled();
-    cluster.nodes[1].kill();
-    cluster.nodes[1].restart();
-    cluster.await_settled();
-    await_version(&cluster, 1);
-    for node in &cluster.nodes {
-        assert_eq!(node.connect().command("GET thing:7"), Reply::bulk("agreed 7"), "at {node}");
-        assert_eq!(node.connect().command("GET own:7"), Reply::NilBulk, "{node} uses the groups of its own file");
+mod faults {
+    use super::*;
+
+    #[test]
+    fn joined_and_restarted_nodes_use_the_groups_of_the_cluster() {
+        let database = database();
+        let mut cluster = start(&database);
+        let listed = cluster.forebay(0, &["groups", "list"]).expect("the command succeeds");
+        assert!(listed.contains("no groups were applied") && listed.contains("own:{id}"), "{listed}");
+        assert_eq!(cluster.nodes[0].connect().command("GET own:7"), Reply::bulk("own 7"));
+        apply(&mut cluster, 0, &groups("agreed", "")).expect("the groups are right");
+        let joined = cluster.add();
+        cluster.await_settled();
+        cluster.nodes[1].kill();
+        cluster.nodes[1].restart();
+        cluster.await_settled();
+        await_version(&cluster, 1);
+        for node in &cluster.nodes {
+            assert_eq!(node.connect().command("GET thing:7"), Reply::bulk("agreed 7"), "at {node}");
+            assert_eq!(node.connect().command("GET own:7"), Reply::NilBulk, "{node} uses the groups of its own file");
+        }
+        let log = cluster.nodes[1].output();
+        assert!(
+            log.lines().any(|line| line.contains("WARN") && line.contains("differ from the applied ones")),
+            "{log}"
+        );
+        let shown = cluster.forebay(joined, &["groups", "show", "thing"]).expect("the group exists");
+        assert!(shown.starts_with("[[group]]\nname = \"thing\"\nkey = \"thing:{id}\"\n"), "{shown}");
     }
-    let log = cluster.nodes[1].output();
-    assert!(log.lines().any(|line| line.contains("WARN") && line.contains("differ from the applied ones")), "{log}");
-    let shown = cluster.forebay(joined, &["groups", "show", "thing"]).expect("the group exists");
-    assert!(shown.starts_with("[[group]]\nname = \"thing\"\nkey = \"thing:{id}\"\n"), "{shown}");
-}
 
-#[test]
-#[ignore = "long: run it by make test-long"]
-fn invalid_groups_are_refused_with_the_reason() {
-    let mut database = database();
-    let mut cluster = start(&database);
-    apply(&mut cluster, 0, &groups("old", "")).expect("the groups are right");
-    let refused = |cluster: &mut Cluster, text: &str, words: &[&str]| {
-        let printed = apply(cluster, 1, text).expect_err("the groups were accepted");
-        assert!(words.iter().all(|word| printed.contains(word)), "not all of {words:?} are in:\n{printed}");
-    };
-    let two_faults = groups("new", "ttl = \"soon\"\nlod = 1");
-    refused(&mut cluster, &two_faults, &["groups.toml:", "soon", "did you mean `load`", "2 errors"]);
-    refused(&mut cluster, &groups("new", "").replace("FROM things", "FROM thngs"), &["group \"thing\".load", "thngs"]);
-    refused(&mut cluster, "# nothing", &["no [[group]]", "--allow-empty"]);
-    refused(&mut cluster, &"#".repeat((1 << 20) + 1), &["1048577 bytes", "1048576"]);
-    let missing = cluster.forebay(0, &["groups", "apply", "/no/such/file"]).expect_err("the file is missing");
-    assert!(missing.contains("/no/such/file cannot be read"), "{missing}");
-    let unknown = cluster.forebay(0, &["groups", "show", "thinh"]).expect_err("the group is unknown");
-    assert!(unknown.contains("did you mean \"thing\""), "{unknown}");
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn invalid_groups_are_refused_with_the_reason() {
+        let mut database = database();
+        let mut cluster = start(&database);
+        apply(&mut cluster, 0, &groups("old", "")).expect("the groups are right");
+        let refused = |cluster: &mut Cluster, text: &str, words: &[&str]| {
+            let printed = apply(cluster, 1, text).expect_err("the groups were accepted");
+            assert!(words.iter().all(|word| printed.contains(word)), "not all of {words:?} are in:\n{printed}");
+        };
+        let two_faults = groups("new", "ttl = \"soon\"\nlod = 1");
+        refused(&mut cluster, &two_faults, &["groups.toml:", "soon", "did you mean `load`", "2 errors"]);
+        refused(
+            &mut cluster,
+            &groups("new", "").replace("FROM things", "FROM thngs"),
+            &["group \"thing\".load", "thngs"],
+        );
+        refused(&mut cluster, "# nothing", &["no [[group]]", "--allow-empty"]);
+        refused(&mut cluster, &"#".repeat((1 << 20) + 1), &["1048577 bytes", "1048576"]);
+        let missing = cluster.forebay(0, &["groups", "apply", "/no/such/file"]).expect_err("the file is missing");
+        assert!(missing.contains("/no/such/file cannot be read"), "{missing}");
+        let unknown = cluster.forebay(0, &["groups", "show", "thinh"]).expect_err("the group is unknown");
+        assert!(unknown.contains("did you mean \"thing\""), "{unknown}");
 
-    database.stop();
-    refused(&mut cluster, &groups("new", ""), &["cannot be reached", "--unchecked"]);
-    assert!(cluster.forebay(1, &["groups", "list"]).expect("the command succeeds").contains("version 1,"));
-    let file = write(&cluster, &groups("new", "").replace("FROM things", "FROM thngs"));
-    cluster.forebay(1, &["groups", "apply", "--unchecked", &file]).expect("the SQL is not checked");
-    await_version(&cluster, 2);
-    database.start_again();
-    let fails = |node: &NodeProcess| matches!(node.connect().command("GET thing:8"), Reply::Error(text) if text.starts_with(b"ORIGINERR"));
-    assert!(eventually(TIMEOUT, || fails(&cluster.nodes[0])), "an invalid query returns no error");
-    assert!(cluster.nodes.iter().all(NodeProcess::is_ready), "a group with an invalid query makes a node unready");
+        database.stop();
+        refused(&mut cluster, &groups("new", ""), &["cannot be reached", "--unchecked"]);
+        assert!(cluster.forebay(1, &["groups", "list"]).expect("the command succeeds").contains("version 1,"));
+        let file = write(&cluster, &groups("new", "").replace("FROM things", "FROM thngs"));
+        cluster.forebay(1, &["groups", "apply", "--unchecked", &file]).expect("the SQL is not checked");
+        await_version(&cluster, 2);
+        database.start_again();
+        let fails = |node: &NodeProcess| matches!(node.connect().command("GET thing:8"), Reply::Error(text) if text.starts_with(b"ORIGINERR"));
+        assert!(eventually(TIMEOUT, || fails(&cluster.nodes[0])), "an invalid query returns no error");
+        assert!(cluster.nodes.iter().all(NodeProcess::is_ready), "a group with an invalid query makes a node unready");
 
-    cluster.nodes[2].kill();
-    cluster.nodes[1].kill();
-    refused_alone(&mut cluster);
-    let refusal = cluster.forebay(2, &["groups", "list"]).expect_err("the node is down");
-    assert!(refusal.contains("--node must name the peer port"), "{refusal}");
+        cluster.nodes[2].kill();
+        cluster.nodes[1].kill();
+        refused_alone(&mut cluster);
+        let refusal = cluster.forebay(2, &["groups", "list"]).expect_err("the node is down");
+        assert!(refusal.contains("--node must name the peer port"), "{refusal}");
+    }
 }
 
 /// A single node of three cannot change the groups. It also does not know whether its own version

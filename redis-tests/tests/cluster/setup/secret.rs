@@ -31,46 +31,6 @@ fn only_processes_with_the_secret_take_part() {
     cluster.nodes[0].await_words(&["rejected a connection", "have different secrets"]);
 }
 
-#[test]
-fn without_a_secret_the_password_guards_changes_and_flushes() {
-    let mut cluster = two_nodes("");
-    let mut clients = [0, 1].map(|node| cluster.nodes[node].connect());
-    let frontend = cluster.prepare_frontend(&[0]);
-    cluster.frontends[frontend].set_env("FOREBAY_REQUIREPASS", "other");
-    for client in &mut clients {
-        assert_eq!(client.command("CONFIG SET requirepass first"), Reply::ok());
-    }
-    // One of the two nodes forwards the change to the other, which leads.
-    for node in [0, 1] {
-        let refused = cluster.command(node, &["rebalance"]).expect_err("the command has no password");
-        assert!(refused.contains("set FOREBAY_REQUIREPASS"), "{refused}");
-        cluster.command(node, &["rebalance", "--requirepass", "wrong"]).expect_err("the password is wrong");
-        cluster.command(node, &["rebalance", "--requirepass", "first"]).expect("the password is right");
-    }
-    assert!(eventually(TIMEOUT, || clients[0].command("FLUSHALL") == Reply::ok()));
-
-    cluster.frontends[frontend].restart();
-    let mut outside = logged_in(&cluster.frontends[frontend], "other");
-    assert_eq!(outside.command("SET k v"), Reply::ok());
-    for line in ["FLUSHALL", "FLUSHDB ASYNC"] {
-        assert!(eventually(TIMEOUT, || outside.command(line).is_error("NOPERM")), "{line}: {}", outside.command(line));
-    }
-    assert_eq!(outside.command("GET k"), Reply::bulk("v"));
-    assert_eq!(outside.command("CONFIG SET requirepass first"), Reply::ok());
-    assert!(eventually(TIMEOUT, || outside.command("FLUSHALL") == Reply::ok()), "the new password is not proved");
-}
-
-#[test]
-#[ignore = "long: run it by make test-long"]
-fn the_secret_is_switched_on_and_changed_under_load() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let steps = [[SECRET, "", ""], [SECRET, "", "true"], [NEW_SECRET, SECRET, "true"], [NEW_SECRET, "", "true"]];
-    restart_under_load(&mut cluster, &steps);
-    let refused = cluster.command(0, &["status", "--cluster-secret", SECRET]).expect_err("the secret is outdated");
-    assert!(refused.contains("different secrets"), "{refused}");
-    cluster.command(0, &["status", "--cluster-secret", NEW_SECRET]).expect("a status");
-}
-
 fn two_nodes(args: &str) -> Cluster {
     Cluster::start(ClusterOptions { nodes: 2, ..ClusterOptions::with(args) })
 }
@@ -126,4 +86,52 @@ fn a_frontend_that_lacks_the_users_of_its_cluster_takes_no_new_password() {
     assert!(eventually(TIMEOUT, || frontend.connectable()));
     assert!(frontend.connect().command("CONFIG SET requirepass mine").is_error("CLUSTERDOWN"));
     assert_eq!(frontend.connect().command("PING").words(), "PONG");
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    fn without_a_secret_the_password_guards_changes_and_flushes() {
+        let mut cluster = two_nodes("");
+        let mut clients = [0, 1].map(|node| cluster.nodes[node].connect());
+        let frontend = cluster.prepare_frontend(&[0]);
+        cluster.frontends[frontend].set_env("FOREBAY_REQUIREPASS", "other");
+        for client in &mut clients {
+            assert_eq!(client.command("CONFIG SET requirepass first"), Reply::ok());
+        }
+        // One of the two nodes forwards the change to the other, which leads.
+        for node in [0, 1] {
+            let refused = cluster.command(node, &["rebalance"]).expect_err("the command has no password");
+            assert!(refused.contains("set FOREBAY_REQUIREPASS"), "{refused}");
+            cluster.command(node, &["rebalance", "--requirepass", "wrong"]).expect_err("the password is wrong");
+            cluster.command(node, &["rebalance", "--requirepass", "first"]).expect("the password is right");
+        }
+        assert!(eventually(TIMEOUT, || clients[0].command("FLUSHALL") == Reply::ok()));
+
+        cluster.frontends[frontend].restart();
+        let mut outside = logged_in(&cluster.frontends[frontend], "other");
+        assert_eq!(outside.command("SET k v"), Reply::ok());
+        for line in ["FLUSHALL", "FLUSHDB ASYNC"] {
+            assert!(
+                eventually(TIMEOUT, || outside.command(line).is_error("NOPERM")),
+                "{line}: {}",
+                outside.command(line)
+            );
+        }
+        assert_eq!(outside.command("GET k"), Reply::bulk("v"));
+        assert_eq!(outside.command("CONFIG SET requirepass first"), Reply::ok());
+        assert!(eventually(TIMEOUT, || outside.command("FLUSHALL") == Reply::ok()), "the new password is not proved");
+    }
+
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn the_secret_is_switched_on_and_changed_under_load() {
+        let mut cluster = Cluster::start(ClusterOptions::default());
+        let steps = [[SECRET, "", ""], [SECRET, "", "true"], [NEW_SECRET, SECRET, "true"], [NEW_SECRET, "", "true"]];
+        restart_under_load(&mut cluster, &steps);
+        let refused = cluster.command(0, &["status", "--cluster-secret", SECRET]).expect_err("the secret is outdated");
+        assert!(refused.contains("different secrets"), "{refused}");
+        cluster.command(0, &["status", "--cluster-secret", NEW_SECRET]).expect("a status");
+    }
 }

@@ -11,25 +11,6 @@ use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
 
 #[test]
-#[ignore = "long: run it by make test-long"]
-fn nodes_with_certificates_forward_and_replicate() {
-    let authority = Authority::generate();
-    let mut cluster = start(&authority);
-    let keys: Vec<String> = (0..200).map(|n| format!("k:{n}")).collect();
-    write(&cluster.nodes[0], &keys);
-    read(&cluster.nodes[1], &keys);
-    assert!(cluster.nodes[0].counter("forwarded_requests") > 0, "no request was forwarded");
-    cluster.await_equal_replicas(&keys, TIMEOUT);
-
-    cluster.nodes[2].kill();
-    cluster.await_settled();
-    read(&cluster.nodes[1], &keys);
-    cluster.nodes[2].restart();
-    cluster.await_settled();
-    read(&cluster.nodes[2], &keys);
-}
-
-#[test]
 fn the_command_line_needs_a_certificate() {
     let authority = Authority::generate();
     let mut cluster = start(&authority);
@@ -45,30 +26,6 @@ fn the_command_line_needs_a_certificate() {
     let doubtful = unknown.arguments(&["operator.test"]);
     let refused = command(&mut cluster, &doubtful).expect_err("the command does not trust the node's authority");
     assert!(refused.contains("certificate is not signed by the authority in --peer-tls-ca"), "{refused}");
-}
-
-#[test]
-fn a_node_without_a_certificate_is_refused_and_both_sides_log_why() {
-    let authority = Authority::generate();
-    let mut cluster = start(&authority);
-    let stranger = cluster.prepare_node();
-    cluster.nodes[stranger].start();
-    cluster.nodes[stranger].await_words(&["does not answer", "--peer-tls-cert"]);
-    await_refusal(&cluster, "does not speak TLS");
-    assert_serves_without(&mut cluster, stranger);
-}
-
-#[test]
-fn a_node_with_a_certificate_of_another_authority_is_refused_and_both_sides_log_why() {
-    let authority = Authority::generate();
-    let mut cluster = start(&authority);
-    let stranger = cluster.prepare_node();
-    let (unknown, host) = (Authority::generate(), cluster.nodes[stranger].host());
-    cluster.nodes[stranger].add_args(&unknown.arguments_trusting(&[&host.to_string()], &authority));
-    cluster.nodes[stranger].start();
-    cluster.nodes[stranger].await_words(&["does not answer", "does not accept the certificate in --peer-tls-cert"]);
-    await_refusal(&cluster, "certificate is not signed by the authority in --peer-tls-ca");
-    assert_serves_without(&mut cluster, stranger);
 }
 
 /// The authority's signature is not enough: a node must present a certificate for the host that its
@@ -87,20 +44,6 @@ fn a_certificate_for_another_host_is_refused() {
     };
     assert!(eventually(TIMEOUT, is_refused), "no node refuses the name:\n{}", cluster.nodes[0].output_tail());
     assert!(!cluster.nodes[misnamed].is_ready(), "the node joined the cluster");
-}
-
-/// All nodes have the same certificate. This is useful if a container service assigns the
-/// addresses, because they are unknown when the certificate is made.
-#[test]
-fn one_shared_certificate_name_is_valid_for_every_host() {
-    let authority = Authority::generate();
-    let mut shared = authority.arguments(&["forebay.test"]);
-    shared.extend(["--peer-tls-name", "forebay.test"].map(str::to_owned));
-    let mut cluster = Cluster::start(ClusterOptions { args: shared, ..ClusterOptions::default() });
-    let keys: Vec<String> = (0..50).map(|n| format!("k:{n}")).collect();
-    write(&cluster.nodes[0], &keys);
-    read(&cluster.nodes[1], &keys);
-    cluster.nodes.iter_mut().for_each(NodeProcess::kill);
 }
 
 /// The Raft port refuses connections without a certificate, too. `cluster status` always fails at
@@ -134,6 +77,67 @@ fn an_error_names_an_invalid_certificate_file() {
     cluster.nodes[0].start();
     assert!(!cluster.nodes[0].await_end().success(), "the node runs without a key");
     cluster.nodes[0].await_words(&[&args[3], "cannot be used"]);
+}
+
+mod faults {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run it by make test-long"]
+    fn nodes_with_certificates_forward_and_replicate() {
+        let authority = Authority::generate();
+        let mut cluster = start(&authority);
+        let keys: Vec<String> = (0..200).map(|n| format!("k:{n}")).collect();
+        write(&cluster.nodes[0], &keys);
+        read(&cluster.nodes[1], &keys);
+        assert!(cluster.nodes[0].counter("forwarded_requests") > 0, "no request was forwarded");
+        cluster.await_equal_replicas(&keys, TIMEOUT);
+
+        cluster.nodes[2].kill();
+        cluster.await_settled();
+        read(&cluster.nodes[1], &keys);
+        cluster.nodes[2].restart();
+        cluster.await_settled();
+        read(&cluster.nodes[2], &keys);
+    }
+
+    #[test]
+    fn a_node_without_a_certificate_is_refused_and_both_sides_log_why() {
+        let authority = Authority::generate();
+        let mut cluster = start(&authority);
+        let stranger = cluster.prepare_node();
+        cluster.nodes[stranger].start();
+        cluster.nodes[stranger].await_words(&["does not answer", "--peer-tls-cert"]);
+        await_refusal(&cluster, "does not speak TLS");
+        assert_serves_without(&mut cluster, stranger);
+    }
+
+    #[test]
+    fn a_node_with_a_certificate_of_another_authority_is_refused_and_both_sides_log_why() {
+        let authority = Authority::generate();
+        let mut cluster = start(&authority);
+        let stranger = cluster.prepare_node();
+        let (unknown, host) = (Authority::generate(), cluster.nodes[stranger].host());
+        cluster.nodes[stranger].add_args(&unknown.arguments_trusting(&[&host.to_string()], &authority));
+        cluster.nodes[stranger].start();
+        cluster.nodes[stranger].await_words(&["does not answer", "does not accept the certificate in --peer-tls-cert"]);
+        await_refusal(&cluster, "certificate is not signed by the authority in --peer-tls-ca");
+        assert_serves_without(&mut cluster, stranger);
+    }
+
+    /// All nodes have the same certificate. This is useful if a container service assigns the
+    /// addresses, because they are unknown when the certificate is made.
+    #[test]
+    fn one_shared_certificate_name_is_valid_for_every_host() {
+        let authority = Authority::generate();
+        let mut shared = authority.arguments(&["forebay.test"]);
+        shared.extend(["--peer-tls-name", "forebay.test"].map(str::to_owned));
+        let mut cluster = Cluster::start(ClusterOptions { args: shared, ..ClusterOptions::default() });
+        let keys: Vec<String> = (0..50).map(|n| format!("k:{n}")).collect();
+        write(&cluster.nodes[0], &keys);
+        read(&cluster.nodes[1], &keys);
+        cluster.nodes.iter_mut().for_each(NodeProcess::kill);
+    }
 }
 
 // ---- helpers ------------------------------------------------------------------------------------
