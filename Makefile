@@ -8,10 +8,10 @@
 	simulate test-simulator test-guards test-miri proto fuzz bench packages image
 
 help:
-	@echo "Before you merge (.ci/run runs these; ONLY=TEXT selects tests of the first two and of test-ecosystem by name):"
+	@echo "Before you merge (.ci/run runs these, or those that you name; ONLY=TEXT selects tests of the first two and of test-ecosystem by name):"
 	@echo "  make test               run the tests that need only Postgres, and Redis or Valkey"
 	@echo "  make test-cluster       run the tests of clusters, upgrades and memory limits (needs root)"
-	@echo "  make test-simulator     simulate clusters with a few fixed seeds"
+	@echo "  make test-simulator     simulate clusters with a few fixed seeds and all scenes, also with each guard off"
 	@echo "  make test-ecosystem     run the tests with a browser, examples, client libraries, PgBouncer and Redis 7.0"
 	@echo "  make test-deploy        check the Terraform and CloudFormation stacks, the Helm chart, the dashboards and the alerts"
 	@echo "  make check              check the format, lints, doc links, generated code, workflows and licenses"
@@ -64,20 +64,23 @@ THREADS = --test-threads $(or $(NEXTEST_TEST_THREADS),$$((2 * $$(getconf _NPROCE
 setup:
 	redis-tests/scripts/setup test
 
+# All tests together take less time with an optimized server. A selection gets the plain one, which
+# compiles faster.
+OPTIMIZED = --config .config/quick.toml
+
 # macOS starts a process with a limit of 256 open files.
 test: setup
 	[ "$$(uname)" != Darwin ] || ulimit -S -n 10240; \
-	$(NEXTEST) run --workspace --profile basic $(THREADS) $(ONLY)
+	$(NEXTEST) run --workspace $(if $(ONLY),,$(OPTIMIZED)) --profile basic $(THREADS) $(ONLY)
 
-# Builds the tests, and an optimized server in the place of the plain one. With the two lists, nextest
-# needs no Cargo, whose lock the lints hold in .ci/run.
+# Builds the tests, the optimized server and the simulator. With the two lists, nextest needs no Cargo,
+# whose lock the lints hold in .ci/run.
 QUICK = $(TARGET)/quick
 build-tests: setup
-	cargo build --workspace --bin forebay --bin forebay-simulator --test end_to_end --config .config/quick.toml \
-		--config 'build.build-dir="$(TARGET)"' --target-dir "$(QUICK)"
-	$(NEXTEST) list --workspace --list-type binaries-only --message-format json >"$(QUICK)/binaries.json"
+	mkdir -p "$(QUICK)"
+	$(NEXTEST) list --workspace $(OPTIMIZED) --list-type binaries-only --message-format json >"$(QUICK)/binaries.json"
+	cargo build --workspace $(OPTIMIZED) --bin forebay-simulator --test end_to_end
 	cargo metadata --format-version 1 --all-features --filter-platform host-tuple >"$(QUICK)/cargo.json"
-	ln -f "$(QUICK)/debug/forebay" "$(TARGET)/debug/forebay"
 
 RUN_BUILT = $(NEXTEST) run \
 	--cargo-metadata "$(QUICK)/cargo.json" --binaries-metadata "$(QUICK)/binaries.json"
@@ -105,9 +108,8 @@ test-deploy:
 
 # With all 16,384 slots, because that needs no build of its own.
 test-simulator: build-tests
-	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 1 --scenes
-	"$(QUICK)/debug/forebay-simulator" --from 1 --seeds 2 --twice
-	"$(QUICK)/debug/forebay-simulator" --from 1 --without drop
+	"$(TARGET)/debug/forebay-simulator" --from 1 --seeds 1 --scenes
+	"$(TARGET)/debug/forebay-simulator" --from 1 --seeds 2 --twice
 
 SIMULATE = cargo run -p forebay-simulator --profile simulation --features few-slots --
 SEEDS ?= 100

@@ -19,6 +19,7 @@ jobs:
           # The upgrade tests build earlier versions from their commits.
           fetch-depth: 0
       - uses: ./.github/actions/toolchain
+      - uses: ./.github/actions/releases
       # As root, because the tests create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-long
 

@@ -49,5 +49,6 @@ jobs:
           # The upgrade test builds an earlier version from its commit.
           fetch-depth: 0
       - uses: ./.github/actions/toolchain
+      - uses: ./.github/actions/releases
       # As root, because the tests create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-cluster test-simulator

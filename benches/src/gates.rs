@@ -1,7 +1,7 @@
 //! Budgets for the instructions and allocations of a request, and for the memory of a key. These
 //! figures depend little on the machine and its load, so CI checks them.
 //!
-//! The tests measure the binary that `make test-ecosystem` builds (`.config/quick.toml`), so the counts are
+//! The tests measure the binary that `make test` builds (`.config/quick.toml`), so the counts are
 //! not those of a release build. But a change that makes requests more expensive does so in both.
 //! If a change is worth its cost, raise the budget and give the reason. If a change makes requests
 //! cheaper, lower the budget, so that the gain is kept.
