@@ -62,7 +62,7 @@ impl<'a> Args<'a> {
         self.len() == 0
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
         match self.0 {
             View::Spans { bytes, spans, .. } => bytes.get(spans.get(index)?.range()),

@@ -254,7 +254,7 @@ impl Shard {
 
     /// The table of the key's slot. `None` if this shard has not created the key's database yet:
     /// see [`Databases`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn table(&self, key: &Key<'_>) -> Option<&Table<Entry>> {
         Some(self.database(key.db())?.table(self.placement.index(key.slot())))
     }

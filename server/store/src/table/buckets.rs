@@ -55,7 +55,7 @@ impl<R> Buckets<R> {
     }
 
     /// The bucket that a hash addresses, and its number. `None` if there are no buckets.
-    #[inline]
+    #[inline(always)]
     pub(super) fn addressed(&self, hash: u64) -> Option<(usize, &Bucket<R>)> {
         match self {
             Buckets::Small(segment) => {
