@@ -187,15 +187,15 @@ fn random_queries_find_old_values_when_one_kind_of_rule_is_off() {
     const GUARDS: [(&str, usize); 11] = [
         ("drop", 0),
         ("parts", 1),
-        ("reverse-queries", 3),
-        ("spellings", 6),
-        ("whole-groups", 7),
-        ("optional-filters", 9),
-        ("outer-joins", 11),
-        ("lists", 14),
-        ("loose-texts", 25),
-        ("filters", 36),
-        ("functions", 39),
+        ("reverse-queries", 4),
+        ("spellings", 9),
+        ("whole-groups", 10),
+        ("optional-filters", 11),
+        ("outer-joins", 13),
+        ("lists", 18),
+        ("loose-texts", 29),
+        ("filters", 37),
+        ("functions", 56),
     ];
     // The invalidations of races would hide old values by chance. Rules are the same for any number
     // of nodes.
