@@ -24,10 +24,6 @@ const PROXIES_FROM: usize = 49;
 /// Frontends have the addresses that nodes from this number on would have.
 const FRONTENDS_FROM: usize = 39;
 
-/// The `--node-timeout` of the tests that inject no fault. They run side by side, so a healthy node can
-/// get no CPU time for longer than the default.
-const LONG_NODE_TIMEOUT: &str = "10s";
-
 /// Options of a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
@@ -136,7 +132,7 @@ impl Cluster {
         let arguments = self.arguments(number, &directory);
         command.args(arguments).current_dir(&directory).stdin(Stdio::null());
         command.envs((!self.options.has_audit).then_some(("FOREBAY_AUDIT_INTERVAL", "off")));
-        command.envs(is_without_faults().then_some(("FOREBAY_NODE_TIMEOUT", LONG_NODE_TIMEOUT)));
+        command.envs(long_node_timeout().map(|timeout| ("FOREBAY_NODE_TIMEOUT", timeout)));
         let address = self.network.address(number);
         let advertised = self.advertised(number);
         if self.options.has_link_proxies {
@@ -327,9 +323,15 @@ impl Drop for Cluster {
     }
 }
 
-/// True if .config/nextest.toml runs this test side by side with others.
-fn is_without_faults() -> bool {
-    std::env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group == "without-faults")
+/// The `--node-timeout` of a test that .config/nextest.toml runs side by side with others. A healthy node
+/// can then get no CPU time for longer than the default, which would be a fault that the test has not caused.
+fn long_node_timeout() -> Option<&'static str> {
+    match std::env::var("NEXTEST_TEST_GROUP").ok()?.as_str() {
+        "without-faults" => Some("10s"),
+        // These tests wait that long for each node that they stop.
+        "with-faults" => Some("4s"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
