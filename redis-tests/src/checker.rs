@@ -12,6 +12,7 @@
 //! - [`faults`] and [`node_faults`] inject faults; [`guard`] switches off protections against
 //!   stale values, and then the checker must find such values;
 //! - [`ages`] checks how long a replaced value is served while the database is busy;
+//! - [`switchovers`] checks the same while the primary moves to other servers;
 //! - [`cache_aside`] is the same workload with redis-server and cache-aside code.
 //!
 //! The other checkers need no database:
@@ -39,6 +40,7 @@ pub mod readers;
 pub mod register_check;
 pub mod registers;
 pub mod replica;
+pub mod switchovers;
 pub mod transaction_check;
 pub mod transaction_order;
 pub mod transactions;

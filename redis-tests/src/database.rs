@@ -79,6 +79,38 @@ impl Database {
         self.runtime.block_on(TestPgBouncer::start(&self.postgres, mode))
     }
 
+    /// Makes a pooler send new transactions to this instance.
+    pub fn take_over(&self, pooler: &TestPgBouncer) {
+        self.runtime.block_on(pooler.lead_to(&self.postgres));
+    }
+
+    /// Makes a pooler refuse all further logins.
+    pub fn lock_out(&self, pooler: &TestPgBouncer) {
+        self.runtime.block_on(pooler.forget_users());
+    }
+
+    /// Makes all sessions read-only by default, as a blue/green switchover does.
+    pub fn make_read_only(&self) {
+        self.sql("ALTER SYSTEM SET default_transaction_read_only = on");
+        self.sql("SELECT pg_reload_conf()");
+        self.await_sql("SHOW default_transaction_read_only", "on");
+    }
+
+    /// Replaces the server by that in the folder `programs`, with `pg_upgrade`.
+    pub fn upgrade(&mut self, programs: &std::path::Path) {
+        self.runtime.block_on(self.postgres.upgrade(programs));
+    }
+
+    /// Shuts the instance down cleanly. Standbys receive all of its log first.
+    pub fn shut_down(&mut self) {
+        self.runtime.block_on(self.postgres.shut_down());
+    }
+
+    /// The server's version, such as 170002.
+    pub fn version(&self) -> u32 {
+        self.sql("SHOW server_version_num").parse().expect("a version is a number")
+    }
+
     /// The URL for Forebay's `--origin`.
     pub fn url(&self) -> String {
         self.postgres.url(NAME)

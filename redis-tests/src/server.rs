@@ -160,6 +160,11 @@ impl Forebay {
             let ports = ports();
             (options.command(binary(), directory, ports), ports)
         };
+        Self::launch_by(command)
+    }
+
+    /// As [`Self::start`], with a function that makes the command for each attempt.
+    pub fn launch_by(command: impl FnMut(&Path) -> (Command, ForebayPorts)) -> Result<Self, StartError> {
         let (process, ports) = ServerProcess::start("forebay", command, |ports| answers(ports.resp))?;
         Ok(Self { process, ports })
     }

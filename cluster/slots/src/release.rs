@@ -46,6 +46,10 @@ pub mod levels {
     pub const SUSPENDED_GROUPS: Release = Release::new(0, 13);
     /// A pending write names the owners whose writes it includes.
     pub const JOURNAL_SOURCES: Release = Release::new(0, 14);
+    /// The feed leader announces its database server, and the other nodes leave the former one.
+    pub const FOLLOWED_SERVER: Release = Release::new(0, 15);
+    /// `forebay feed pause` removes the feeds' objects from the database for a while.
+    pub const PAUSED_FEEDS: Release = Release::new(0, 15);
 }
 
 impl Release {

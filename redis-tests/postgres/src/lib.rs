@@ -36,6 +36,7 @@ mod pgbouncer;
 pub mod ports;
 mod programs;
 mod session;
+mod upgrade;
 
 /// Time limit for an instance to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,6 +61,8 @@ pub struct TestPostgres {
     directory: PathBuf,
     port: u16,
     server: Option<Child>,
+    /// The program `postgres`.
+    program: PathBuf,
 }
 
 impl TestPostgres {
@@ -75,7 +78,7 @@ impl TestPostgres {
             if settings.contains(&("fsync", "on")) { new_directory_in(&std::env::temp_dir()) } else { own_directory() };
         copy(&template(), &directory.join("data"));
         let [port] = free_ports();
-        let mut postgres = TestPostgres { directory, port, server: None };
+        let mut postgres = TestPostgres { directory, port, server: None, program: program("postgres") };
         postgres.configure(settings);
         postgres.start_again().await;
         postgres
@@ -145,7 +148,7 @@ impl TestPostgres {
         assert!(self.server.is_none(), "the instance runs already");
         let log = self.directory.join("log");
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&log).expect("the log can be opened");
-        let mut command = unprivileged(&program("postgres"));
+        let mut command = unprivileged(&self.program);
         command.arg("-D").arg(self.data_directory()).stdin(Stdio::null());
         command.stdout(file.try_clone().expect("the log can be shared")).stderr(file);
         self.server = Some(command.spawn().expect("postgres can be run"));
@@ -189,7 +192,7 @@ impl TestPostgres {
         // The file is missing if the instance was shut down.
         let _removed = std::fs::remove_file(directory.join("data/postmaster.pid"));
         let [port] = free_ports();
-        let copied = TestPostgres { directory, port, server: None };
+        let copied = TestPostgres { directory, port, server: None, program: self.program.clone() };
         copied.set(&[("port", &port.to_string()), ("unix_socket_directories", &copied.directory.to_string_lossy())]);
         copied
     }

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
+use rustix::process::Signal;
+
 use crate::ports::free_ports;
-use crate::{SUPERUSER, TestPostgres, has_ended, own_directory, unprivileged, wait_until};
+use crate::{SUPERUSER, TestPostgres, has_ended, own_directory, send, unprivileged, wait_until};
 
 /// The place where Debian installs the program. It is in the PATH of root only.
 const DEBIAN_PROGRAM: &str = "/usr/sbin/pgbouncer";
@@ -63,6 +65,28 @@ impl TestPgBouncer {
         })
         .await;
         pooler
+    }
+
+    /// Sends new transactions to another instance. Clients keep their connections.
+    pub async fn lead_to(&self, postgres: &TestPostgres) {
+        let ini = std::fs::read_to_string(self.directory.join("pgbouncer.ini")).expect("pgbouncer.ini can be read");
+        let (before, after) = ini.split_once("port=").expect("it names the server's port");
+        let after = after.trim_start_matches(|sign: char| sign.is_ascii_digit());
+        self.reload("pgbouncer.ini", &format!("{before}port={}{after}", postgres.port())).await;
+    }
+
+    /// Refuses all further logins, as after a change of the password.
+    pub async fn forget_users(&self) {
+        self.reload("users.txt", "\"nobody\" \"\"\n").await;
+    }
+
+    async fn reload(&self, file: &str, text: &str) {
+        let reloads =
+            || std::fs::read_to_string(self.directory.join("log")).unwrap_or_default().matches("got SIGHUP").count();
+        let before = reloads();
+        std::fs::write(self.directory.join(file), text).expect("the file can be written");
+        send(Signal::HUP, self.pid());
+        wait_until("PgBouncer has read its files again", || reloads() > before).await;
     }
 
     /// The URL of a database, through this PgBouncer.

@@ -1,5 +1,6 @@
 //! A model of Postgres: versions of rows, snapshots, a commit log with one replication slot, and
-//! read replicas. As in Postgres, a commit is in the log before snapshots see it.
+//! read replicas. As in Postgres, a commit is in the log before snapshots see it. After a switchover,
+//! open sessions stay at the former primary, which is read-only.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -38,6 +39,8 @@ pub(crate) struct Database {
     log: Vec<(ModelCommit, Duration)>,
     rows: BTreeMap<String, Vec<(u64, Option<String>)>>,
     slot: Slot,
+    /// The length of the log and the generation of the slot at each former primary.
+    former: Vec<(usize, u32)>,
     /// The number of commits that the replica has applied.
     replayed: usize,
     replica_stalled_until: Duration,
@@ -124,6 +127,13 @@ impl Database {
 
     pub(crate) fn drop_slot(&mut self) {
         self.slot = Slot { generation: self.slot.generation + 1, confirmed: self.all_visible(), ..self.slot };
+    }
+
+    /// Promotes a standby that has all commits, and lets the primary's address lead to it.
+    pub(crate) fn switch_over(&mut self) {
+        assert_eq!(self.all_visible(), self.log.len(), "a switchover waits for all commits");
+        self.former.push((self.log.len(), self.slot.generation));
+        self.drop_slot();
     }
 
     pub(crate) fn stall_replica(&mut self, until: Duration) {
@@ -216,6 +226,23 @@ impl Database {
         Some(ModelReply { clock: now(), snapshot: snapshot.to_string(), ..reply })
     }
 
+    /// As [`Self::answer`], at the former primary `server`. It refuses writes.
+    fn answer_at_former(&self, server: usize, request: ModelRequest) -> Option<ModelReply> {
+        let (end, generation) = self.former[server];
+        let snapshot = Snapshot::new(Xid(end as u64 + 1), Xid(end as u64 + 1), Vec::new()).expect("a valid snapshot");
+        let reply =
+            ModelReply { clock: now(), snapshot: snapshot.to_string(), is_read_only: true, ..ModelReply::default() };
+        match request {
+            ModelRequest::Load { keys } => {
+                let values = Vec::from_iter(keys.iter().map(|key| self.value(key, |xid| xid <= end as u64)));
+                trace::request(format_args!("LOAD at the former primary {keys:?} -> {values:?}"));
+                Some(ModelReply { values, ..reply })
+            }
+            ModelRequest::Write { .. } => None,
+            ModelRequest::Poll { .. } => Some(ModelReply { slot: format!("slot_{generation}"), ..reply }),
+        }
+    }
+
     /// The time before a request takes effect, and the time from then until its reply.
     fn delays(&self, request: &ModelRequest) -> [Duration; 2] {
         let work = if now() < self.slow_until { millis(0..500) } else { millis(0..5) };
@@ -241,11 +268,18 @@ async fn listen(world: &'static World, port: u16) -> turmoil::Result {
 
 async fn serve_session(world: &World, port: u16, stream: TcpStream) -> Option<()> {
     let (mut lines, mut cursor) = (BufReader::new(stream).lines(), None);
+    let server = (port == PRIMARY).then(|| world.database.borrow().former.len());
+    let name = server.map(|server| format!("primary {server}")).unwrap_or_default();
+    lines.get_mut().write_all((name + "\n").as_bytes()).await.ok()?;
     loop {
         let request = serde_json::from_str(&lines.next_line().await.ok()??).ok()?;
         let [before, after] = world.database.borrow().delays(&request);
         sleep(before).await;
-        let reply = world.database.borrow_mut().answer(request, port, &mut cursor)?;
+        let former = server.filter(|server| *server < world.database.borrow().former.len());
+        let reply = match former {
+            Some(server) => world.database.borrow().answer_at_former(server, request)?,
+            None => world.database.borrow_mut().answer(request, port, &mut cursor)?,
+        };
         sleep(after).await;
         lines.get_mut().write_all((serde_json::to_string(&reply).ok()? + "\n").as_bytes()).await.ok()?;
     }

@@ -68,6 +68,10 @@ pub(crate) enum Scene {
     DroppedSlot,
     /// The feed stalls for longer than the limit on staleness
     StalledFeed,
+    /// A row changes at a new primary while all connections lead to the former one, and SYNC follows
+    Switchover,
+    /// The same without SYNC, so only the limit on staleness holds
+    QuietSwitchover,
     /// A client reads at an isolated owner after a write at its successor
     IsolatedOwner,
     /// An owner is isolated while it sends a large transaction to its replicas
@@ -124,6 +128,8 @@ impl Scene {
             | Scene::MissedRemoval
             | Scene::FailedReport
             | Scene::DroppedSlot
+            | Scene::Switchover
+            | Scene::QuietSwitchover
             | Scene::StalledFeed => rows,
             Scene::ForgottenChange => Plan { read_replicas: 1, ..rows },
             Scene::LaggingReadReplica => Plan { read_replicas: 2, row_ttl: "100ms", ..rows },
@@ -165,6 +171,8 @@ impl Scene {
             Scene::FailedReport => stage().failed_report(faults).await,
             Scene::DroppedSlot => stage().dropped_slot(faults).await,
             Scene::StalledFeed => stage().stalled_feed(faults).await,
+            Scene::Switchover => stage().switchover().await,
+            Scene::QuietSwitchover => stage().quiet_switchover().await,
             Scene::IsolatedOwner => stage().isolated_owner(faults).await,
             Scene::TornTransaction => stage().torn_transaction(faults).await,
             Scene::WatchedKey => stage().watched_key().await,

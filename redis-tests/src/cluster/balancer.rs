@@ -1,13 +1,13 @@
 //! A load balancer for clients that know only one address. Each connection goes to the next node
-//! that accepts it.
+//! that accepts it. With one server, it stands for a host name that can be moved.
 //!
 //! It forwards the bytes and the end of each direction. If a node resets a connection, the client
 //! sees a normal close, so tests that count resets must not use the balancer.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ const CONNECTING: Duration = Duration::from_secs(1);
 /// them.
 pub struct Balancer {
     address: SocketAddr,
+    nodes: Arc<Mutex<Vec<SocketAddr>>>,
     should_stop: Arc<AtomicBool>,
     accepting: Option<JoinHandle<()>>,
 }
@@ -32,8 +33,15 @@ impl Balancer {
         let address = listener.local_addr().expect("it is bound");
         let should_stop = Arc::<AtomicBool>::default();
         let over = Arc::clone(&should_stop);
-        let accepting = Some(thread::spawn(move || accept(&listener, &nodes.into(), &over)));
-        Self { address, should_stop, accepting }
+        let nodes = Arc::new(Mutex::new(nodes));
+        let shared = Arc::clone(&nodes);
+        let accepting = Some(thread::spawn(move || accept(&listener, &shared, &over)));
+        Self { address, nodes, should_stop, accepting }
+    }
+
+    /// Sends new connections to `server`. Open ones stay where they are.
+    pub fn lead_to(&self, server: SocketAddr) {
+        *self.nodes.lock().expect("no thread panics while it holds the lock") = vec![server];
     }
 
     /// The address for clients.
@@ -53,13 +61,14 @@ impl Drop for Balancer {
     }
 }
 
-fn accept(listener: &TcpListener, nodes: &Arc<[SocketAddr]>, over: &AtomicBool) {
+fn accept(listener: &TcpListener, nodes: &Mutex<Vec<SocketAddr>>, over: &AtomicBool) {
     let next = Arc::<AtomicUsize>::default();
     while let Ok((client, _)) = listener.accept() {
         if over.load(Ordering::SeqCst) {
             return;
         }
-        let (nodes, next) = (Arc::clone(nodes), Arc::clone(&next));
+        let (nodes, next) =
+            (nodes.lock().expect("no thread panics while it holds the lock").clone(), Arc::clone(&next));
         // The client's connection is closed if no node accepts it.
         thread::spawn(move || drop(carry(&client, &nodes, &next)));
     }

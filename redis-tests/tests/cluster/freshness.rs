@@ -5,6 +5,7 @@ mod checker;
 mod commits;
 mod derived;
 mod sqlite;
+mod switchovers;
 mod sync;
 mod tracking;
 mod verify;

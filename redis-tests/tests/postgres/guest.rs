@@ -1,10 +1,15 @@
 //! Forebay beside an administrator's and an application's work.
 
 mod audit;
+mod definitions;
+mod outages;
 mod restores;
+mod rights;
 mod staleness;
 mod starts;
+mod switchovers;
 mod triggers;
+mod upgrades;
 
 use std::time::Duration;
 
@@ -13,9 +18,11 @@ use forebay_redis_tests::connection::Connection;
 use forebay_redis_tests::database::Database;
 use forebay_redis_tests::process::eventually;
 use forebay_redis_tests::reply::Reply;
-use forebay_redis_tests::server::Forebay;
+use forebay_redis_tests::server::{Forebay, ForebayOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+const FEEDS: [&str; 2] = ["wal", "notify"];
 
 const USERS: &str =
     "CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, 'Ann'), (2, 'Bob');";
@@ -34,6 +41,16 @@ impl Guest {
 
     fn of(database: Database, groups: &str, args: &[&str]) -> Guest {
         let mut guest = Guest::starting(database, groups, args);
+        guest.await_followed();
+        guest
+    }
+
+    /// As [`Self::of`], for a node that reaches the database by `url`.
+    fn at(database: Database, url: &str, groups: &str, args: &[&str]) -> Guest {
+        let mut options = ForebayOptions::in_front_of(url, groups);
+        options.args.extend(args.iter().map(ToString::to_string));
+        let node = Forebay::start(options).unwrap_or_else(|error| panic!("{error}"));
+        let mut guest = Guest { client: node.connect(), node, database };
         guest.await_followed();
         guest
     }

@@ -57,7 +57,7 @@ fn assert_loads_writes_and_follows(database: &Database, node: &Forebay) {
 
 /// Allows `app` only with TLS and a password in clear text, as Amazon RDS does with IAM. Returns the
 /// file with the server's certificate.
-fn force_tls(database: &mut Database) -> String {
+pub(crate) fn force_tls(database: &mut Database) -> String {
     let data = database.sql("SHOW data_directory");
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let access = "host all postgres all trust\nhostssl all app all password".to_owned();

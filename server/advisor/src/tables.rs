@@ -170,6 +170,15 @@ fn failed(config: &OriginConfig, error: SessionError) -> TablesError {
 }
 
 impl ServedTables {
+    /// The `groups` of an earlier listing, as they would be with the present configuration.
+    pub fn unlisted(config: &OriginConfig, mut groups: Vec<GroupConfig>, own: &[GroupConfig]) -> ServedTables {
+        groups.retain(|table| !own.iter().any(|own| own.name == table.name || own.key.covers(&table.key)));
+        for group in &mut groups {
+            (group.is_read_only, group.reads) = (config.tables_are_read_only, config.tables_reads);
+        }
+        ServedTables { groups, ..ServedTables::default() }
+    }
+
     /// Messages for the user: the change feed of each table, and the reasons against a better feed.
     pub fn sentences(&self) -> Vec<String> {
         let of = |following: &Following| {

@@ -4,25 +4,36 @@
 //! refuses a pooler that shares sessions between clients, before it has changed a session.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use forebay_origin::internals::{Database, Login, Purpose, SessionError, Wire, classified, session_error};
+use forebay_origin::Origin;
+use forebay_origin::internals::{
+    Database, Endpoint, Generation, Login, OWN_PATH, Purpose, SessionError, Wire, classified, session_error,
+};
 use sqlx::postgres::{PgConnection, PgListener};
 
+use super::config::FeedConfig;
+use super::witness::Followed;
+
 /// The settings of each session. With the first four, every server prints values in the same way.
-/// With the next one, a role that is read-only by default can create publications and triggers.
-/// The feed's statements must not make serializable transactions fail. The last two keep queries of the catalog fast: Postgres would compile some of them, and would
-/// read all of `pg_inherits` once for each partition.
+/// The feed's statements must not make serializable transactions fail, or call another role's
+/// function. The last two keep queries of the catalog fast: Postgres would compile some of them, and
+/// would read all of `pg_inherits` once for each partition.
 const SETTINGS: [(&str, &str); 8] = [
     ("datestyle", "ISO"),
     ("intervalstyle", "postgres"),
     ("bytea_output", "hex"),
     ("extra_float_digits", "3"),
-    ("default_transaction_read_only", "off"),
     ("default_transaction_isolation", "read committed"),
+    ("search_path", OWN_PATH),
     ("jit", "off"),
     ("enable_seqscan", "off"),
 ];
+
+/// Lets a role that is read-only by default create publications and triggers. A whole server that is
+/// read-only stays so, because it may be about to be replaced.
+const ALLOW_WRITES: &str = "SELECT set_config(name, 'off', false) FROM pg_settings \
+    WHERE name = 'default_transaction_read_only' AND source IN ('global', 'database', 'user', 'database user', 'client')";
 
 /// The time limit for the login at one host. A serverless database needs some seconds to wake up.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -49,44 +60,70 @@ pub(crate) struct Address {
     /// The `application_name` of [`Address::connect`].
     name: String,
     pub(super) user: String,
+    /// Refuses a former primary. Short-lived connections need none.
+    endpoint: Option<Arc<Endpoint>>,
 }
 
 impl Address {
     /// Reads a `postgres://` URL. `name` is the `application_name` of the connections.
     pub(crate) fn parse(url: &str, name: &str) -> Result<Self, String> {
         let database = Database::parse(url)?;
-        Ok(Address { user: database.user().to_owned(), name: name.to_owned(), database: Arc::new(database) })
+        Ok(Address {
+            user: database.user().to_owned(),
+            name: name.to_owned(),
+            database: Arc::new(database),
+            endpoint: None,
+        })
+    }
+
+    /// The address of a running feed.
+    pub(super) fn of_feed(url: &str, config: &FeedConfig) -> Result<Self, String> {
+        let endpoint = config.endpoints.as_ref().map(|endpoints| Arc::clone(&endpoints.of_feeds));
+        Ok(Address { endpoint, ..Address::parse(url, &config.name)? })
+    }
+
+    /// The address for further queries of the feed leader. `None` unless the origin is Postgres.
+    pub(super) fn of_origin(origin: &Origin, purpose: &str) -> Option<Self> {
+        let address = Address::parse(origin.config().feed_url(), &format!("{} {purpose}", origin.config().feed_name));
+        Some(Address { endpoint: Some(Arc::clone(origin.endpoint_of_feeds())), ..address.ok()? })
+    }
+
+    /// Connections of an earlier generation may lead to a former primary.
+    pub(super) fn generation(&self) -> Generation {
+        self.endpoint.as_ref().map(|endpoint| endpoint.generation()).unwrap_or_default()
     }
 
     /// Opens an ordinary connection with further `settings`, such as `lock_timeout`.
     pub(super) async fn connect(&self, settings: &[(&'static str, String)]) -> Result<PgConnection, SessionError> {
-        self.connect_as(&self.name, settings).await
+        Ok(self.connect_as(&self.name, settings).await?.0)
     }
 
-    /// As [`Address::connect`], with another `application_name`.
+    /// As [`Address::connect`], with another `application_name`. Also returns the server, unless it is a
+    /// standby.
     pub(super) async fn connect_as(
         &self,
         name: &str,
         settings: &[(&'static str, String)],
-    ) -> Result<PgConnection, SessionError> {
-        let mut login = self.own_session(name).await?;
+    ) -> Result<(PgConnection, Option<Followed>), SessionError> {
+        let (mut login, generation) = self.own_session(name).await?;
         configure(&mut login, &[settings, &[unread_limit()]].concat()).await?;
-        login.into_connection(STATEMENTS).await
+        let followed = login.reached.take().map(|reached| Followed { server: reached.server, generation });
+        Ok((login.into_connection(STATEMENTS).await?, followed))
     }
 
     /// Opens an ordinary connection, but not to a standby. After a failover, the primary's name can
-    /// lead to one for some seconds, and the connection would stay there.
-    pub(super) async fn connect_to_primary(&self) -> Result<PgConnection, SessionError> {
-        let login = self.own_session(&self.name).await?;
+    /// lead to one for some seconds, and the connection would stay there. It keeps the search path of the loads.
+    pub(super) async fn connect_to_primary(&self) -> Result<(PgConnection, Generation), SessionError> {
+        let (login, generation) = self.own_session(&self.name).await?;
         match login.server.is_standby {
             true => Err(SessionError::Unreachable("the server is a standby".to_owned())),
-            false => login.into_connection(STATEMENTS).await,
+            false => Ok((login.into_connection(STATEMENTS).await?, generation)),
         }
     }
 
     /// Opens a connection that listens on `channel`.
     pub(super) async fn listen(&self, name: &str, channel: &str) -> Result<PgListener, SessionError> {
-        let mut login = self.own_session(name).await?;
+        let (mut login, _) = self.own_session(name).await?;
         login.configure(&[unread_limit()]).await?;
         let mut listener = login.into_listener().await?;
         listener.listen(channel).await.map_err(session_error)?;
@@ -95,6 +132,7 @@ impl Address {
 
     /// Opens a replication connection.
     pub(super) async fn replicate(&self, name: &str) -> Result<Wire, SessionError> {
+        let began = Instant::now();
         let login = self.database.log_in(Purpose::replication(name, LOGIN_TIMEOUT)).await;
         let mut login = login.map_err(|error| match error {
             SessionError::Statement { code, message, .. } if is_of_pooler(&code, &message) => {
@@ -102,6 +140,7 @@ impl Address {
             }
             other => other,
         })?;
+        self.admit(&login, began)?;
         configure(&mut login, &[]).await?;
         Ok(login.into_wire())
     }
@@ -113,7 +152,8 @@ impl Address {
     }
 
     /// A session that no other client gets.
-    async fn own_session(&self, name: &str) -> Result<Login, SessionError> {
+    async fn own_session(&self, name: &str) -> Result<(Login, Generation), SessionError> {
+        let began = Instant::now();
         let log_in = async || self.database.log_in(Purpose::feed(name, LOGIN_TIMEOUT)).await.map_err(classified);
         let mut login = log_in().await?;
         if login.server.is_proxied && are_shared(&mut login, &mut log_in().await?).await? {
@@ -122,7 +162,11 @@ impl Address {
                  in transaction mode, so the feed would miss changes",
             ));
         }
-        Ok(login)
+        self.admit(&login, began).map(|generation| (login, generation))
+    }
+
+    fn admit(&self, login: &Login, began: Instant) -> Result<Generation, SessionError> {
+        self.endpoint.as_ref().map_or(Ok(Generation::default()), |it| it.admit(login.reached.as_ref(), began))
     }
 }
 
@@ -138,7 +182,11 @@ fn unread_limit() -> (&'static str, String) {
 
 async fn configure(login: &mut Login, more: &[(&'static str, String)]) -> Result<(), SessionError> {
     let usual = SETTINGS.map(|(name, value)| (name, value.to_owned()));
-    login.configure(&[&usual, more].concat()).await
+    login.configure(&[&usual, more, &[("forebay.search_path", login.search_path.clone())]].concat()).await?;
+    if login.server.is_read_only && !login.server.is_standby {
+        login.query(ALLOW_WRITES).await?;
+    }
+    Ok(())
 }
 
 /// True if two connections get the same backend, or if the backend of a connection changes. The

@@ -1,13 +1,21 @@
 //! Follows a source of changes, and tries again after each failure.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
 
 use forebay_origin::internals::SessionError;
 
+use super::change::FeedEvent;
 use super::outlet::{End, Outlet};
+use super::status::FeedState;
+use super::witness::MOVED;
 
 /// A source of changes, followed while its feed is open.
 pub(super) trait Source {
+    /// The time that it gets to clean up at a former primary.
+    const TIME_TO_LEAVE: Duration = Duration::ZERO;
+
     /// The outlet that sends the feed's events.
     fn outlet(&mut self) -> &mut Outlet;
 
@@ -25,17 +33,33 @@ pub(super) trait Source {
 }
 
 /// Follows the source until the feed is closed, with a pause after each attempt.
-pub(super) async fn follow_until_closed(mut source: impl Source) {
+pub(super) async fn follow_until_closed<S: Source>(mut source: S) {
     loop {
-        let closing = source.outlet().closing.clone();
+        let Outlet { closing, witness, queue, config, .. } = source.outlet();
+        let (closing, witness, queue, sends_marks) =
+            (closing.clone(), Arc::clone(witness), queue.clone(), config.sends_marks);
+        let moved = async {
+            let proven_at = witness.moved().await;
+            // The later marks were about the former server.
+            if sends_marks && let Ok(room) = queue.room_for(0).await {
+                room.send(FeedEvent::Mark(proven_at));
+            }
+            tokio::time::sleep(S::TIME_TO_LEAVE).await;
+        };
         let end = tokio::select! {
             () = closing.cancelled() => End::Closed,
             Err(end) = source.follow() => end,
+            () = moved => End::Moved,
         };
+        witness.leave();
         match end {
             End::Closed => return,
             End::Failed(error) => source.failed(&error),
             End::Lost(reason) => source.lost(reason),
+            End::Moved => {
+                tracing::warn!("the change feed connects again, because {MOVED}");
+                source.outlet().health.update(|status| status.state = FeedState::Starting);
+            }
         }
         if source.outlet().pause().await.is_err() {
             return;

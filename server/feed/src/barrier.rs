@@ -10,10 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use forebay_origin::ServerId;
 use forebay_origin::internals::SessionError;
 use tokio::sync::watch;
 
 use super::status::{Health, count};
+use super::witness::Witness;
 
 /// The interval at which a waiting caller checks whether the feed has failed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -23,6 +25,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 pub struct Barrier {
     /// The last request that it answers.
     number: u64,
+    /// The server whose commits it covers.
+    server: Option<ServerId>,
     outcome: Result<(), BarrierError>,
 }
 
@@ -42,6 +46,7 @@ pub enum BarrierError {
 pub(super) struct Barriers {
     requested: watch::Sender<u64>,
     passed: watch::Sender<Barrier>,
+    witness: Arc<Witness>,
     health: Arc<Health>,
 }
 
@@ -52,19 +57,36 @@ pub(super) struct BarrierRequests {
     /// The number of the last barrier that was sent. If the feed starts again before it has sent a
     /// barrier, the requests of that barrier are still open.
     answered: u64,
+    witness: Arc<Witness>,
     health: Arc<Health>,
 }
 
 impl Barriers {
-    pub(super) fn new(health: &Arc<Health>) -> (Barriers, BarrierRequests) {
+    pub(super) fn new(health: &Arc<Health>, witness: &Arc<Witness>) -> (Barriers, BarrierRequests) {
         let (requested, received) = watch::channel(0);
-        let passed = watch::Sender::new(Barrier { number: 0, outcome: Ok(()) });
-        let requests = BarrierRequests { requested: received, answered: 0, health: Arc::clone(health) };
-        (Barriers { requested, passed, health: Arc::clone(health) }, requests)
+        let passed = watch::Sender::new(Barrier { number: 0, server: None, outcome: Ok(()) });
+        let (health, witness) = (Arc::clone(health), Arc::clone(witness));
+        let requests = BarrierRequests {
+            requested: received,
+            answered: 0,
+            witness: Arc::clone(&witness),
+            health: Arc::clone(&health),
+        };
+        (Barriers { requested, passed, witness, health }, requests)
     }
 
-    /// Requests a barrier, and waits until it is passed.
+    /// Waits until a new barrier is passed on the server that the primary's URL leads to.
     pub(super) async fn wait(&self) -> Result<(), BarrierError> {
+        loop {
+            match self.witness.confirm(self.request()).await.map_err(BarrierError::Down)? {
+                Some(outcome) => return outcome,
+                None => tokio::time::sleep(CHECK_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Requests a barrier, and waits until it is passed. Also returns its server.
+    async fn request(&self) -> (Option<ServerId>, Result<(), BarrierError>) {
         let mut number = 0;
         self.requested.send_modify(|last| {
             *last += 1;
@@ -73,14 +95,14 @@ impl Barriers {
         let mut passed = self.passed.subscribe();
         loop {
             if self.requested.is_closed() {
-                return Err(BarrierError::Closed);
+                return (None, Err(BarrierError::Closed));
             }
             if let Some(failure) = self.health.failure() {
-                return Err(BarrierError::Down(failure));
+                return (None, Err(BarrierError::Down(failure)));
             }
             let passing = passed.wait_for(|barrier| barrier.number >= number);
             if let Ok(Ok(barrier)) = tokio::time::timeout(CHECK_INTERVAL, passing).await {
-                return barrier.outcome.clone();
+                return (barrier.server.clone(), barrier.outcome.clone());
             }
         }
     }
@@ -110,7 +132,7 @@ impl BarrierRequests {
             (None, Some((groups, reason))) => Err(BarrierError::Excluded { groups, reason }),
             (None, None) => Ok(()),
         };
-        Barrier { number, outcome }
+        Barrier { number, server: self.witness.server(), outcome }
     }
 }
 
@@ -122,7 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_barrier_answers_only_the_requests_before_its_start() {
-        let (barriers, mut requests) = Barriers::new(&Arc::default());
+        let (barriers, mut requests) = Barriers::new(&Arc::default(), &Arc::new(Witness::new(None, &Arc::default())));
         let [mut first, mut second, mut late] = [(); 3].map(|()| barriers.wait().boxed());
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         let begun = requests.next().await;

@@ -4,7 +4,7 @@
 //! 1. A prepared statement depends on the tables that it names as `regclass` constants, without
 //!    locking them. Postgres analyses it again after any acknowledged change of their definitions,
 //!    or of the search path. The *glance* is such a statement. It returns the time of its analysis,
-//!    and reads no block.
+//!    and the [signs of a switchover](super::witness).
 //! 2. After a commit, [`OTHERS`] compares the few catalog rows that the glance does not cover.
 //! 3. If either result is new, [`VERSIONS`] compares all rows, because VACUUM also renews the
 //!    glance.
@@ -13,19 +13,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use forebay_origin::Snapshot;
 use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::{Snapshot, schemas_of_loads};
 use sqlx::postgres::PgConnection;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{AssertSqlSafe, FromRow};
 
 use super::change::FeedMemory;
 use super::definitions::Definitions;
+use super::outlet::Outlet;
 use super::parents::Parents;
 use super::server_state::snapshot_of;
 use super::tables::Survey;
+use super::witness::{SIGNS, Signs, Witness};
 
 /// If the database has committed anything, the tables are looked up after this many checks, because
-/// [`VERSIONS`] does not show all changes. For example, it omits a role's rights.
+/// [`VERSIONS`] does not show all changes. For example, it omits the size of rows.
 const CHECKS_PER_SURVEY: u32 = 10;
 
 /// A feed reads no changes during a survey. So without an alteration, the next one waits at least
@@ -40,9 +42,12 @@ const WAITS_IF_BUSY: u32 = 6;
 
 /// A text that changes with the catalog rows of the objects with the oids `$1` or the names `$2`.
 /// The query uses indexes, so its time does not depend on the number of other objects.
-const VERSIONS: &str = "
-    WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
-    SELECT concat_ws(' ', current_schemas(false), count(*), sum(xmin::text::int8)) FROM (
+const VERSIONS: &str = concat!(
+    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names, ",
+    schemas_of_loads!(),
+    " AS path)
+    SELECT concat_ws(' ', (SELECT path FROM asked), count(*), sum(xmin::text::int8),
+        ARRAY(SELECT (oid, rolsuper, rolbypassrls) FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit)) FROM (
         SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE c.oid = ANY (oids)
         UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_class c WHERE relname = ANY (names) AND relpersistence <> 't'
         UNION ALL SELECT a.xmin FROM asked, pg_catalog.pg_attribute a WHERE attrelid = ANY (oids) AND attnum > 0
@@ -53,30 +58,51 @@ const VERSIONS: &str = "
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_policy p WHERE polrelid = ANY (oids)
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE p.oid = ANY (oids)
         UNION ALL SELECT p.xmin FROM asked, pg_catalog.pg_proc p WHERE proname = ANY (names)
+        UNION ALL SELECT t.xmin FROM asked, pg_catalog.pg_type t WHERE t.oid = ANY (oids)
         UNION ALL SELECT e.xmin FROM asked, pg_catalog.pg_enum e WHERE enumtypid = ANY (oids)
-        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_namespace s WHERE nspname = ANY (names || current_schemas(false))
+        UNION ALL SELECT c.xmin FROM asked, pg_catalog.pg_collation c WHERE collname = ANY (names)
+        UNION ALL SELECT m.xmin FROM asked, pg_catalog.pg_ts_config_map m WHERE mapcfg = ANY (oids)
+        UNION ALL SELECT d.xmin FROM asked, pg_catalog.pg_ts_dict d WHERE d.oid = ANY (oids)
+        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_namespace s WHERE nspname = ANY (names || path)
         UNION ALL SELECT r.xmin FROM asked, pg_catalog.pg_publication_rel r WHERE prrelid = ANY (oids)
+        UNION ALL SELECT s.xmin FROM asked, pg_catalog.pg_subscription_rel s WHERE srrelid = ANY (oids)
+        UNION ALL SELECT xmin FROM pg_catalog.pg_operator WHERE oid >= 16384
+        UNION ALL SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384
+        UNION ALL SELECT xmin FROM pg_catalog.pg_auth_members
         UNION ALL SELECT xmin FROM pg_catalog.pg_publication
-    ) versions";
+    ) versions"
+);
 
-/// Writes a query like [`VERSIONS`] for publications, functions and enums, and for the names that a
-/// new function or table could take over. It has only the parts that find rows.
-const OTHERS: &str = "
-    WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
-    SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication'
+/// Writes a query like [`VERSIONS`] for the rows whose changes do not renew the glance: those of
+/// publications, casts, functions, enums and text search, of the roles if a table has row-level
+/// security, and the names that a new function or table could take over. It has only the parts that
+/// can find rows.
+const OTHERS: &str = concat!(
+    "WITH asked AS (SELECT $1::int8[]::oid[] AS oids, $2::text[]::name[] AS names)
+    SELECT 'SELECT ARRAY(SELECT xmin FROM pg_catalog.pg_publication UNION ALL SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384'
         || coalesce(string_agg(format(' UNION ALL SELECT xmin FROM pg_catalog.%s = ANY (%L)', part, list), ''), '') || ')::text'
+        || CASE WHEN EXISTS (SELECT FROM asked, pg_catalog.pg_class WHERE oid = ANY (oids) AND relrowsecurity) THEN
+            ' || ARRAY(SELECT xmin FROM pg_catalog.pg_auth_members)::text || ARRAY(SELECT (oid, rolsuper, rolbypassrls)
+                FROM pg_catalog.pg_roles WHERE rolsuper OR rolbypassrls OR NOT rolinherit)::text' ELSE '' END
     FROM asked, LATERAL (VALUES
         ('pg_proc WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_proc WHERE oid = ANY (oids))),
         ('pg_enum WHERE enumtypid', ARRAY(SELECT DISTINCT enumtypid::text FROM pg_catalog.pg_enum WHERE enumtypid = ANY (oids))),
+        ('pg_ts_config_map WHERE mapcfg', ARRAY(SELECT oid::text FROM pg_catalog.pg_ts_config WHERE oid = ANY (oids))),
+        ('pg_ts_dict WHERE oid', ARRAY(SELECT oid::text FROM pg_catalog.pg_ts_dict WHERE oid = ANY (oids))),
+        ('pg_collation WHERE collname', ARRAY(SELECT collname::text FROM pg_catalog.pg_collation WHERE collname = ANY (names) AND oid >= 16384)),
         ('pg_proc WHERE pronamespace > 11 AND proname', ARRAY(SELECT DISTINCT proname::text FROM pg_catalog.pg_proc WHERE proname = ANY (names))),
         ('pg_class WHERE relpersistence <> ''t'' AND relname', ARRAY(SELECT relname::text FROM pg_catalog.pg_class c
             JOIN pg_catalog.pg_namespace s ON s.oid = c.relnamespace
-            WHERE relname = ANY (names) AND nspname = ANY ((current_schemas(false))[2:])))
-    ) parts(part, list) WHERE list <> '{}'";
+            WHERE relname = ANY (names) AND nspname = ANY ((",
+    schemas_of_loads!(),
+    ")[2:])))
+    ) parts(part, list) WHERE list <> '{}'"
+);
 
 /// Watches the catalog rows of the objects that the last [`Survey`] has found.
 #[derive(Debug)]
 pub(super) struct CatalogWatch {
+    witness: Arc<Witness>,
     definitions: Arc<Definitions>,
     glance_query: Arc<str>,
     /// The result of [`OTHERS`] for these definitions.
@@ -124,9 +150,9 @@ struct Checked {
 }
 
 impl CatalogWatch {
-    /// `watch_every` is the interval of the feed's checks.
-    pub(super) fn new(survey: &Survey, watch_every: Duration) -> CatalogWatch {
+    pub(super) fn new(survey: &Survey, outlet: &Outlet) -> CatalogWatch {
         let mut watch = CatalogWatch {
+            witness: Arc::clone(&outlet.witness),
             definitions: Arc::default(),
             glance_query: Arc::default(),
             others_query: None,
@@ -137,7 +163,7 @@ impl CatalogWatch {
             began: None,
             next: Instant::now(),
             next_if_busy: Instant::now(),
-            usual_wait: watch_every * CHECKS_PER_SURVEY,
+            usual_wait: outlet.config.watch_every * CHECKS_PER_SURVEY,
             last_commit: None,
             is_unfinished: false,
             has_faults: false,
@@ -153,7 +179,11 @@ impl CatalogWatch {
     pub(super) async fn glance(&self, control: &mut PgConnection) -> Result<Glance, SessionError> {
         let query = sqlx::query(AssertSqlSafe(Arc::clone(&self.glance_query)));
         let row = query.fetch_one(control).await.map_err(session_error)?;
-        Ok(Glance { snapshot: snapshot_of(&row)?, analysed_at: row.try_get(1).map_err(session_error)?, others: None })
+        let (_, analysed_at, is_read_only, defaults, readers, logical_readers): (&str, _, _, _, _, _) =
+            FromRow::from_row(&row).map_err(session_error)?;
+        let snapshot = snapshot_of(&row)?;
+        self.witness.note_signs(Signs { is_read_only, defaults, readers, logical_readers }, snapshot.xmax());
+        Ok(Glance { snapshot, analysed_at, others: None })
     }
 
     /// True if the feed must look up its tables now. The snapshot `now` was taken before this call.
@@ -222,7 +252,7 @@ impl CatalogWatch {
         (self.definitions, self.others_query, self.doubts_partitions) = (Arc::clone(&survey.definitions), None, false);
         let tables: String = self.definitions.relations().map(|oid| format!(", '{oid}'")).collect();
         self.glance_query = Arc::from(format!(
-            "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now') \
+            "SELECT pg_catalog.pg_current_snapshot()::text, pg_catalog.timestamptz_send('now'), {SIGNS} \
              WHERE true OR ARRAY[NULL::regclass{tables}] IS NULL"
         ));
         (self.last_commit, self.has_faults) = (None, survey.covered.len() < survey.uses.len());

@@ -29,7 +29,8 @@ pub enum FeedEvent {
     /// [`ChangeFeed::pass`](super::ChangeFeed::pass) when all earlier events are applied.
     Barrier(Barrier),
     /// The events of all commits before this moment have been sent. Unlike a barrier, a mark costs the database
-    /// nothing. It comes about once a second, except from Kafka.
+    /// nothing. It comes about once a second, except from Kafka. It is earlier than the last one if the feed
+    /// may have been following a former primary.
     Mark(Instant),
 }
 

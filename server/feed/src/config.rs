@@ -7,6 +7,7 @@ use std::time::Duration;
 use forebay_origin::{KafkaConfig, Origin, OriginConfig, ReplicaIdentity};
 
 use super::change::FeedMemory;
+use super::witness::Endpoints;
 
 /// The configuration of a feed, and its limits.
 #[derive(Debug, Clone)]
@@ -41,6 +42,10 @@ pub struct FeedConfig {
     pub longest_pause: Duration,
     /// The URL at which the feed analyses queries. [`crate::follow`] sets it.
     pub url_of_loads: String,
+    /// The URLs that must lead to the feed's server. [`crate::follow`] sets them.
+    pub endpoints: Option<Endpoints>,
+    /// True while the feed has no groups because an operator has paused it.
+    pub is_paused: Arc<AtomicBool>,
     /// False while the cluster can have nodes before version 0.12, which need the former objects in the database.
     pub is_upgraded: Arc<AtomicBool>,
     /// True if the feed sends [marks](super::FeedEvent::Mark).
@@ -59,6 +64,7 @@ impl FeedConfig {
             kafka,
             replica_identity: origin.replica_identity(),
             is_upgraded: origin.upgraded(),
+            is_paused: Arc::clone(origin.feeds_paused()),
             ..FeedConfig::new(term, memory)
         }
     }
@@ -79,9 +85,15 @@ impl FeedConfig {
             first_pause: Duration::from_millis(50),
             longest_pause: Duration::from_secs(5),
             url_of_loads: String::new(),
+            endpoints: None,
+            is_paused: Arc::default(),
             is_upgraded: Arc::new(true.into()),
             sends_marks: false,
         }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused.load(Relaxed)
     }
 
     pub(super) fn is_upgraded(&self) -> bool {

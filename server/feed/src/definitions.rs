@@ -1,4 +1,4 @@
-//! Finds the tables, views, functions and types on which a group's values depend, and sums up their
+//! Finds the tables, views, functions, types and roles on which a group's values depend, and sums up their
 //! definitions. No feed reports a change of a definition, although it can change every value:
 //! `ALTER TYPE … RENAME VALUE`, `ALTER COLUMN … USING`, `CREATE OR REPLACE VIEW`.
 //!
@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crc::{CRC_64_XZ, Crc};
+use forebay_origin::schemas_of_loads;
 use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::types::Json;
@@ -23,39 +24,56 @@ pub(super) const SUM: Crc<u64> = Crc::<u64>::new(&CRC_64_XZ);
 /// The oid of `pg_class`, the catalog of tables and views.
 const RELATIONS: i64 = 1259;
 
+/// The object that every group uses. It stands for the role of the loads, and for the operators and
+/// casts of users, which a query does not name.
+const DATABASE: Object = Object(0);
+
 /// The objects of users that have one of the names in `$1`. Postgres' own objects have oids below
-/// 16384.
-const NAMED: &str = "
-    SELECT (o.catalog::oid::int8 << 32) + o.oid::int8, o.name::text, s.nspname::text, s.nspname = ANY (current_schemas(false))
+/// 16384, and of these, only the configurations of text search are altered in practice.
+const NAMED: &str = concat!(
+    "SELECT (o.catalog::oid::int8 << 32) + o.oid::int8, o.name::text, s.nspname::text, s.nspname = ANY ('pg_catalog'::name || ",
+    schemas_of_loads!(),
+    ")
     FROM (
         SELECT tableoid AS catalog, oid, relname AS name, relnamespace AS schema FROM pg_catalog.pg_class
-        WHERE relname = ANY ($1::text[]::name[]) AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relpersistence <> 't'
+        WHERE relname = ANY ($1::text[]::name[]) AND relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND relpersistence <> 't'
         UNION ALL SELECT tableoid, oid, proname, pronamespace FROM pg_catalog.pg_proc WHERE proname = ANY ($1::text[]::name[])
         UNION ALL SELECT tableoid, oid, typname, typnamespace FROM pg_catalog.pg_type
         WHERE typname = ANY ($1::text[]::name[]) AND typtype IN ('e', 'd')
-    ) o JOIN pg_catalog.pg_namespace s ON s.oid = o.schema WHERE o.oid >= 16384";
+        UNION ALL SELECT tableoid, oid, collname, collnamespace FROM pg_catalog.pg_collation WHERE collname = ANY ($1::text[]::name[])
+        UNION ALL SELECT tableoid, oid, cfgname, cfgnamespace FROM pg_catalog.pg_ts_config WHERE cfgname = ANY ($1::text[]::name[])
+        UNION ALL SELECT tableoid, oid, dictname, dictnamespace FROM pg_catalog.pg_ts_dict WHERE dictname = ANY ($1::text[]::name[])
+    ) o JOIN pg_catalog.pg_namespace s ON s.oid = o.schema WHERE o.oid >= 16384 OR o.catalog = 3602"
+);
 
 /// For each [`Object`] in `$1`: its stamp, the objects that it uses, the body of a function, and the
 /// [`Storage`] of a table.
 ///
 /// A stamp is made of the `xmin` of catalog rows, which changes with each change of the row. So the
 /// stamp also shows a change that was undone before the next check. A table's own row in `pg_class`
-/// is left out, because `GRANT` and `VACUUM FULL` change it. Its row in `pg_type` shows a new name.
+/// is left out, because `GRANT` and `VACUUM FULL` change it. The stamp has its relevant values
+/// instead, and its row in `pg_type` shows a new name. The stamp of a role leaves out its own oid,
+/// because logins take turns.
 const DESCRIBED: &str = "
-    WITH asked AS (SELECT id, (id >> 32)::oid AS catalog, (id & 4294967295)::oid AS oid FROM unnest($1::int8[]) id)
+    WITH asked AS (SELECT id, (id >> 32)::oid AS catalog, (id & 4294967295)::oid AS oid FROM unnest($1::int8[]) id),
+    loads AS (SELECT coalesce(to_regrole(quote_ident(nullif(current_setting('forebay.role_of_loads', true), ''))),
+        to_regrole(quote_ident(current_user)))::oid AS reader)
     SELECT asked.id, concat_ws(' ', c.relrowsecurity, c.relforcerowsecurity,
             CASE WHEN c.relkind = 'm' OR c.relispartition THEN c.relfilenode END,
             (SELECT xmin FROM pg_catalog.pg_type WHERE oid = c.reltype),
             ARRAY(SELECT xmin FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum),
             ARRAY(SELECT xmin FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid ORDER BY oid),
             ARRAY(SELECT xmin FROM pg_catalog.pg_policy WHERE polrelid = c.oid ORDER BY oid),
-            ARRAY(SELECT xmin FROM pg_catalog.pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno)),
+            ARRAY(SELECT xmin FROM pg_catalog.pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno),
+            CASE WHEN c.relkind = 'v' THEN c.reloptions END, CASE WHEN c.relkind = 'v' OR c.relrowsecurity THEN c.relowner END,
+            CASE WHEN NOT c.relispartition THEN has_table_privilege(reader, c.oid, 'SELECT') END),
         ARRAY(SELECT (1247::int8 << 32) + atttypid::int8 FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384
             UNION SELECT (1259::int8 << 32) + inhrelid::int8 FROM pg_catalog.pg_inherits WHERE inhparent = c.oid
+            UNION SELECT (1260::int8 << 32) + c.relowner::int8 WHERE c.relkind = 'v'
             UNION SELECT (d.refclassid::int8 << 32) + d.refobjid::int8
             FROM (SELECT tableoid AS catalog, oid FROM pg_catalog.pg_rewrite WHERE ev_class = c.oid
                 UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_policy WHERE polrelid = c.oid) part
-            JOIN pg_catalog.pg_depend d ON d.classid = part.catalog AND d.objid = part.oid WHERE d.refobjid >= 16384),
+            JOIN pg_catalog.pg_depend d ON d.classid = part.catalog AND d.objid = part.oid WHERE d.refobjid >= 16384 OR d.refclassid = 3602),
         NULL::bytea,
         jsonb_build_object('file', c.relfilenode::text, 'is_partitioned', c.relkind = 'p',
             'is_untouched_partition', c.relispartition AND c.relpersistence = 'p' AND (c.relkind = 'p' OR c.relfilenode = c.oid),
@@ -65,19 +83,36 @@ const DESCRIBED: &str = "
                     'tuning', ROW(attstattarget, d.oid, attnotnull, attstorage, attoptions, attidentity)::text)
                 FROM pg_catalog.pg_attribute a LEFT JOIN pg_catalog.pg_attrdef d ON adrelid = attrelid AND adnum = attnum
                 WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum))
-    FROM asked JOIN pg_catalog.pg_class c ON c.oid = asked.oid WHERE asked.catalog = 1259
+    FROM loads, asked JOIN pg_catalog.pg_class c ON c.oid = asked.oid WHERE asked.catalog = 1259
     UNION ALL
     SELECT asked.id, p.xmin::text,
         ARRAY(SELECT (refclassid::int8 << 32) + refobjid::int8 FROM pg_catalog.pg_depend
-            WHERE classid = 1255 AND objid = p.oid AND refobjid >= 16384),
+            WHERE classid = 1255 AND objid = p.oid AND refobjid >= 16384
+            UNION SELECT (1260::int8 << 32) + p.proowner::int8 WHERE p.prosecdef),
         convert_to(p.prosrc, 'SQL_ASCII'), NULL
     FROM asked JOIN pg_catalog.pg_proc p ON p.oid = asked.oid WHERE asked.catalog = 1255
     UNION ALL
     SELECT asked.id, ARRAY(SELECT xmin FROM pg_catalog.pg_enum WHERE enumtypid = t.oid ORDER BY oid)::text,
         ARRAY(SELECT (catalog::int8 << 32) + oid::int8
-            FROM (VALUES (1247, t.typelem), (1247, t.typbasetype), (1259, t.typrelid)) AS part(catalog, oid) WHERE oid >= 16384),
+            FROM (VALUES (1247, t.typelem), (1247, t.typbasetype), (1259, t.typrelid),
+                (1247, (SELECT rngsubtype FROM pg_catalog.pg_range WHERE rngtypid = t.oid))) AS part(catalog, oid) WHERE oid >= 16384),
         NULL, NULL
-    FROM asked JOIN pg_catalog.pg_type t ON t.oid = asked.oid WHERE asked.catalog = 1247";
+    FROM asked JOIN pg_catalog.pg_type t ON t.oid = asked.oid WHERE asked.catalog = 1247
+    UNION ALL
+    SELECT asked.id, ARRAY(SELECT xmin FROM pg_catalog.pg_ts_config_map WHERE mapcfg = asked.oid ORDER BY maptokentype, mapseqno)::text,
+        ARRAY(SELECT DISTINCT (3600::int8 << 32) + mapdict::int8 FROM pg_catalog.pg_ts_config_map WHERE mapcfg = asked.oid), NULL, NULL
+    FROM asked WHERE asked.catalog = 3602
+    UNION ALL
+    SELECT asked.id, d.xmin::text, '{}', NULL, NULL FROM asked JOIN pg_catalog.pg_ts_dict d ON d.oid = asked.oid WHERE asked.catalog = 3600
+    UNION ALL
+    SELECT asked.id, concat_ws(' ', r.rolsuper, r.rolbypassrls,
+            ARRAY(SELECT g.oid FROM pg_catalog.pg_roles g WHERE g.oid <> r.oid AND NOT r.rolsuper AND pg_has_role(r.oid, g.oid, 'USAGE') ORDER BY 1),
+            ARRAY(SELECT xmin FROM pg_catalog.pg_operator WHERE oid >= 16384 AND asked.id = 0 ORDER BY oid),
+            ARRAY(SELECT xmin FROM pg_catalog.pg_cast WHERE oid >= 16384 AND asked.id = 0 ORDER BY oid)),
+        ARRAY(SELECT (1255::int8 << 32) + oid::int8 FROM pg_catalog.pg_proc WHERE asked.id = 0 AND prolang NOT IN (12, 13) AND oid = ANY (ARRAY(
+            SELECT oprcode::oid FROM pg_catalog.pg_operator WHERE oid >= 16384 UNION SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384))),
+        NULL, NULL
+    FROM loads, asked, pg_catalog.pg_roles r WHERE r.oid = CASE asked.catalog WHEN 0 THEN reader WHEN 1260 THEN asked.oid END";
 
 /// A row of a catalog: the catalog's oid in the upper half, and the row's oid in the lower half.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -214,7 +249,7 @@ impl Definitions {
     fn resolve<'d>(&'d self, uses: &'d Uses) -> impl Iterator<Item = Object> {
         let named = uses.words.iter().filter_map(|word| self.named.get(word)).flatten();
         let named = named.filter(|named| named.is_in_path || uses.words.contains(&named.schema));
-        named.map(|named| named.object).chain(uses.objects.iter().copied())
+        named.map(|named| named.object).chain(uses.objects.iter().copied()).chain([DATABASE])
     }
 
     async fn name(&mut self, connection: &mut PgConnection, words: BTreeSet<String>) -> Result<(), sqlx::Error> {

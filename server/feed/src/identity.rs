@@ -2,6 +2,9 @@
 //!
 //! **Invariant.** *The application's statements never queue behind a waiting `ALTER TABLE` that sets
 //! `FULL`, and the former identity is recorded in the same transaction.*
+//!
+//! A table is altered only where that is known to be harmless, also in a copy of the database that no
+//! node reaches. Each survey checks that again, and restores the table otherwise.
 
 mod members;
 pub(super) mod record;
@@ -83,7 +86,7 @@ impl Identities {
         members.retain(|member| !member.is_full);
         let harm = members.iter().find_map(Member::harm);
         let is_off = self.setting == ReplicaIdentity::Keep;
-        let obstacle = harm.clone().or_else(|| members.iter().find_map(Member::obstacle));
+        let obstacle = harm.clone().or_else(|| members.iter().find_map(|it| it.drawback().or_else(|| it.obstacle())));
         let obstacle = obstacle.or_else(|| is_off.then(|| "--feed-replica-identity is not `full`".to_owned()));
         let failure = members.iter().find_map(|member| self.failures.get(&member.oid)).cloned();
         IdentityPlan {
@@ -145,7 +148,7 @@ impl Identities {
         }
     }
 
-    /// Restores the identity of each altered table whose updates Postgres now refuses. Returns false if
+    /// Restores the identity of each altered table for which `FULL` is no longer harmless. Returns false if
     /// another attempt is needed.
     pub(super) async fn undo_harm(&self, connection: &mut PgConnection) -> Result<bool, SessionError> {
         let Some(recorded) = record::read(connection, &self.feed_name).await? else { return Ok(true) };
@@ -156,9 +159,15 @@ impl Identities {
         }
         let mut is_done = true;
         for altered in recorded {
-            let Some(harm) = altered.member.harm() else { continue };
-            let sql =
-                format!("SET LOCAL lock_timeout = 100; SET LOCAL synchronous_commit = local; {}", altered.restoration);
+            let Some(harm) = altered.member.harm().or_else(|| altered.member.drawback()) else { continue };
+            // Another publication may rely on `FULL` for a table without a key.
+            let Some(first) =
+                (if altered.lacks_identity { altered.member.unpublishing() } else { Some(String::new()) })
+            else {
+                continue;
+            };
+            let settings = "SET LOCAL lock_timeout = 100; SET LOCAL synchronous_commit = local";
+            let sql = format!("{settings}; {first}{}", altered.restoration);
             match sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *connection).await.map_err(session_error) {
                 Ok(_) => tracing::warn!("the change feed has undone REPLICA IDENTITY FULL, because {harm}"),
                 Err(error @ SessionError::Statement { .. }) => {

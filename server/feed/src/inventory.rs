@@ -117,7 +117,7 @@ impl Footprint {
     async fn add_identities(&mut self, inventory: &mut Inventory, restores: bool) -> Result<(), SessionError> {
         let Some(altered) = record::read(&mut self.connection, &self.name).await? else { return Ok(()) };
         let mut needs_record = false;
-        for Altered { member, restoration: removal } in altered {
+        for Altered { member, restoration: removal, .. } in altered {
             let description = format!("REPLICA IDENTITY FULL of {}", member.name);
             if let Some(publication) = member.publication().filter(|_| restores && member.harm().is_none()) {
                 inventory.kept.push(format!("{description}, because the publication {publication} may rely on it"));

@@ -12,6 +12,8 @@
 //! | `identity` | sets and restores the replica identity of tables |
 //! | `ddl`, `restores` | alter tables without disturbing the application or a restore |
 //! | `history` | notices that the database may have gone back in time |
+//! | `witness` | proves that the primary's URL still leads to the feed's server |
+//! | `ownership` | gives the feed's objects to a role that outlasts the login |
 //! | `wal` | the feed that reads the write-ahead log |
 //! | `notify` | the feed of triggers and a change table |
 //! | `sqlite` | the same for SQLite |
@@ -48,6 +50,7 @@ mod lookup;
 mod model;
 mod notify;
 mod outlet;
+mod ownership;
 mod pace;
 mod parents;
 mod restores;
@@ -60,6 +63,7 @@ mod tables;
 mod usage;
 mod visibility;
 mod wal;
+mod witness;
 
 pub use barrier::{Barrier, BarrierError};
 pub use change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
@@ -71,9 +75,10 @@ pub use forebay_rows::gathered::{
 };
 pub use handle::{ChangeFeed, FeedView};
 pub use lookup::{Lookups, MAX_KEYS_OF_LOOKUP};
-pub use status::{FeedCounts, FeedState, FeedStatus};
+pub use status::{FeedCounts, FeedState, FeedStatus, PAUSED};
 pub use visibility::{Seen, Visibility};
 pub use wal::slot::ListedSlot;
+pub use witness::Endpoints;
 
 pub use examine::{examine, feed_sql, try_feeds};
 pub use inventory::{FeedObject, Inventory, list_feed_objects, remove_feed_objects};
@@ -105,8 +110,9 @@ pub fn is_feed_name(name: &str) -> bool {
 /// When the feed's name or the primary's URL is invalid, or SQLite lacks the feed. Later
 /// problems are in [`ChangeFeed::status`].
 pub fn follow(origin: &Origin, feed: Feed, config: FeedConfig) -> Result<ChangeFeed, Fault> {
+    let endpoints = (feed != Feed::Kafka && !origin.config().is_sqlite()).then(|| Endpoints::of(origin));
     let (origin, groups) = (origin.config(), origin.watch_groups());
-    let config = FeedConfig { url_of_loads: origin.url.clone(), ..config };
+    let config = FeedConfig { url_of_loads: origin.url.clone(), endpoints, ..config };
     let refuse = |problem: String, hint: &str| Err(Fault::unplaced("feed", problem, hint));
     let (name, url) = (&config.name, origin.feed_url());
     if !is_feed_name(name) {

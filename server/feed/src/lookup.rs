@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::internals::{Generation, SessionError, session_error};
 use forebay_origin::{Lookup, Origin};
 use forebay_rows::gathered::AffectedKeys;
 use futures_util::FutureExt;
@@ -54,7 +54,7 @@ pub struct Lookups {
     address: Address,
     lanes: Mutex<HashMap<String, Arc<Lane>>>,
     connections: Semaphore,
-    idle: Mutex<Vec<PgConnection>>,
+    idle: Mutex<Vec<(PgConnection, Generation)>>,
     logged: Mutex<LogOnce>,
 }
 
@@ -83,8 +83,7 @@ type Matches = BTreeMap<Bytes, Vec<PgRow>>;
 impl Lookups {
     /// `None` if the primary is not Postgres.
     pub fn of(origin: &Origin) -> Option<Lookups> {
-        let (url, name) = (origin.config().feed_url(), &origin.config().feed_name);
-        let address = Address::parse(url, &format!("{name} reverse queries")).ok()?;
+        let address = Address::of_origin(origin, "reverse queries")?;
         let (lanes, idle, logged) = Default::default();
         Some(Lookups { address, lanes, connections: Semaphore::new(CONNECTIONS), idle, logged })
     }
@@ -160,11 +159,11 @@ impl Lookups {
         for column in columns(matches.keys())? {
             query = query.bind(column);
         }
-        let mut connection = self.connect().await?;
+        let (mut connection, generation) = self.connect().await?;
         // After a migration or a restart, the other connections would fail, too.
         let found =
             query.fetch_all(&mut connection).await.inspect_err(|_| self.idle.lock().clear()).map_err(session_error)?;
-        self.idle.lock().push(connection);
+        self.idle.lock().push((connection, generation));
         if found.len() > MAX_KEYS_OF_LOOKUP {
             return Err(SessionError::unfit(format!("there are more than {MAX_KEYS_OF_LOOKUP} keys"), ""));
         }
@@ -178,13 +177,14 @@ impl Lookups {
         Ok(())
     }
 
-    async fn connect(&self) -> Result<PgConnection, SessionError> {
-        if let Some(connection) = self.idle.lock().pop() {
-            return Ok(connection);
+    async fn connect(&self) -> Result<(PgConnection, Generation), SessionError> {
+        self.idle.lock().retain(|(_, generation)| *generation == self.address.generation());
+        if let Some(idle) = self.idle.lock().pop() {
+            return Ok(idle);
         }
-        let mut connection = self.address.connect_to_primary().await?;
+        let (mut connection, generation) = self.address.connect_to_primary().await?;
         connection.execute(sqlx::raw_sql(SETTINGS)).await.map_err(session_error)?;
-        Ok(connection)
+        Ok((connection, generation))
     }
 }
 

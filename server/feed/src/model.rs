@@ -15,6 +15,7 @@ use super::change::{FeedChange, FeedEvent, FeedMemory, FeedPosition, Gap};
 use super::config::FeedConfig;
 use super::handle::ChangeFeed;
 use super::outlet::{End, Outlet};
+use super::witness::{Followed, Signs};
 
 /// The pause between two polls. A barrier polls at once.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
@@ -36,8 +37,7 @@ impl Source for Poller {
     }
 
     async fn follow(&mut self) -> Result<Infallible, End> {
-        let (mut session, mut next_mark) =
-            (self.outlet.ask(ModelSession::connect(&self.address)).await?, Instant::now());
+        let (mut session, mut next_mark) = (self.connect().await?, Instant::now());
         self.poll(&mut session).await?;
         self.outlet.follows();
         loop {
@@ -61,10 +61,20 @@ impl Source for Poller {
 }
 
 impl Poller {
+    async fn connect(&self) -> Result<ModelSession, SessionError> {
+        let (began, session) = (Instant::now(), self.outlet.ask(ModelSession::connect(&self.address)).await?);
+        if let Some((endpoints, reached)) = self.outlet.config.endpoints.as_ref().zip(session.reached.as_ref()) {
+            let generation = endpoints.of_feeds.admit(Some(reached), began)?;
+            self.outlet.witness.follow(Followed { server: reached.server.clone(), generation });
+        }
+        Ok(session)
+    }
+
     async fn poll(&mut self, session: &mut ModelSession) -> Result<(), End> {
         let (term, confirmed) = (self.outlet.config.term, self.outlet.confirmed.borrow().at());
         let request = ModelRequest::Poll { term, slot: self.memory.slot.clone(), confirmed };
         let (reply, snapshot) = self.outlet.ask(session.ask(request)).await?;
+        self.outlet.witness.note_signs(Signs { is_read_only: reply.is_read_only, ..Signs::default() }, snapshot.xmax());
         let all = Arc::clone(&self.outlet.groups.borrow());
         let groups = Vec::from_iter(all.iter().filter(|group| group.change_feed().is_some()));
         let mut events = Vec::from_iter(self.gap(reply.slot, &groups, snapshot).map(FeedEvent::Gap));

@@ -23,6 +23,6 @@ use super::outlet::Outlet;
 /// # Errors
 /// When the URL is invalid.
 pub(super) fn follow(url: &str, config: FeedConfig, groups: GroupsWatch) -> Result<ChangeFeed, String> {
-    let address = Address::parse(url, &config.name)?;
+    let address = Address::of_feed(url, &config)?;
     Ok(Outlet::open(config, groups, |outlet| listen::run(address, outlet)))
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::internals::{Database, SessionError, session_error};
 use forebay_origin::{DerivedGroups, Fault, Feed, GroupConfig, GroupsWatch, without_repeated_fixes};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -20,9 +20,11 @@ use super::handle::ChangeFeed;
 use super::identity::Identities;
 use super::lasting::lasting_fault;
 use super::log_once::LogOnce;
+use super::ownership::Ownership;
 use super::restores::Restores;
-use super::status::{FeedState, Health, count};
+use super::status::{FeedState, Health, PAUSED, count};
 use super::tables::{Survey, is_of_former_table};
+use super::witness::Witness;
 use crate::derived::Deriver;
 
 /// How long a statement on a table may wait for a lock.
@@ -64,6 +66,8 @@ pub(super) struct Outlet {
     pub(super) confirmed: watch::Receiver<FeedPosition>,
     pub(super) barriers: BarrierRequests,
     pub(super) restores: Restores,
+    pub(super) ownership: Ownership,
+    pub(super) witness: Arc<Witness>,
     deriver: Deriver,
     identities: Identities,
     derived: watch::Sender<Arc<DerivedGroups>>,
@@ -131,6 +135,8 @@ pub(super) enum End {
     Failed(SessionError),
     /// The feed has to start again, and changes may have been missed.
     Lost(String),
+    /// New connections differ from those of the feed.
+    Moved,
 }
 
 impl From<SessionError> for End {
@@ -148,12 +154,15 @@ impl Outlet {
         let (events, received) = mpsc::channel(config.max_events.max(1));
         let (confirming, confirmed) = watch::channel(FeedPosition::default());
         let (health, closing) = (Arc::new(Health::default()), CancellationToken::new());
-        let (barriers, requests) = Barriers::new(&health);
+        let witness = Arc::new(Witness::new(config.endpoints.clone(), &health));
+        let (barriers, requests) = Barriers::new(&health, &witness);
         let (deriving, derived) = watch::channel(Arc::default());
         let outlet = Outlet {
             deriver: Deriver::new(&config.url_of_loads),
             identities: Identities::new(&config.name, config.replica_identity),
             restores: Restores::new(config.watch_every),
+            ownership: Ownership::default(),
+            witness: Arc::clone(&witness),
             derived: deriving,
             queue: Queue::new(events, config.max_bytes),
             config,
@@ -166,6 +175,13 @@ impl Outlet {
             following_since: None,
             logged: Mutex::default(),
         };
+        let following = run(outlet);
+        let task = async move {
+            tokio::select! {
+                () = following => {}
+                never = witness.watch() => match never {},
+            }
+        };
         ChangeFeed {
             events: received,
             confirmed: confirming,
@@ -173,7 +189,7 @@ impl Outlet {
             barriers,
             health,
             closing,
-            task: tokio::spawn(forebay_tasks::attempt("feed-reader", run(outlet).boxed())),
+            task: tokio::spawn(forebay_tasks::attempt("feed-reader", task.boxed())),
         }
     }
 
@@ -248,9 +264,20 @@ impl Outlet {
     pub(super) async fn wait_until_wanted(&mut self, feed: Feed) -> Result<(), End> {
         loop {
             if is_wanted(&self.groups.borrow_and_update(), feed) {
+                self.health.update(|status| {
+                    if status.state == FeedState::Paused {
+                        (status.state, status.last_error) = Default::default();
+                    }
+                });
                 return Ok(());
             }
-            self.health.update(|status| (status.state, status.faults) = (FeedState::Starting, Vec::new()));
+            self.witness.leave();
+            let (state, reason) =
+                if self.config.is_paused() { (FeedState::Paused, PAUSED) } else { (FeedState::Starting, "") };
+            self.health.update(|status| {
+                (status.state, status.last_error) = (state, reason.to_owned());
+                (status.faults, status.excluded, status.broken) = Default::default();
+            });
             self.groups.changed().await.map_err(|_| End::Closed)?;
         }
     }
@@ -266,8 +293,18 @@ impl Outlet {
     pub(super) async fn connect(&self, address: &Address) -> Result<PgConnection, SessionError> {
         let millis = |time: Duration| time.as_millis().to_string();
         let timeout = self.config.timeout;
-        let settings = [("statement_timeout", millis(timeout)), ("lock_timeout", millis(LOCK_TIMEOUT.min(timeout)))];
-        let mut control = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
+        let settings = [
+            ("statement_timeout", millis(timeout)),
+            ("lock_timeout", millis(LOCK_TIMEOUT.min(timeout))),
+            (
+                "forebay.role_of_loads",
+                Database::parse(&self.config.url_of_loads).map_or_else(|_| String::new(), |it| it.user().into()),
+            ),
+        ];
+        let (mut control, followed) = self.ask(address.connect_as(&self.connection_name(), &settings)).await?;
+        if let Some(followed) = followed {
+            self.witness.follow(followed);
+        }
         self.ask(self.end_earlier_terms(&mut control)).await?;
         Ok(control)
     }
@@ -299,7 +336,7 @@ impl Outlet {
 
     pub(super) fn send_mark(&self, room: Room, at: Instant) {
         if self.config.sends_marks {
-            room.send(FeedEvent::Mark(at));
+            room.send(FeedEvent::Mark(self.witness.bound(at)));
         }
     }
 

@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 
 use super::change::FeedPosition;
 
+/// The reason why a paused feed reports no changes.
+pub const PAUSED: &str = "it is paused until `forebay feed resume`";
+
 /// The state of a feed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FeedState {
@@ -19,6 +22,8 @@ pub enum FeedState {
     Following,
     /// The feed has failed and tries again, for example because it lost its connection.
     Retrying,
+    /// An operator has paused the feed.
+    Paused,
     /// The feed was closed.
     Closed,
 }
@@ -30,6 +35,7 @@ impl FeedState {
             FeedState::Starting => "starting",
             FeedState::Following => "following",
             FeedState::Retrying => "retrying",
+            FeedState::Paused => "paused",
             FeedState::Closed => "closed",
         }
     }
@@ -134,6 +140,8 @@ counters! {
 pub(crate) struct Health {
     pub(crate) counters: Counters,
     status: Mutex<FeedStatus>,
+    /// The reason why the feed may be following a former primary.
+    doubt: Mutex<Option<String>>,
 }
 
 impl Health {
@@ -155,23 +163,37 @@ impl Health {
         }
     }
 
-    /// The error of the feed, while it tries again.
+    /// The error of the feed, while it tries again or is paused.
     pub(crate) fn failure(&self) -> Option<String> {
         let status = self.status.lock();
-        (status.state == FeedState::Retrying).then(|| status.last_error.clone())
+        matches!(status.state, FeedState::Retrying | FeedState::Paused).then(|| status.last_error.clone())
+    }
+
+    pub(crate) fn set_doubt(&self, doubt: Option<String>) {
+        let former = std::mem::replace(&mut *self.doubt.lock(), doubt.clone());
+        let mut status = self.status.lock();
+        if let Some(reason) = doubt.filter(|it| former.as_ref() != Some(it) && status.state == FeedState::Following) {
+            tracing::warn!(reason, "the change feed may be missing changes");
+            status.last_failure = Some((Instant::now(), reason));
+        }
     }
 
     /// The groups whose changes the feed cannot report, and its first fault.
     pub(crate) fn exclusion(&self) -> Option<(Vec<String>, String)> {
         let status = self.status.lock();
         let first = status.excluded.first()?;
-        let place = format!("group \"{first}\".");
+        // Otherwise the group's entries are only advice.
+        let place = if status.broken.contains(first) { format!("group \"{first}\".") } else { "feed".to_owned() };
         let fault = status.faults.iter().find(|fault| fault.place.starts_with(&place)).or(status.faults.first());
         Some((status.excluded.clone(), fault.map(|fault| fault.problem.clone()).unwrap_or_default()))
     }
 
     pub(crate) fn status(&self) -> FeedStatus {
-        FeedStatus { counts: self.counters.read(), ..self.status.lock().clone() }
+        let status = FeedStatus { counts: self.counters.read(), ..self.status.lock().clone() };
+        match self.doubt.lock().clone().filter(|_| status.state == FeedState::Following) {
+            Some(last_error) => FeedStatus { state: FeedState::Retrying, last_error, ..status },
+            None => status,
+        }
     }
 }
 

@@ -265,6 +265,9 @@ impl Survey {
             self.unpublishable.insert(table.full_name());
             return self.faults.push(fault(problem, hint));
         }
+        let advice =
+            table.advice_on_upgrades().filter(|_| feed == Feed::Wal).map(|(problem, hint)| fault(problem, hint));
+        self.advice.extend(advice.filter(|it| !self.advice.contains(it)));
         let is_named = |child: &&TableName| group.invalidated_by.iter().any(|named| named.table.may_be(child));
         for child in table.children.iter().filter(|child| !group.is_auto && !is_named(child)) {
             let problem = format!("queries of `{}` also return rows of `{child}`, which inherits from it", named.table);

@@ -4,14 +4,16 @@
 //! replicas, the time between the two can be long. A feed reads the log. If it reported the change
 //! at once, the next load would still read the old row, and would have to be repeated.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use forebay_origin::internals::{Endpoint, Generation};
 use forebay_origin::model::{self, ModelSession};
 use forebay_origin::{Origin, Snapshot, Xid};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use sqlx::{PgConnection, Row as _};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::address::Address;
 
@@ -34,6 +36,7 @@ const NOT_ASSIGNED: &str = "22023";
 /// Checks whether new snapshots of the primary see a transaction. It has its own connection.
 pub struct Visibility {
     address: Primary,
+    endpoint: Arc<Endpoint>,
     /// One task at a time asks the server.
     asker: Mutex<Asker>,
     latest: parking_lot::Mutex<LatestSnapshot>,
@@ -65,18 +68,18 @@ enum Primary {
 struct Asker {
     model: Option<ModelSession>,
     connection: Option<PgConnection>,
+    generation: Generation,
 }
 
 impl Visibility {
     /// Creates the check for the primary at `url`. `None` if that is not Postgres.
     pub fn of(origin: &Origin) -> Option<Visibility> {
-        let (url, name) = (origin.config().feed_url(), &origin.config().feed_name);
-        let address = match model::address(url) {
+        let address = match model::address(origin.config().feed_url()) {
             Some(address) => Primary::Model(address.to_owned()),
-            None => Primary::Postgres(Address::parse(url, &format!("{name} visibility")).ok()?),
+            None => Primary::Postgres(Address::of_origin(origin, "visibility")?),
         };
         let latest = LatestSnapshot { snapshot: None, asked_at: Instant::now() }.into();
-        Some(Visibility { address, asker: Mutex::default(), latest })
+        Some(Visibility { address, endpoint: Arc::clone(origin.endpoint_of_feeds()), asker: Mutex::default(), latest })
     }
 
     /// Discards the last snapshot, because the database may have gone back in time. That snapshot
@@ -131,7 +134,7 @@ impl Visibility {
         if self.has_seen(xid) {
             return Ok(true);
         }
-        let mut asker = self.asker.lock().await;
+        let mut asker = self.asker().await;
         if !self.has_seen(xid) && self.latest.lock().asked_at < since {
             let asked_at = Instant::now();
             let snapshot = match &self.address {
@@ -151,16 +154,25 @@ impl Visibility {
         self.latest.lock().snapshot.as_ref().is_some_and(|snapshot| snapshot.sees(xid))
     }
 
+    /// Closes a connection that may lead to a former primary.
+    async fn asker(&self) -> MutexGuard<'_, Asker> {
+        let (mut asker, generation) = (self.asker.lock().await, self.endpoint.generation());
+        if asker.generation != generation {
+            *asker = Asker { generation, ..Asker::default() };
+        }
+        asker
+    }
+
     async fn is_of_another_server(&self, xid: Xid) -> Result<bool, sqlx::Error> {
         let Primary::Postgres(address) = &self.address else { return Ok(false) };
-        Box::pin(self.asker.lock().await.is_unassigned(address, xid)).await
+        Box::pin(self.asker().await.is_unassigned(address, xid)).await
     }
 }
 
 impl Asker {
     async fn snapshot(&mut self, address: &Address) -> Result<Option<Snapshot>, sqlx::Error> {
         let mut connection = self.connect(address).await?;
-        let row = sqlx::query("SELECT pg_current_snapshot()::text").fetch_one(&mut connection).await?;
+        let row = sqlx::query("SELECT pg_catalog.pg_current_snapshot()::text").fetch_one(&mut connection).await?;
         self.connection = Some(connection);
         Ok(row.try_get::<&str, _>(0)?.parse().ok())
     }
@@ -175,7 +187,7 @@ impl Asker {
     /// True if the server has not assigned the id yet.
     async fn is_unassigned(&mut self, address: &Address, xid: Xid) -> Result<bool, sqlx::Error> {
         let mut connection = self.connect(address).await?;
-        let asked = sqlx::query("SELECT pg_xact_status($1::text::xid8)").bind(xid.to_string());
+        let asked = sqlx::query("SELECT pg_catalog.pg_xact_status($1::text::xid8)").bind(xid.to_string());
         let response = asked.fetch_one(&mut connection).await;
         self.connection = Some(connection);
         match response {
@@ -193,7 +205,7 @@ impl Asker {
     async fn connect(&mut self, address: &Address) -> Result<PgConnection, sqlx::Error> {
         match self.connection.take() {
             Some(connection) => Ok(connection),
-            None => address.connect_to_primary().await.map_err(|error| sqlx::Error::Io(std::io::Error::other(error))),
+            None => Ok(address.connect_to_primary().await.map_err(std::io::Error::other)?.0),
         }
     }
 }

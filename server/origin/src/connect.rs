@@ -24,6 +24,7 @@ mod wire;
 
 pub use database::{Database, Purpose, classified};
 pub use login::Login;
+pub(crate) use login::LoginError;
 pub(crate) use reported::Reported;
 pub use url::without_password;
 pub use wire::Wire;

@@ -228,6 +228,9 @@ pub struct GroupConfig {
     pub is_of_table: bool,
     /// True if `--tables` has found that row-level security applies to the group's table.
     pub is_secured: bool,
+    /// For the group of a table: `load` with the schema of each operator. It runs in place of `load`,
+    /// so that no role can put its own operator there.
+    pub qualified_load: Option<String>,
     /// The types of a table's key. For other groups, the database describes the query.
     pub key_types: Option<key_types::KeyTypes>,
     /// The feed that reports these changes; `None` means [`Feed::Wal`].
@@ -270,6 +273,7 @@ impl GroupConfig {
             is_auto: false,
             is_of_table: false,
             is_secured: false,
+            qualified_load: None,
             key_types: None,
             feed: None,
             reads: Reads::Cached,

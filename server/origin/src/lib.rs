@@ -18,6 +18,7 @@
 //! | `session`, `postgres`, `sqlite` | connections for loads and writes |
 //! | `model` | the same for the simulator's database |
 //! | `connect` | Postgres' URLs, TLS and login |
+//! | `endpoint` | the server that the primary's URL leads to |
 //! | `snapshot` | the transactions that a load has seen |
 //! | `sql` | scanning and quoting SQL |
 //! | `status`, `logging` | the status of an origin, and its log lines |
@@ -26,6 +27,7 @@
 
 mod config;
 mod connect;
+mod endpoint;
 mod group;
 pub mod internals;
 mod json_text;
@@ -52,6 +54,7 @@ pub use config::lines::{Lines, Span};
 pub use config::script::{script_of, without_repeated_fixes};
 pub use config::text_file::{TextFileError, read_text_file};
 pub use config::{OriginConfig, ReplicaIdentity};
+pub use endpoint::ServerId;
 pub use group::dispatch::GroupMatch;
 pub use group::file::{Abilities, GroupsFile, parse_groups, parse_groups_for, read_groups, read_groups_file};
 pub use group::invalidation::{Invalidation, InvalidationError, Open, TableName};

@@ -1,5 +1,6 @@
 //! The connection to the simulator's model of Postgres, `model://HOST:PORT`. The model has a row
 //! for each key, transactions, snapshots and a commit log, but no SQL. Messages are lines of JSON.
+//! The first line of a session is the name of the primary, or empty at a replica.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use forebay_platform::net::NetStream;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
+use crate::endpoint::Reached;
 use crate::load::Value;
 use crate::load::results::{Found, Results};
 use crate::session::{MatchedKey, SessionError};
@@ -42,6 +44,7 @@ pub struct ModelReply {
     pub snapshot: String,
     pub values: Vec<Option<String>>,
     pub slot: String,
+    pub is_read_only: bool,
     /// The polled commits, or that of the write.
     pub commits: Vec<ModelCommit>,
 }
@@ -59,6 +62,7 @@ pub struct ModelSession {
     stream: BufReader<NetStream>,
     /// False if a request was given up before its reply.
     pub is_ready: bool,
+    pub reached: Option<Reached>,
 }
 
 /// The host and the port in the URL of a model. Always `None` outside of a simulation.
@@ -68,7 +72,12 @@ pub fn address(url: &str) -> Option<&str> {
 
 impl ModelSession {
     pub async fn connect(address: &str) -> Result<ModelSession, SessionError> {
-        Ok(ModelSession { stream: BufReader::new(NetStream::connect(address).await.map_err(broken)?), is_ready: true })
+        let (mut stream, mut line) =
+            (BufReader::new(NetStream::connect(address).await.map_err(broken)?), String::new());
+        stream.read_line(&mut line).await.map_err(broken)?;
+        let name = line.strip_suffix('\n').ok_or_else(|| broken("the connection has ended"))?;
+        let reached = Reached { server: name.into(), settings: String::new(), is_read_only: false };
+        Ok(ModelSession { stream, is_ready: true, reached: (!name.is_empty()).then_some(reached) })
     }
 
     pub async fn ask(&mut self, request: ModelRequest) -> Result<(ModelReply, Snapshot), SessionError> {

@@ -3,6 +3,7 @@
 mod cache_only;
 mod change_groups;
 mod parsed_config;
+mod primary;
 mod second_look;
 
 pub use cache_only::CacheOnlyGroup;
@@ -24,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 use crate::config::OriginConfig;
 use crate::config::ReplicaIdentity;
 use crate::config::fault::Fault;
+use crate::endpoint::Endpoint;
 use crate::group::key_types::KeyKind;
 use crate::group::served::{Groups, Queue, Rules, Served};
 use crate::group::usage::GroupUsage;
@@ -34,7 +36,7 @@ use crate::load::request::{LoadRequest, Recipient, Waiter};
 use crate::load::waiting::WaitingLoads;
 use crate::load::window::WindowClock;
 use crate::load::{LoadError, Loaded, TargetId};
-use crate::session::{MatchedKey, SessionError};
+use crate::session::MatchedKey;
 use crate::status::OriginStatus;
 use crate::targets::{AllowedTargets, Targets};
 use crate::write::batch::{GroupWrites, Sending, with_captures};
@@ -65,6 +67,10 @@ pub struct Origin {
     is_of_older_cluster: AtomicBool,
     /// See [`Origin::set_upgraded`].
     is_upgraded: Arc<AtomicBool>,
+    /// See [`Origin::set_feeds_paused`].
+    are_feeds_paused: Arc<AtomicBool>,
+    /// The URL of the feeds. Without `--feed-origin`, it is that of the loads.
+    feed_endpoint: Arc<Endpoint>,
     waiting: Arc<WaitingLoads>,
     targets: Arc<Targets>,
     /// `None` without a batch window.
@@ -99,7 +105,15 @@ impl Origin {
                 maintenance
                     .keep("origin-probes", &(Arc::clone(&targets), TargetId(id)), |(targets, id)| targets.maintain(id));
             }
+            let feed_endpoint = primary::of_feeds(&config).unwrap_or_else(|| Arc::clone(targets.primary()));
+            for endpoint in
+                [targets.primary(), &feed_endpoint].into_iter().take(1 + usize::from(config.feed_origin.is_some()))
+            {
+                maintenance.keep("origin-probes", endpoint, Endpoint::probe_in_advance);
+            }
             let origin = Origin {
+                are_feeds_paused: Arc::default(),
+                feed_endpoint,
                 groups: ArcSwap::from_pointee(Groups::new(0, Vec::new())),
                 current_groups: watch::Sender::default(),
                 has_groups: AtomicBool::new(false),
@@ -159,19 +173,6 @@ impl Origin {
     /// The longest lifetime of an entry whose changes no feed reports.
     pub fn unfollowed_ttl(&self) -> std::time::Duration {
         self.config.feed_down_ttl
-    }
-
-    /// True if the primary runs. A server that refuses the login runs, for example with too many
-    /// clients, unless it starts or shuts down, or a pooler reports a broken connection.
-    pub fn primary_answers(&self) -> BoxFuture<'_, bool> {
-        async move {
-            match self.targets.target(TargetId(0)).connect().await {
-                Ok(session) => session.close().map(|()| true).await,
-                Err(SessionError::Statement { code, .. }) => !code.starts_with("57P") && !code.starts_with("08"),
-                Err(_) => false,
-            }
-        }
-        .boxed()
     }
 
     /// The number of queries that the primary has answered.

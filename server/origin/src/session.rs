@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use sqlx::sqlite::SqliteConnectOptions;
 
-use crate::connect::{Database, Purpose};
+use crate::connect::{Database, LoginError, Purpose};
+use crate::endpoint::Reached;
 use crate::group::Shape;
 use crate::group::pattern::{Captures, KeyPattern};
 use crate::load::results::{Oversize, Results};
@@ -225,12 +226,42 @@ impl Connector {
             Connector::Model(address) => ModelSession::connect(address).await.map(Box::new).map(OriginSession::Model),
         }
     }
+
+    /// Logs in and out again. `None` for a standby, and for SQLite.
+    pub(crate) async fn identify(&self, purpose: Purpose<'_>) -> Result<Option<Reached>, LoginError> {
+        if let Connector::Postgres(connector) = self {
+            let mut login = connector.database.try_hosts(purpose).await?;
+            let reached = login.reached.take();
+            login.close().await;
+            return Ok(reached);
+        }
+        let connecting = tokio::time::timeout(purpose.timeout, self.connect(purpose)).await;
+        let session = connecting.unwrap_or(Err(SessionError::TooSlow));
+        let session = session.map_err(|error| LoginError { error, has_answered: false })?;
+        let reached = session.reached().cloned();
+        session.close().await;
+        Ok(reached)
+    }
 }
 
 impl OriginSession {
     /// True if the server was a standby when the connection was opened.
     pub(crate) fn is_of_standby(&self) -> bool {
         matches!(self, OriginSession::Postgres(session) if session.of_standby)
+    }
+
+    /// The primary at the time of the login. `None` for a standby, and for SQLite.
+    pub(crate) fn reached(&self) -> Option<&Reached> {
+        match self {
+            OriginSession::Postgres(session) => session.reached.as_ref(),
+            OriginSession::Sqlite(_) => None,
+            OriginSession::Model(session) => session.reached.as_ref(),
+        }
+    }
+
+    /// True if a pooler leads to another primary than at the login. The last query has not run then.
+    pub(crate) fn has_moved(&self) -> bool {
+        matches!(self, OriginSession::Postgres(session) if session.has_moved)
     }
 
     /// False if a query was given up before its end. Then the connection must be closed.

@@ -2,3 +2,4 @@
 
 pub(crate) mod placeholder;
 pub(crate) mod quoting;
+pub(crate) mod search_path;

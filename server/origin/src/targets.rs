@@ -7,7 +7,7 @@ mod opening;
 mod share;
 mod target;
 
-pub(crate) use lease::Lease;
+pub(crate) use lease::{Lease, TRUSTED_SERVER};
 pub(crate) use share::Share;
 pub use target::Target;
 
@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use crate::config::OriginConfig;
 use crate::connect::{Database, without_password};
+use crate::endpoint::Endpoint;
 use crate::load::TargetId;
 use crate::logging::failures::Failures;
 use crate::session::Connector;
@@ -63,6 +64,7 @@ enum Choice {
 
 impl Targets {
     pub(crate) fn new(config: &OriginConfig, connectors: Vec<Connector>) -> Self {
+        let mut primary = None;
         let all = (0..).zip(config.targets()).zip(connectors).map(|((id, url), connector)| {
             let of_url = connector.postgres().and_then(Database::connection_limit);
             let limits = Limits {
@@ -71,10 +73,12 @@ impl Targets {
                 idle_timeout: config.idle_timeout,
                 max_lifetime: config.max_lifetime,
             };
+            let endpoint = Arc::new(Endpoint::new(connector, without_password(url), limits.timeout));
             Target {
                 id: TargetId(id),
                 shown_url: without_password(url),
-                connector,
+                primary: Arc::clone(primary.get_or_insert_with(|| Arc::clone(&endpoint))),
+                endpoint,
                 limits,
                 state: Mutex::new(State::new(Breaker::new(config.breaker, limits.max_connections))),
                 opened: Notify::new(),
@@ -92,6 +96,11 @@ impl Targets {
 
     pub fn target(&self, id: TargetId) -> &Target {
         &self.all[usize::from(id.0)]
+    }
+
+    /// The URL of the primary.
+    pub(crate) fn primary(&self) -> &Arc<Endpoint> {
+        &self.all[0].endpoint
     }
 
     /// Counts loads that failed because no database could be queried.

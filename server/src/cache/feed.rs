@@ -7,6 +7,8 @@
 mod events;
 mod follower;
 pub(crate) mod footprint;
+pub mod pause;
+pub mod server;
 mod thread;
 mod unfollowed;
 
@@ -95,6 +97,7 @@ impl FeedLeader {
         let (handler, mut tasks) = (Arc::new(EventHandler::new(driver)), Tasks::on(&Handle::current()));
         let leftovers = (Arc::clone(&driver.cache), handler.memory(Feed::Wal));
         tasks.keep("feed-leftovers", &leftovers, |(cache, memory)| footprint::remove_unwanted(cache, memory));
+        tasks.keep("feed-pause", &driver.cache, pause::serve);
         tasks.keep("table-watch", driver, |driver| async move { groups::tables::watch(&driver).await });
         FeedLeader { handler, term, tasks, followers: Tasks::on(thread), followed: BTreeSet::new() }
     }

@@ -51,6 +51,7 @@ pub mod history;
 mod invalidated;
 pub mod key_types;
 mod level;
+pub mod saved_tables;
 mod service;
 pub mod sets;
 pub mod tables;
@@ -58,6 +59,7 @@ pub mod unfollowed;
 pub mod warm;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -69,6 +71,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use invalidated::InvalidatedGroups;
+use saved_tables::SavedTables;
 
 use super::Cache;
 
@@ -92,6 +95,7 @@ pub struct Agreement {
     sources: tokio::sync::Mutex<Sources>,
     /// The value of `--tables`. The tables are listed under this lock.
     tables: Option<tokio::sync::Mutex<TableSelection>>,
+    saved_tables: Option<SavedTables>,
     /// The groups of tables that the feed leader has announced ([`crate::cache::groups::tables`]).
     announced: watch::Sender<String>,
     /// The lines that the log has about the tables.
@@ -145,11 +149,24 @@ pub struct AgreedGroups {
 
 impl Agreement {
     /// `groups` are those of the node's start, and `reported` are the lines about its tables.
-    pub fn new(groups: &[GroupConfig], tables: Option<TableSelection>, reported: Vec<String>) -> Agreement {
+    pub fn new(
+        groups: &[GroupConfig],
+        tables: Option<TableSelection>,
+        reported: Vec<String>,
+        data_dir: Option<&Path>,
+    ) -> Agreement {
+        let saved_tables = data_dir.zip(tables.as_ref()).map(|(directory, tables)| SavedTables::new(directory, tables));
         let (of_tables, own): (_, Vec<_>) = groups.iter().cloned().partition(|group| group.is_of_table);
         let file = file::OwnFile::of(own.clone());
         let sources = Sources { own, tables: of_tables, ..Sources::default() }.into();
-        Agreement { sources, file, tables: tables.map(Into::into), reported: reported.into(), ..Agreement::default() }
+        Agreement {
+            sources,
+            file,
+            saved_tables,
+            tables: tables.map(Into::into),
+            reported: reported.into(),
+            ..Agreement::default()
+        }
     }
 
     pub fn agreed(&self) -> Arc<AgreedGroups> {

@@ -16,6 +16,12 @@ pub enum Subject {
     Unfollowed,
     /// The groups that cache nothing for the sake of `FOREBAY.SYNC`.
     Suspended,
+    /// The database server that the feed leader reaches.
+    FollowedServer,
+    /// The last `forebay feed pause` or `forebay feed resume`.
+    FeedRequest,
+    /// The feed leader's progress with that request.
+    FeedReport,
     /// The groups of `--tables`, as the feed leader has announced them.
     Tables,
     /// For each group of a table that is held back: a key that it would delete, or nothing once it
@@ -72,6 +78,9 @@ impl Subject {
             Subject::Rules => "rules of ",
             Subject::Unfollowed => "unfollowed",
             Subject::Suspended => "suspended",
+            Subject::FollowedServer => "followed server",
+            Subject::FeedRequest => "feed request",
+            Subject::FeedReport => "feed report",
             Subject::Tables => "tables",
             Subject::HeldTable => "held table/",
             Subject::GroupHistory => "history of groups",

@@ -84,6 +84,22 @@ impl Stage {
         self.read_row_for(LIMIT + SECOND / 2).await;
     }
 
+    pub(super) async fn switchover(&self) {
+        self.cache_row().await;
+        self.sync().await;
+        self.world.database.borrow_mut().switch_over();
+        self.update_row();
+        self.sync().await;
+        self.read_row(self.owner).await;
+    }
+
+    pub(super) async fn quiet_switchover(&self) {
+        self.cache_row().await;
+        self.world.database.borrow_mut().switch_over();
+        self.update_row();
+        self.read_row_for(LIMIT + SECOND / 2).await;
+    }
+
     /// Returns when the feed's present poll has ended.
     async fn stall_feed(&self, faults: &mut Faults, length: Duration) {
         faults.strike(Fault::LaggingFeed, self.owner, length);

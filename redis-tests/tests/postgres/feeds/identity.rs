@@ -186,6 +186,50 @@ fn an_identity_that_makes_updates_fail_is_undone() {
 }
 
 #[test]
+fn tables_whose_copies_could_suffer_are_left_alone() {
+    let schema = tables("coded computed plain")
+        + "ALTER TABLE coded DROP CONSTRAINT coded_pkey, ADD CONSTRAINT code UNIQUE (id); ALTER TABLE coded REPLICA IDENTITY USING INDEX code;
+           ALTER TABLE computed ADD twice int GENERATED ALWAYS AS (2 * id) STORED";
+    let mut store = Store::on(&schema, &groups("coded computed plain", "parent"), &[]);
+    assert_eq!(store.database.sql(FULL), "plain");
+    assert_eq!([effect(&mut store, "coded"), effect(&mut store, "computed")], [(1, 3); 2]);
+}
+
+#[test]
+fn an_identity_is_undone_when_it_is_no_longer_harmless() {
+    let names = "computed growing keyless other shared";
+    let schema = tables(names)
+        + "ALTER TABLE keyless DROP CONSTRAINT keyless_pkey; ALTER TABLE growing ALTER v SET STORAGE EXTERNAL";
+    let mut store = Store::on(&schema, &groups(names, "parent"), &[]);
+    assert_eq!(store.database.sql(FULL), names);
+    for (statements, left) in [
+        (
+            &["ALTER TABLE computed ADD twice int GENERATED ALWAYS AS (2 * id) STORED"][..],
+            "growing keyless other shared",
+        ),
+        (&["UPDATE growing SET v = repeat('x', 192000)", "VACUUM growing"], "keyless other shared"),
+        (&["CREATE PUBLICATION theirs FOR TABLE shared"], "keyless other"),
+        (&["SELECT pg_create_logical_replication_slot('theirs', 'test_decoding')"], ""),
+    ] {
+        for statement in statements {
+            store.database.sql(statement);
+        }
+        store.database.await_sql(FULL, left);
+    }
+    store.database.sql("UPDATE keyless SET v = 'new'");
+    assert_eq!(effect(&mut store, "other").0, 1);
+    assert!(
+        store
+            .server
+            .process()
+            .output()
+            .contains("has undone REPLICA IDENTITY FULL, because each update of public.growing")
+    );
+    store.database.sql("SELECT pg_drop_replication_slot('theirs')");
+    store.database.await_sql(FULL, "keyless other");
+}
+
+#[test]
 fn all_tools_lead_to_one_script_without_repeats() {
     let schema = tables("parents children")
         + "INSERT INTO children SELECT n, 3, 'more' FROM generate_series(4, 30000) n;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use forebay_origin::internals::{Catalog, FEED_ORIGIN};
-use forebay_origin::{Fault, OriginConfig};
+use forebay_origin::{Fault, OriginConfig, schemas_of_loads};
 use futures_util::future::BoxFuture;
 use sqlx::Row;
 
@@ -12,8 +12,12 @@ use sqlx::Row;
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// The start time tells servers apart, even copies of one another, and needs no privilege.
-const IDENTITY: &str = "SELECT current_database()::text, current_schemas(false)::text, \
-    CASE WHEN NOT pg_is_in_recovery() THEN to_json(pg_postmaster_start_time() AT TIME ZONE 'UTC') #>> '{}' END";
+const IDENTITY: &str = concat!(
+    "SELECT current_database()::text, ",
+    schemas_of_loads!(),
+    "::text, \
+    CASE WHEN NOT pg_is_in_recovery() THEN to_json(pg_postmaster_start_time() AT TIME ZONE 'UTC') #>> '{}' END"
+);
 
 /// The place that a URL leads to.
 struct Identity {

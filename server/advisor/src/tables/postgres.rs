@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use forebay_origin::internals::{Catalog, SessionError, literal, session_error};
+use forebay_origin::schemas_of_loads;
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -15,11 +16,11 @@ use super::watch::VERSION;
 /// Its publication has the same name, and its triggers have names that begin with it. `$2` is the
 /// query for the catalog's version. A table belongs to an extension also by its schema, or by its heirs, as a
 /// hypertable of TimescaleDB does.
-const RELATIONS: &str = "
+const RELATIONS: &str = concat!("
     SELECT ($2) AS version, c.oid::int8 AS oid, s.nspname::text AS schema, c.relname::text AS name,
         concat(quote_ident(s.nspname), '.', quote_ident(c.relname)) AS sql_name,
         c.relkind::text AS kind, c.relispartition AS is_partition,
-        array_position(current_schemas(false), s.nspname) AS path_place,
+        array_position(", schemas_of_loads!(), ", s.nspname) AS path_place,
         family.is_of_extension, family.heirs::text, family.has_strange_heirs,
         array_remove(ARRAY[
             CASE WHEN NOT has_schema_privilege(s.oid, 'USAGE') THEN concat('USAGE ON SCHEMA ', quote_ident(s.nspname)) END,
@@ -58,10 +59,10 @@ const RELATIONS: &str = "
     WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND s.nspname !~ '^pg_' AND s.nspname <> 'information_schema'
         AND NOT (s.nspname ~ '_feed$' AND c.relname = 'replica_identities')
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attname = 'forebay_rows' OFFSET 0)
-    ORDER BY s.nspname, c.relname";
+    ORDER BY s.nspname, c.relname");
 
 /// The columns of the tables whose oids are in `$1`. If a column's type is a domain, the query
-/// returns the domain's base type.
+/// returns the domain's base type. It prints the types' names with the search path of the loads.
 const COLUMNS: &str = "
     WITH RECURSIVE base AS (
         SELECT t.oid AS domain, t.oid AS type FROM pg_catalog.pg_type t
@@ -71,12 +72,14 @@ const COLUMNS: &str = "
     SELECT a.attrelid::int8 AS table_oid, a.attnum AS number, a.attname::text AS name, quote_ident(a.attname) AS sql_name,
         array_position((i.indkey::int2[])[0:i.indnkeyatts - 1], a.attnum) AS key_place,
         t.typname::text AS type_name, format_type(t.oid, NULL) AS sql_type, t.typtype = 'e' AS is_enum,
-        NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT') AS is_left_out
+        NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT') AS is_left_out,
+        CASE WHEN t.typtype = 'b' AND t.typcategory <> 'A' THEN t.typnamespace::regnamespace::text ELSE 'pg_catalog' END AS operator_schema
     FROM pg_catalog.pg_attribute a
     JOIN base ON base.domain = a.atttypid
     JOIN pg_catalog.pg_type t ON t.oid = base.type AND t.typtype <> 'd'
     LEFT JOIN pg_catalog.pg_index i ON i.indrelid = a.attrelid AND i.indisprimary
     WHERE a.attrelid = ANY ($1::int8[]::oid[]) AND a.attnum > 0 AND NOT a.attisdropped
+        AND (SELECT set_config('search_path', current_setting('forebay.search_path'), true)) IS NOT NULL
     ORDER BY a.attrelid, a.attnum";
 
 /// All tables, views and foreign tables. `feed` is the name of the change feed.
@@ -146,5 +149,6 @@ fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
         sql_type: row.try_get("sql_type")?,
         is_enum: row.try_get("is_enum")?,
         is_left_out: row.try_get("is_left_out")?,
+        operator_schema: row.try_get("operator_schema")?,
     })
 }

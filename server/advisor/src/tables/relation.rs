@@ -73,6 +73,8 @@ pub(super) enum Kind {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Column {
+    /// The schema with the operator `=` of its type, as SQL writes it. `None` for SQLite.
+    pub(super) operator_schema: Option<String>,
     /// `pg_attribute.attnum`.
     pub(super) number: i16,
     pub(super) name: String,

@@ -130,6 +130,11 @@ impl TableSelection {
         TableSelection { is_all: true, ..TableSelection::default() }
     }
 
+    /// A text that differs between any two values of `--tables`.
+    pub fn signature(&self) -> String {
+        format!("{:?}", (self.is_all, &self.schemas, &self.named, &self.excluded))
+    }
+
     /// The selection for the next listing of a running node, which must outlast migrations.
     pub fn after(&self, served: &ServedTables) -> TableSelection {
         TableSelection { left_out: Some(served.left_out.clone()), ..self.clone() }

@@ -67,7 +67,8 @@ fn group(relation: &Relation, own: &[GroupConfig]) -> Result<GroupConfig, Fault>
         return Err(refuse(format!("is left to your group \"{}\" with the keys `{}`", winner.name, winner.key), ""));
     }
     let key = KeyPattern::parse(&key(&name, &relation.key(), true)).map_err(unusable)?;
-    let mut group = GroupConfig::new(name, key, load(relation, &relation.key()), Shape::Json);
+    let mut group = GroupConfig::new(name, key, load(relation, &relation.key(), false), Shape::Json);
+    group.qualified_load = Some(load(relation, &relation.key(), true)).filter(|load| *load != group.load);
     let heirs = relation.heirs.iter().cloned().map(|(schema, name)| TableName { schema: Some(schema), name });
     let tables = [table].into_iter().chain(heirs);
     group.invalidated_by = tables.map(|table| Invalidation { table, ..rule(relation) }).collect();
@@ -114,14 +115,14 @@ fn by_other_key(relation: &Relation, own: &GroupConfig, is_unique: bool, names: 
         return None;
     }
     let name = format!("{}_by_{}", own.name, names.join("_"));
-    let (key, mut load) = (KeyPattern::parse(&key(&name, &columns, true)).ok()?, load(relation, &columns));
+    let (key, mut load) = (KeyPattern::parse(&key(&name, &columns, true)).ok()?, load(relation, &columns, false));
     if !is_unique {
         load += &format!(" ORDER BY {}", primary.iter().map(|column| &*column.sql_name).collect::<Vec<_>>().join(", "));
     }
     let as_ = if is_unique { Shape::Json } else { Shape::JsonArray };
     let invalidated_by =
         own.invalidated_by.iter().map(|rule| Invalidation::of(rule.table.clone(), names.to_vec())).collect();
-    Some(GroupConfig { name, key, load, as_, invalidated_by, key_types: None, ..own.clone() })
+    Some(GroupConfig { name, key, load, as_, invalidated_by, key_types: None, qualified_load: None, ..own.clone() })
 }
 
 /// The name of the group. Its keys begin with this name.
@@ -152,10 +153,12 @@ fn key(name: &str, columns: &[&Column], takes_colons: bool) -> String {
 }
 
 /// The query for the rows with the captures in these columns.
-fn load(relation: &Relation, key: &[&Column]) -> String {
+fn load(relation: &Relation, key: &[&Column], is_qualified: bool) -> String {
     let conditions = key.iter().zip(1..).map(|(column, number)| {
         let cast = if column.is_comparable() { String::new() } else { format!("::text::{}", column.sql_type) };
-        format!("{} = ${number}{cast}", column.sql_name)
+        let schema = column.operator_schema.as_ref().filter(|_| is_qualified);
+        let equals = schema.map_or("=".to_owned(), |schema| format!("OPERATOR({schema}.=)"));
+        format!("{} {equals} ${number}{cast}", column.sql_name)
     });
     let conditions: Vec<String> = conditions.collect();
     format!("SELECT {} FROM {} WHERE {}", columns(relation), relation.sql_name, conditions.join(" AND "))

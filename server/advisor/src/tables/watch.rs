@@ -43,6 +43,11 @@ impl TablesWatch {
         TablesWatch { url: url.to_owned(), session: None, known: None }
     }
 
+    /// Closes the connection, which may lead to a former primary.
+    pub fn disconnect(&mut self) {
+        (self.session, self.known) = (None, None);
+    }
+
     /// A text that changes when [`super::serve_tables`] may have another result. `None` if the database
     /// does not answer.
     pub fn version(&mut self) -> BoxFuture<'_, Option<String>> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use forebay_origin::GroupConfig;
-use forebay_origin::internals::{Catalog, Query, SessionError, Spelling, place_among};
+use forebay_origin::internals::{Catalog, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS, place_among};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 
@@ -73,8 +73,8 @@ impl Analyst {
         let nulls =
             captures().map(|(number, of)| format!("NULL::{} AS __forebay_c{number}", of.map_or("text", |of| &of.sql)));
         let sql = format!(
-            "CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
-             SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
+            "{USE_PATH_OF_LOADS}; CREATE TEMP VIEW __forebay_v AS SELECT 1 FROM (SELECT {}) {CAPTURES}, LATERAL (\n{}\n) __forebay_q; \
+             {USE_OWN_PATH}; SELECT json_build_array(ev_action::text, (SELECT oid::int8 FROM pg_catalog.pg_roles WHERE rolname = current_user), ({COLLATIONS})) \
              FROM pg_catalog.pg_rewrite WHERE ev_class = 'pg_temp.__forebay_v'::regclass",
             nulls.collect::<Vec<_>>().join(", "),
             query.replace(|number| format!("{CAPTURES}.__forebay_c{number}")),
@@ -106,7 +106,7 @@ impl Analyst {
         // A cancelled transaction can leave its statement in the session, so no name is used twice.
         let name = format!("forebay_{:016x}", rand::random::<u64>());
         let sql = format!(
-            "PREPARE {name} AS {numbered}\n; \
+            "{USE_PATH_OF_LOADS}; PREPARE {name} AS {numbered}\n; {USE_OWN_PATH}; \
              SELECT to_json(ARRAY(SELECT json_build_array(format_type(t.oid, -1), e.typname, e.typcategory = 'E', e.oid <> t.oid) \
              FROM unnest(parameter_types) WITH ORDINALITY p(oid, n) JOIN pg_catalog.pg_type t ON t.oid = p.oid \
              JOIN pg_catalog.pg_type e ON e.oid = CASE WHEN t.typcategory = 'A' AND t.typelem <> 0 THEN t.typelem ELSE t.oid END \

@@ -13,7 +13,7 @@ use super::walk::{Use, Walked};
 
 /// A database in SQL_ASCII has any bytes, and keys have the same.
 const ENCODING_OF_KEYS: &str =
-    "CASE pg_catalog.getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END";
+    "CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END";
 
 /// The rules that follow from a group's query.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -140,15 +140,20 @@ fn reverse_query(path: &Path, uses: &[Use]) -> (Vec<String>, String) {
         sql => format!("pg_catalog.convert_to({sql}::text, {ENCODING_OF_KEYS})"),
     };
     let outputs: Vec<String> = path.captures().into_values().map(bytes).collect();
-    let arrays: Vec<String> = (1..=columns.len()).map(|number| format!("${number}::text[]")).collect();
+    let arrays: Vec<String> =
+        (1..=columns.len()).map(|number| format!("pg_catalog.unnest(${number}::text[])")).collect();
     let names: String = (0..columns.len()).map(|place| format!("c{place}, ")).collect();
     let mut sql = format!(
-        "SELECT DISTINCT changed.n, {} FROM unnest({}) WITH ORDINALITY AS changed({names}n)",
+        "SELECT DISTINCT changed.n, {} FROM ROWS FROM ({}) WITH ORDINALITY AS changed({names}n)",
         outputs.join(", "),
         arrays.join(", ")
     );
-    for (join, stage) in path.stages().filter_map(|path| path.join.as_ref()).zip(1..) {
-        let equal = |(own, other): &(String, String)| format!("{} = {}", column(stage, other), column(stage - 1, own));
+    for ((from, join), stage) in path.stages().filter_map(|path| Some((path, path.join.as_ref()?))).zip(1..) {
+        let equal = |(own, other): &(String, String)| {
+            let columns = uses[from.usage].table().column(own).zip(uses[join.to.usage].table().column(other));
+            let equals = columns.map_or("OPERATOR(pg_catalog.=)".to_owned(), |(own, other)| own.equals(other));
+            format!("{} {equals} {}", column(stage, other), column(stage - 1, own))
+        };
         let on: Vec<String> = join.on.iter().map(equal).collect();
         sql += &format!(" JOIN {} t{stage} ON {}", quoted(&uses[join.to.usage].table().full_name()), on.join(" AND "));
     }

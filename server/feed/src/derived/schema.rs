@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use forebay_origin::TableName;
-use forebay_origin::internals::{Catalog, Fold, Query, SessionError, Spelling};
+use forebay_origin::internals::{Catalog, Fold, Query, SessionError, Spelling, USE_OWN_PATH, USE_PATH_OF_LOADS};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -65,7 +65,7 @@ const RELATIONS: &str = "
                     WHERE CASE named WHEN 0 THEN true ELSE pg_catalog.pg_has_role(r.oid, named, 'USAGE') END)))
             FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid AND p.polcmd IN ('r', '*') AND p.polqual IS NOT NULL ORDER BY p.oid),
         'columns', ARRAY(SELECT json_build_object('number', a.attnum, 'name', a.attname, 'type_oid', t.oid::int8, 'type_name', t.typname,
-                'is_enum', t.typtype = 'e', 'is_exact', l.collisdeterministic IS NOT FALSE,
+                'type_schema', t.typnamespace::regnamespace, 'is_enum', t.typtype = 'e', 'is_exact', l.collisdeterministic IS NOT FALSE,
                 'collation', a.attcollation::int8, 'is_required', a.attnotnull,
                 'is_key', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisunique AND a.attnum = ANY (indkey))
                     OR EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND contype = 'f' AND a.attnum = ANY (conkey)),
@@ -88,7 +88,8 @@ const RELATIONS: &str = "
 /// - A user's function *may read* tables unless it is immutable, or is a stable function in C of an
 ///   extension that is known to read none. `crosstab` is such a function of another extension.
 /// - Postgres believes any function that calls itself immutable. Here it counts as stable if its
-///   text names a table after `FROM`, runs a statement, or names a function that may read.
+///   text names a table after `FROM`, runs a statement, or names a function that may read. The same
+///   holds if it names the time, a volatile function of Postgres, or one of `$2` ([`BLIND`]).
 /// - Postgres calls each aggregate immutable. A user's aggregate counts as stable if one of its
 ///   functions may read.
 /// - A copy of a function numbers the arguments wrongly if an output precedes an input, so such a
@@ -119,7 +120,15 @@ const FUNCTIONS: &str = "
             SELECT bool_or(CASE WHEN r.provolatile = 'v' THEN true
                 WHEN r.prolang IN (12, 13) THEN r.provolatile = 's' AND concat(r.probin) !~
                     '/(btree_gist|citext|cube|earthdistance|fuzzystrmatch|hstore|_int|isn|ltree|pg_trgm|pgcrypto|postgis-[0-9.]+|unaccent|vector)$'
-                ELSE r.provolatile = 's' OR r.prosrc ~* '[[:<:]]execute[[:>:]]'
+                ELSE r.provolatile = 's' OR r.prosrc ~* '[[:<:]](execute|current_(date|time|timestamp)|localtime|localtimestamp)[[:>:]]'
+                    OR r.prosrc ~* '''(now|today|tomorrow|yesterday)''|[[:<:]]age[[:space:]]*[(][^,]*([)]|$)'
+                    OR to_jsonb(r) ->> 'prosqlbody' ~ 'SQLVALUEFUNCTION :op [0-8] ' IS TRUE
+                    OR EXISTS (SELECT FROM pg_catalog.pg_proc b WHERE b.oid < 16384 AND b.proname <> 'pg_sleep'
+                        AND (b.provolatile = 'v' OR b.provolatile = 's' AND (b.proname ~ $2 OR b.proname = 'age' AND r.prosrc = ''))
+                        AND (b.proname = ANY (ARRAY(SELECT lower(word[1])::name
+                                FROM regexp_matches(r.prosrc, '([[:alnum:]_]+)\"?[[:space:]]*[(]', 'g') word))
+                            OR b.oid = ANY (ARRAY(SELECT word[1]::oid
+                                FROM regexp_matches(to_jsonb(r) ->> 'prosqlbody', ':funcid ([0-9]+)', 'g') word))))
                     OR EXISTS (SELECT FROM pg_catalog.pg_depend WHERE classid = 1255 AND objid = r.oid AND refclassid = 1259)
                     OR EXISTS (SELECT FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relname = ANY (ARRAY(
                         SELECT unnest(ARRAY[word, lower(word)])::name FROM regexp_split_to_table(
@@ -178,6 +187,8 @@ pub(super) struct Column {
     /// For a domain, the base type.
     type_oid: u32,
     type_name: String,
+    /// As SQL writes it.
+    type_schema: String,
     is_enum: bool,
     /// False with a nondeterministic collation.
     is_exact: bool,
@@ -229,7 +240,8 @@ impl Schema {
         let (mut relations, mut functions) = (tree.oids(&["relid"]), tree.oids(&FUNCTION_FIELDS));
         while !relations.is_empty() || !functions.is_empty() {
             let new: HashMap<u32, Relation> = unknown(session, RELATIONS, &relations, &self.relations).await?;
-            let mut called: HashMap<u32, Function> = unknown(session, FUNCTIONS, &functions, &self.functions).await?;
+            let query = FUNCTIONS.replace("$2", &format!("'^now$|{}'", BLIND.join("|")));
+            let mut called: HashMap<u32, Function> = unknown(session, &query, &functions, &self.functions).await?;
             for function in called.values_mut().filter(|function| function.body.is_none()) {
                 function.body = function.parse(session).await?;
             }
@@ -314,6 +326,13 @@ impl Relation {
 }
 
 impl Column {
+    /// The operator that compares it with a column that a join has found equal. Of an extension's
+    /// operators, the analysis knows only that of citext.
+    pub(super) fn equals(&self, other: &Column) -> String {
+        let is_citext = self.type_name == "citext" && other.type_oid == self.type_oid;
+        format!("OPERATOR({}.=)", if is_citext { &self.type_schema } else { "pg_catalog" })
+    }
+
     pub(super) fn spelling(&self) -> Spelling {
         Spelling::of(&self.type_name, self.is_enum).collated(self.is_exact)
     }
@@ -331,8 +350,8 @@ impl Function {
             return Ok(None);
         }
         let sql = format!(
-            "CREATE FUNCTION pg_temp.{signature} LANGUAGE sql BEGIN ATOMIC {query}\n; END; \
-             SELECT to_json(prosqlbody::text) FROM pg_catalog.pg_proc WHERE xmin = pg_catalog.pg_current_xact_id()::xid"
+            "{USE_PATH_OF_LOADS}; CREATE FUNCTION pg_temp.{signature} LANGUAGE sql BEGIN ATOMIC {query}\n; END; \
+             {USE_OWN_PATH}; SELECT to_json(prosqlbody::text) FROM pg_catalog.pg_proc WHERE xmin = pg_catalog.pg_current_xact_id()::xid"
         );
         match session.json_and_roll_back(&sql).await {
             Err(error) if is_passing(&error) => Err(error),

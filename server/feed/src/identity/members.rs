@@ -1,6 +1,6 @@
 //! The facts that decide whether a table may get `REPLICA IDENTITY FULL`. The query locks no table.
 
-use forebay_origin::internals::{SessionError, session_error};
+use forebay_origin::internals::{Name, SessionError, session_error};
 use serde::Deserialize;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
@@ -13,7 +13,10 @@ use crate::wal::server::version;
 /// With `FULL`, each update logs the row's TOASTed values, even if they stay the same. A table is left
 /// alone if they take more than a page for each row, and more than this in total.
 const TOAST_BYTES_OF_ROW: f64 = 8192.0;
-const TOAST_BYTES_OF_TABLE: f64 = 1_048_576.0;
+const TOAST_BYTES_OF_TABLE: f64 = 65_536.0;
+
+/// An altered table is restored only at this multiple of the limits, because the sizes are estimates.
+const TOLERANCE: f64 = 2.0;
 
 /// The first version in which a publication can name a schema.
 const FIRST_WITH_SCHEMAS: i32 = 150_000;
@@ -32,20 +35,25 @@ const MEMBERS: &str = "
     SELECT jsonb_build_object(
         'table', root::int8, 'oid', c.oid::int8, 'name', format('%s.%I', c.relnamespace::regnamespace, c.relname),
         'is_full', c.relreplident = 'f', 'is_owned', pg_has_role(c.relowner, 'USAGE'), 'is_foreign', c.relkind = 'f',
-        'is_keyless_parent', depth = 0 AND c.relkind = 'p'
-            AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary),
+        'is_parent', depth = 0 AND c.relkind = 'p', 'is_by_index', c.relreplident = 'i',
+        'has_key', EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary),
+        'is_subscribed', EXISTS (SELECT FROM pg_catalog.pg_subscription_rel WHERE srrelid = ANY (lineage)),
+        'other_reader', coalesce((SELECT format('the slot %s has the plugin %s', slot_name, plugin) FROM pg_catalog.pg_replication_slots
+                WHERE database = current_database() AND plugin <> 'pgoutput' ORDER BY slot_name LIMIT 1),
+            (SELECT 'the database has the extension pglogical' FROM pg_catalog.pg_extension WHERE extname = 'pglogical')),
         'may_record', coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_catalog.pg_namespace WHERE nspname = $4),
             has_database_privilege(current_database(), 'CREATE')),
         'rows', greatest(c.reltuples, pg_stat_get_live_tuples(c.oid), 1),
         'toast_bytes', coalesce((SELECT 2000 * greatest(reltuples, pg_stat_get_live_tuples(oid))
             FROM pg_catalog.pg_class WHERE oid = c.reltoastrelid), 0),
-        'generated', ARRAY(SELECT json_build_array(attname, attgenerated = 'v') FROM pg_catalog.pg_attribute
-            WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped),
+        'generated', (SELECT attname FROM pg_catalog.pg_attribute
+            WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped ORDER BY attnum LIMIT 1),
         'publications', ARRAY(SELECT json_build_object('name', pubname, 'has_table', has_table, 'has_list', has_list IS TRUE,
                 'is_of_feed', pubname = $2 OR obj_description(p.oid, 'pg_publication') IS NOT DISTINCT FROM $3,
-                'omits_generated', coalesce(to_jsonb(p) ->> 'pubgencols' <> 's', false))
+                'may_remove', pg_has_role(pubowner, 'USAGE') AND is_named IS TRUE)
             FROM pg_catalog.pg_publication p, LATERAL (
-                SELECT count(*) > 0 OR puballtables OR BY_SCHEMA AS has_table, bool_or(to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_list
+                SELECT count(*) > 0 OR puballtables OR BY_SCHEMA AS has_table, bool_or(to_jsonb(r) ->> 'prattrs' IS NOT NULL) AS has_list,
+                    bool_or(r.prrelid = c.oid) AS is_named
                 FROM pg_catalog.pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = ANY (lineage)
             ) entries WHERE has_table OR split_part(pubname, '-', 1) = $2))
     FROM tree JOIN pg_catalog.pg_class c USING (oid),
@@ -63,14 +71,20 @@ pub(crate) struct Member {
     pub(super) is_full: bool,
     is_owned: bool,
     is_foreign: bool,
-    /// True for a partitioned table without a primary key. Partitions do not inherit `FULL`, and
-    /// Postgres refuses updates of a published one that has no identity.
-    is_keyless_parent: bool,
+    /// True for the partitioned table that was looked up.
+    is_parent: bool,
+    has_key: bool,
+    /// True if an index is its replica identity, or was before the feed has altered it.
+    pub(super) is_by_index: bool,
+    /// True if a subscription writes to it.
+    is_subscribed: bool,
+    /// Describes a reader of the log that gets the table's rows without a publication.
+    other_reader: Option<String>,
     may_record: bool,
     rows: f64,
     toast_bytes: f64,
-    /// The generated columns, each with true if it is virtual.
-    generated: Vec<(String, bool)>,
+    /// The first generated column.
+    generated: Option<String>,
     /// Those that have the table, and the feed's own.
     publications: Vec<Publisher>,
 }
@@ -82,8 +96,8 @@ struct Publisher {
     /// True if it lists columns of the table.
     has_list: bool,
     is_of_feed: bool,
-    /// Always false before PostgreSQL 18, where generated columns make no update fail.
-    omits_generated: bool,
+    /// True if it names the table itself, and this role may take it out.
+    may_remove: bool,
 }
 
 impl Member {
@@ -111,36 +125,69 @@ impl Member {
         self.publications.iter().find(|it| it.has_table).map(|it| it.name.as_str())
     }
 
-    /// The reason why Postgres refuses updates of the table with `FULL`.
+    /// The reason why `FULL` stops updates or a subscription, here or in a copy of the database.
     pub(crate) fn harm(&self) -> Option<String> {
-        let omits_generated = self.publications.iter().any(|it| it.omits_generated);
-        let unpublished = self.generated.iter().find(|(_, is_virtual)| *is_virtual || omits_generated);
-        let cause = match self.publications.iter().find(|it| it.has_list) {
-            Some(publication) => format!("the column list of the publication {}", publication.name),
-            None => format!("the unpublished generated column `{}`", unpublished?.0),
-        };
-        Some(format!("{cause} makes updates of {} fail with it", self.name))
+        let name = &self.name;
+        if let Some(publication) = self.publications.iter().find(|it| it.has_list) {
+            Some(format!(
+                "the column list of the publication {} makes updates of {name} fail with it",
+                publication.name
+            ))
+        } else if let Some(column) = &self.generated {
+            Some(format!(
+                "the generated column `{column}` can make updates of {name} fail with it, from PostgreSQL 18 on"
+            ))
+        } else {
+            let needs_index = self.is_by_index && !self.has_key && self.is_subscribed;
+            needs_index.then(|| format!("the subscription of {name} needs its index as the replica identity"))
+        }
     }
 
-    /// Any other reason to leave the table alone.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    /// Any other reason why `FULL` is not known to be harmless.
+    pub(super) fn drawback(&self) -> Option<String> {
         let Member { name, rows, toast_bytes, .. } = self;
-        Some(match self.publications.iter().find(|it| !it.is_of_feed) {
-            Some(other) => {
+        let tolerance = if self.is_full { TOLERANCE } else { 1.0 };
+        Some(match (self.publications.iter().find(|it| !it.is_of_feed && it.has_table), &self.other_reader) {
+            (Some(other), _) => {
                 format!("{name} is in the publication {}, whose readers would get the old rows, too", other.name)
             }
-            None if *toast_bytes > TOAST_BYTES_OF_TABLE.max(rows * TOAST_BYTES_OF_ROW) => {
+            (_, Some(reader)) => format!("{reader}, which would get the old rows of {name}, too"),
+            _ if *toast_bytes > tolerance * TOAST_BYTES_OF_TABLE.max(rows * TOAST_BYTES_OF_ROW) => {
                 format!("each update of {name} would log about {:.0} kB of TOASTed values", toast_bytes / rows / 1024.0)
             }
-            None if self.is_keyless_parent => {
+            _ if self.is_by_index && !self.has_key => {
+                format!("{name} has no primary key, so a subscriber would need its index as the replica identity")
+            }
+            // Partitions do not inherit `FULL`, and Postgres refuses updates of a published one without an identity.
+            _ if self.is_parent && !self.has_key => {
                 format!("{name} has no primary key, so each new partition would refuse updates until it has FULL")
             }
-            None if self.is_foreign => format!("{name} is a foreign table"),
-            None if !self.is_owned => format!("its role does not own {name}"),
-            None if !self.may_record => {
-                "its role may not create the schema that records the former identity".to_owned()
-            }
-            None => return None,
+            _ => return None,
         })
+    }
+
+    /// The statements that take the table out of the feed's publications. `None` if it stays in any.
+    pub(super) fn unpublishing(&self) -> Option<String> {
+        let statement = |it: &Publisher| {
+            (it.is_of_feed && it.may_remove)
+                .then(|| format!("ALTER PUBLICATION {} DROP TABLE ONLY {}; ", Name(&it.name), self.name))
+        };
+        self.publications.iter().filter(|it| it.has_table).map(statement).collect()
+    }
+
+    /// True if its former identity lets Postgres update it while it is published.
+    pub(super) fn has_identity_without_full(&self, former: &str) -> bool {
+        former.starts_with("USING") || former == "DEFAULT" && self.has_key
+    }
+
+    /// The reason why this role cannot alter the table.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        if self.is_foreign {
+            Some(format!("{} is a foreign table", self.name))
+        } else if !self.is_owned {
+            Some(format!("its role does not own {}", self.name))
+        } else {
+            (!self.may_record).then(|| "its role may not create the schema that records the former identity".to_owned())
+        }
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct Altered {
     pub(crate) member: Member,
     /// The statements that restore its former identity.
     pub(crate) restoration: String,
+    /// True if it must not be published with that identity, because Postgres would refuse its updates.
+    pub(super) lacks_identity: bool,
 }
 
 /// The name has a suffix, because a schema with the name of a role is first in that role's search path.
@@ -91,11 +93,13 @@ pub(crate) async fn read(connection: &mut PgConnection, feed_name: &str) -> Resu
     let rows = sqlx::query_as(AssertSqlSafe(sql)).fetch_all(&mut *connection).await.map_err(session_error)?;
     let mut former: BTreeMap<i64, String> = rows.into_iter().collect();
     let members = Member::look_up(connection, feed_name, &Vec::from_iter(former.keys().copied())).await?;
-    let altered = members.into_iter().filter(|member| member.is_full).filter_map(|member| {
-        let (Member { name, oid, .. }, identity) = (&member, former.remove(&member.oid)?);
+    let altered = members.into_iter().filter(|member| member.is_full).filter_map(|mut member| {
+        let identity = former.remove(&member.oid)?;
+        member.is_by_index = identity.starts_with("USING");
+        let (Member { name, oid, .. }, lacks_identity) = (&member, !member.has_identity_without_full(&identity));
         let restoration =
             format!("ALTER TABLE {name} REPLICA IDENTITY {identity}; DELETE FROM {record} WHERE relation::oid = {oid}");
-        Some(Altered { member, restoration })
+        Some(Altered { member, restoration, lacks_identity })
     });
     let mut altered: Vec<Altered> = altered.collect();
     altered.reverse();

@@ -154,7 +154,7 @@ impl Follower {
             now,
             may_ask: true,
             has_stalled: lookout.has_stalled(),
-            catalog: CatalogWatch::new(&survey, self.outlet.config.watch_every),
+            catalog: CatalogWatch::new(&survey, &self.outlet),
             pace: Pace::default(),
             remembered_at: Instant::now(),
         };

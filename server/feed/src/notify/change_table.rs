@@ -16,7 +16,8 @@ pub(super) const ROOM: i64 = 64 << 20;
 /// The tables whose names match `$1`, the newest first. A table's owner can run code in the name of its
 /// writers. So it is trusted only if it has this role's rights, or owns one of the followed tables `$2`.
 const TABLES: &str = "
-    SELECT c.oid::int8, s.nspname::text, c.relname::text, pg_get_userbyid(c.relowner) = current_user,
+    SELECT c.oid::int8, s.nspname::text, c.relname::text, 
+        pg_get_userbyid(c.relowner) = current_user OR pg_has_role(c.relowner, 'USAGE') AND current_setting('is_superuser') = 'off',
         has_schema_privilege(s.oid, 'CREATE'),
         ARRAY(SELECT r.rolname::text FROM pg_catalog.pg_roles r WHERE has_schema_privilege(r.oid, s.oid, 'USAGE')
             AND has_table_privilege(r.oid, c.oid, 'INSERT') AND has_sequence_privilege(r.oid, m.oid, 'UPDATE')),

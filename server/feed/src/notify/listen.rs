@@ -58,7 +58,7 @@ impl Source for Listener {
         let groups = Arc::clone(&self.outlet.groups.borrow_and_update());
         let (survey, sources) = self.prepare(&mut control, &groups).await?;
         let listener = self.outlet.ask(self.address.listen(&self.outlet.connection_name(), &name)).await?;
-        let mut listening = Listening::new(control, &survey, sources, &self.outlet.config);
+        let mut listening = Listening::new(control, &survey, sources, &self.outlet);
         self.poll_and_tidy(&mut listening).await?;
         // From here on, the feed receives all commits.
         self.report_missed(&mut listening, &survey, "the feed starts to listen").await?;

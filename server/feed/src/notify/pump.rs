@@ -18,8 +18,7 @@ use super::reader::Reader;
 use super::triggers::Sources;
 use crate::catalog_watch::CatalogWatch;
 use crate::change::FeedEvent;
-use crate::config::FeedConfig;
-use crate::outlet::End;
+use crate::outlet::{End, Outlet};
 use crate::server_state::ask;
 use crate::settling::Settling;
 use crate::tables::Survey;
@@ -30,6 +29,9 @@ const MAX_MERGED: usize = 256;
 
 const CROWDED: &str = "Postgres' queue of notifications fills up, because a listening session does not read: see \
                        pg_notification_queue_usage()";
+
+/// SQLSTATE "read-only SQL transaction".
+const READ_ONLY: &str = "25006";
 
 const MISSED: &str = "the change table was full, locked or emptied, or was not read in time";
 
@@ -60,11 +62,12 @@ enum Caught {
 }
 
 impl Listening {
-    pub(super) fn new(control: PgConnection, survey: &Survey, sources: Sources, config: &FeedConfig) -> Listening {
+    pub(super) fn new(control: PgConnection, survey: &Survey, sources: Sources, outlet: &Outlet) -> Listening {
+        let config = &outlet.config;
         Listening {
             control,
             settling: None,
-            catalog: CatalogWatch::new(survey, config.watch_every),
+            catalog: CatalogWatch::new(survey, outlet),
             reader: sources.changes.map(|table| Reader::new(&config.name, table)),
             has_notifying: sources.has_notifying,
             is_crowded: false,
@@ -163,7 +166,11 @@ impl Listener {
     pub(super) async fn poll_and_tidy(&mut self, listening: &mut Listening) -> Result<Snapshot, End> {
         let now = self.poll(listening).await?;
         if let Some(reader) = &mut listening.reader {
-            self.outlet.ask(reader.tidy(&mut listening.control)).await?;
+            match self.outlet.ask(reader.tidy(&mut listening.control)).await {
+                // The change table of a read-only server does not grow.
+                Err(SessionError::Statement { code, .. }) if code == READ_ONLY => {}
+                tidied => tidied?,
+            }
         }
         Ok(now)
     }

@@ -13,6 +13,7 @@ mod install;
 mod notifying;
 mod plan;
 mod present;
+mod privileges;
 mod removal;
 mod snippets;
 
@@ -65,6 +66,7 @@ const FIXED_VERSIONS: [i32; 6] = [130_022, 140_019, 150_016, 160_012, 170_008, 1
 #[derive(Debug)]
 struct Triggers {
     table: TableName,
+    owner_of_table: String,
     function: TableName,
     body: String,
     settings: String,
@@ -89,6 +91,7 @@ impl Triggers {
         let function = with_suffix(&format!("{feed}_{}", name.name), &format!("{hash:08x}"));
         let by_rows = Triggers {
             table: name.clone(),
+            owner_of_table: table.owner.clone(),
             function: TableName { schema: changes.name.schema.clone(), name: function },
             body: appending::body(feed, hash, name, table, changes),
             settings: appending::settings(table),
@@ -110,7 +113,15 @@ impl Triggers {
             function.name = with_suffix(&function.name, &format!("{:08x}", hash(&format!("{feed} {}", name.name))));
         }
         let (body, settings) = (notifying::body(feed, name, table), notifying::SETTINGS.to_owned());
-        Triggers { table: name.clone(), function, body, settings, kinds: BY_ROWS, are_notifying: true }
+        Triggers {
+            table: name.clone(),
+            owner_of_table: table.owner.clone(),
+            function,
+            body,
+            settings,
+            kinds: BY_ROWS,
+            are_notifying: true,
+        }
     }
 
     /// The statements that create the function and the triggers, or replace an outdated function.
@@ -119,6 +130,7 @@ impl Triggers {
         let (table, function, found) = (&self.table, &self.function, present.functions.get(&self.function));
         let is_current = found.is_some_and(|found| found.is_definer && found.body == self.body);
         let mut statements = Vec::from_iter((!is_current).then(|| self.create_function()));
+        statements.extend(privileges::at_creation(function, &self.owner_of_table).into_iter().filter(|_| !is_current));
         // A restore brings a function before its triggers, and still needs their names.
         let may_collide = found.is_some() && !self.are_notifying;
         let prefix = if may_collide { with_suffix(&function.name, &tag()) } else { function.name.clone() };
@@ -266,6 +278,7 @@ mod tests {
             enabled: 'A',
             is_own,
             stamp: 0,
+            owner_of_table: String::new(),
         };
         let function = |triggers, is_own| Function { is_own, triggers, ..Function::default() };
         let functions = [

@@ -186,6 +186,19 @@ impl Found {
         Some((problem, hint))
     }
 
+    /// A warning if the publication would stop the table's updates after an upgrade, with a hint.
+    pub(super) fn advice_on_upgrades(&self) -> Option<(String, String)> {
+        let column =
+            self.columns.iter().find(|it| it.is_generated && it.in_any_identity && !it.may_publish_generated)?;
+        let problem = format!(
+            "`{}` has the generated column `{}` in its replica identity, so PostgreSQL 18 refuses its updates while \
+             it is in this publication",
+            self.full_name(),
+            column.name
+        );
+        Some((problem, "run `forebay feed pause` before an upgrade or a dump, or write feed = \"notify\"".to_owned()))
+    }
+
     /// The reason why a change of the table may invalidate all keys, with a hint.
     pub(super) fn advice(&self, column: &FoundColumn, named: &Invalidation, feed: Feed) -> Option<(String, String)> {
         let table = self.full_name();

@@ -2,6 +2,8 @@
 //! waited for a lock would stall the feed, and could deadlock with a migration of the application.
 //! So they do not use `pg_partition_tree`.
 
+use forebay_origin::schemas_of_loads;
+
 /// The tables that hold the rows of the table `c`: its partitions, or else the table itself.
 macro_rules! leaves {
     () => {
@@ -57,8 +59,11 @@ pub(super) const TABLES: &str = concat!(
         FROM pg_catalog.pg_partition_ancestors(c.oid) a JOIN pg_catalog.pg_class up ON up.oid = a.relid
         JOIN pg_catalog.pg_namespace ups ON ups.oid = up.relnamespace WHERE c.relispartition AND up.oid <> c.oid
     ) AS ancestors
-    -- to_regclass fails for a name in a schema that the user may not use, and a feed does not need that right.
-    WHERE CASE WHEN named.schema IS NULL THEN c.oid = pg_catalog.to_regclass(named.text) ELSE s.nspname = named.schema END"
+    WHERE s.nspname = coalesce(named.schema, (
+        SELECT path.schema FROM unnest(",
+    schemas_of_loads!(),
+    ") WITH ORDINALITY AS path(schema, place) JOIN pg_catalog.pg_namespace n ON n.nspname = path.schema
+        JOIN pg_catalog.pg_class r ON r.relnamespace = n.oid AND r.relname = named.name ORDER BY place LIMIT 1))"
 );
 
 /// The columns of the tables with the oids `$1`. For a domain, the query returns the base type.

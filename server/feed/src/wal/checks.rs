@@ -16,7 +16,7 @@ use super::server::Watched;
 use super::slot::Slot;
 use crate::catalog_watch::CatalogWatch;
 use crate::change::FeedPosition;
-use crate::outlet::{End, FURTHER_TABLES, connection_prefix, is_wanted};
+use crate::outlet::{End, FURTHER_TABLES, Outlet, connection_prefix, is_wanted};
 use crate::server_state::{self, ServerState};
 use crate::settling::Settling;
 use crate::tables::Survey;
@@ -56,8 +56,8 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn new(survey: &Survey, watched: Watched, watch_every: Duration) -> Checks {
-        let (catalog, at) = (CatalogWatch::new(survey, watch_every), Instant::now());
+    pub(super) fn new(survey: &Survey, watched: Watched, outlet: &Outlet) -> Checks {
+        let (catalog, at) = (CatalogWatch::new(survey, outlet), Instant::now());
         Checks { catalog, watched, read: None, at, has_writers: false, withheld: 0, advanced: (at, Duration::ZERO) }
     }
 
@@ -83,7 +83,7 @@ impl Follower {
             return Ok(());
         }
         let (timeout, read) = (self.outlet.config.timeout, stream.progress.read());
-        let (began, former_end) = (Instant::now(), stream.checks.watched.end);
+        let (began, Watched { end: former_end, other_readers, .. }) = (Instant::now(), stream.checks.watched.clone());
         stream.checks.watched = self.check_server(&mut stream.control).await?;
         let end = stream.checks.watched.end;
         // The server writes whole pages, and may keep the rest of a record until the next commit.
@@ -96,6 +96,10 @@ impl Follower {
         (stream.checks.read, stream.checks.at, stream.checks.has_writers) = (Some(read), Instant::now(), has_writers);
         stream.transactions.set_recent_xid(snapshot.xmax());
         self.check_catalog(stream, &snapshot).await?;
+        // A new slot changes no catalog row, but decides which tables may have `FULL`.
+        if stream.checks.watched.other_readers != other_readers {
+            self.refresh_groups(stream).await?;
+        }
         if let Some(gap) = Settling::advance(&mut self.settling, snapshot) {
             self.report_gap(gap);
         }

@@ -79,10 +79,13 @@ impl Follower {
     /// Begins anew if the database may have gone back in time.
     async fn compare_history(&mut self, control: &mut PgConnection) -> Result<(), End> {
         let (run, watched) = (Run::ask(control).await?, Watched::ask(control, &self.memory.slot).await?);
-        let is_other_timeline = !self.memory.timeline.is_empty() && self.memory.timeline != watched.timeline;
+        let mut session = self.open_session().await?;
+        let timeline = self.outlet.ask(session.timeline()).await?;
+        self.outlet.ask(session.close()).await?;
+        let is_other_timeline = !self.memory.timeline.is_empty() && self.memory.timeline != timeline;
         let ended = self.memory.run.as_ref().and_then(|former| run.ends(former));
         let reason = match is_other_timeline.then_some("another database server has taken over").or(ended) {
-            Some(_) if self.continues(control, &run, &watched).await => {
+            Some(_) if self.continues(control, &run, &timeline).await => {
                 tracing::info!("the database has started again where it was shut down, so no change was missed");
                 (self.has_new_memory, self.known) = (true, Known::default());
                 None
@@ -91,7 +94,7 @@ impl Follower {
             None => self.known.is_ahead_of(&watched).then_some("the database has gone back to an earlier state"),
             reason => reason,
         };
-        (self.memory.run, self.memory.timeline) = (Some(run), watched.timeline);
+        (self.memory.run, self.memory.timeline) = (Some(run), timeline);
         if let Some(reason) = reason {
             self.begin_anew();
             self.missed = Some(Missed { reason: reason.to_owned(), is_other_history: true });
@@ -100,12 +103,12 @@ impl Follower {
     }
 
     /// True if the new run certainly has all commits of the former one.
-    async fn continues(&self, control: &mut PgConnection, run: &Run, watched: &Watched) -> bool {
+    async fn continues(&self, control: &mut PgConnection, run: &Run, timeline: &str) -> bool {
         let (Some(end), Some(former)) = (self.known.shut_down_at, &self.memory.run) else { return false };
-        let began = match watched.timeline == self.memory.timeline {
+        let began = match timeline == self.memory.timeline {
             true if run.recovered == former.recovered => shutdown_checkpoint(control).await,
             true => None,
-            false => self.branching(&watched.timeline).await,
+            false => self.branching(timeline).await,
         };
         let is_at_end = |began: FeedPosition| (end.at()..=end.at() + WRITTEN_AT_SHUTDOWN).contains(&began.at());
         run.database == former.database && began.is_some_and(is_at_end)

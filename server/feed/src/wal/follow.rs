@@ -85,6 +85,8 @@ pub(super) async fn run(address: Address, outlet: Outlet) {
 }
 
 impl Source for Follower {
+    const TIME_TO_LEAVE: Duration = Duration::from_secs(1);
+
     fn outlet(&mut self) -> &mut Outlet {
         &mut self.outlet
     }
@@ -110,7 +112,7 @@ impl Source for Follower {
         }
         let session = self.start_stream(&mut control, FeedPosition::default()).await?;
         let confirmed = self.start_position(&mut control).await?;
-        let checks = Checks::new(&survey, watched, self.outlet.config.watch_every);
+        let checks = Checks::new(&survey, watched, &self.outlet);
         transactions.map(survey.mapping, survey.facts);
         (self.has_streamed, self.known.shut_down_at) = (true, None);
         self.outlet.follows();

@@ -154,6 +154,16 @@ impl Publication {
                 Some(table) => {
                     (format!("`{table}` cannot be published yet: {error}"), "the feed tries again".to_owned())
                 }
+                None if !self.is_owned => (
+                    format!(
+                        "the publication belongs to the role {}, so it cannot be completed: {error}",
+                        self.found.owner
+                    ),
+                    format!(
+                        "give it to the tables' owner with ALTER PUBLICATION … OWNER TO, or {}",
+                        by_admin(&self.missing)
+                    ),
+                ),
                 None => (format!("the publication cannot be completed: {error}"), by_admin(&self.missing)),
             };
             let first = Refusal { fault: Fault::unplaced("feed", problem, hint), is_passing: false };

@@ -17,8 +17,8 @@ const PUBLICATION: &str = "
     SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, concat_ws(' ', p.oid, p.xmin) AS stamp,
         coalesce(to_jsonb(p) ->> 'pubgencols' <> 's', false) AS omits_generated,
         to_regclass('pg_catalog.pg_publication_namespace') IS NOT NULL AS may_have_schemas,
-        pg_has_role(pubowner, 'USAGE') AS is_owned,
-        pubowner = r.oid AND has_database_privilege(current_database(), 'CREATE')
+        pg_has_role(pubowner, 'USAGE') AS is_owned, pubowner::regrole::text AS owner,
+        (pubowner = r.oid OR NOT r.rolsuper AND pg_has_role(pubowner, 'USAGE')) AND has_database_privilege(current_database(), 'CREATE')
             AND coalesce(obj_description(p.oid, 'pg_publication') = $2, false) AS is_own
     FROM pg_catalog.pg_publication p JOIN pg_catalog.pg_roles r ON r.rolname = current_user WHERE pubname = $1";
 
@@ -44,7 +44,9 @@ const SCHEMAS: &str = "
 pub(super) struct Published {
     has_all: bool,
     pub(super) is_owned: bool,
-    /// True if a feed has created it, and this user owns it and may create another one.
+    /// As SQL writes the name.
+    pub(super) owner: String,
+    /// True if a feed has created it, and this user owns it, itself or by inheritance, and may create another one.
     pub(super) is_own: bool,
     /// The kinds of changes that it does not report.
     pub(super) lacks: Vec<&'static str>,
@@ -93,6 +95,7 @@ impl Published {
         let mut published = Published {
             has_all: row.try_get("puballtables")?,
             is_owned: row.try_get("is_owned")?,
+            owner: row.try_get("owner")?,
             is_own: row.try_get("is_own")?,
             via_root: row.try_get("pubviaroot")?,
             omits_generated: row.try_get("omits_generated")?,

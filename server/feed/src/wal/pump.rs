@@ -1,6 +1,7 @@
 //! Reads the slot's stream of changes, and reports confirmed positions to the server.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use forebay_origin::Snapshot;
@@ -14,6 +15,7 @@ use super::follow::Follower;
 use super::marks::Marks;
 use super::progress::Progress;
 use super::session::{Received, ReplicationSession};
+use super::slot::Slot;
 use super::transaction::{Output, Transactions};
 use crate::change::{FeedChange, FeedEvent, FeedPosition, Gap};
 use crate::outlet::{End, Room};
@@ -96,13 +98,15 @@ impl Follower {
     pub(super) async fn pump(&mut self, mut stream: Stream) -> Result<Infallible, End> {
         let mut watching = ticks(self.outlet.config.watch_every);
         let mut reporting = ticks(REPORT_EVERY.min(self.outlet.config.timeout / 3));
-        let queue = self.outlet.queue.clone();
+        let (queue, witness) = (self.outlet.queue.clone(), Arc::clone(&self.outlet.witness));
+        let mut moved = std::pin::pin!(witness.moved());
         loop {
             let weight = self.weight_of_next(&stream);
             let may_confirm = Instant::now() >= stream.next_confirmation;
             tokio::select! {
                 // The rare events are first, so that a busy stream does not delay them.
                 biased;
+                _ = &mut moved => return Err(self.leave(&mut stream).await),
                 () = tokio::time::sleep_until(stream.next_confirmation.into()), if !may_confirm => {}
                 changed = self.outlet.confirmed.changed(), if may_confirm => {
                     changed.map_err(|_| End::Closed)?;
@@ -141,6 +145,21 @@ impl Follower {
             }
             self.advance_slot(&mut stream).await?;
         }
+    }
+
+    /// Drops the slot at a former primary, where it would keep the log until the disk is full.
+    async fn leave(&mut self, stream: &mut Stream) -> End {
+        if !self.outlet.witness.has_other_server() {
+            return End::Moved;
+        }
+        let dropping = async {
+            stream.session.close().await?;
+            Slot::drop_named(&mut stream.control, &self.memory.slot).await
+        };
+        if let Err(error) = dropping.await {
+            tracing::warn!(slot = self.memory.slot, %error, "the replication slot may stay at the former primary");
+        }
+        End::Moved
     }
 
     /// Checks the server and the tables.

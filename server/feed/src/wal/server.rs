@@ -16,8 +16,8 @@ const OLDEST: i32 = 130_000;
 /// The state of the server's log and of the feed's slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Watched {
-    /// The server's timeline, as eight hexadecimal digits.
-    pub(super) timeline: String,
+    /// The number of logical slots in the database whose readers need no publication.
+    pub(super) other_readers: i64,
     /// The end of the log.
     pub(super) end: FeedPosition,
     /// The start of the log that the server keeps for the slot. `None` if the slot or its log is
@@ -36,7 +36,9 @@ pub(super) struct Watched {
 
 impl Watched {
     pub(super) async fn ask(connection: &mut PgConnection, slot: &str) -> Result<Watched, SessionError> {
-        let sql = "SELECT here::text, left(pg_walfile_name(here), 8), s.restart_lsn::text, s.confirmed_flush_lsn::text, \
+        let sql = "SELECT here::text, (SELECT count(*) FROM pg_catalog.pg_replication_slots \
+                       WHERE database = current_database() AND plugin <> 'pgoutput'), \
+                   s.restart_lsn::text, s.confirmed_flush_lsn::text, \
                    current_setting('synchronous_standby_names'), current_setting('synchronized_standby_slots', true), \
                    date_part('epoch', now()) \
                    FROM pg_current_wal_lsn() here \
@@ -47,7 +49,7 @@ impl Watched {
         let position = |text: Option<String>| text.and_then(|text| text.parse::<FeedPosition>().ok());
         Ok(Watched {
             end: position(text(0)?).unwrap_or_default(),
-            timeline: text(1)?.unwrap_or_default(),
+            other_readers: row.try_get(1).map_err(session_error)?,
             kept_from: position(text(2)?),
             confirmed: position(text(3)?).unwrap_or_default(),
             standby_names: text(4)?.unwrap_or_default().to_lowercase(),

@@ -36,6 +36,12 @@ impl ReplicationSession {
         Ok(ReplicationSession { wire: address.replicate(name).await? })
     }
 
+    /// The server's timeline, as eight hexadecimal digits.
+    pub(super) async fn timeline(&mut self) -> Result<String, SessionError> {
+        let number = self.wire.query("IDENTIFY_SYSTEM").await?.get(1).and_then(|digits| digits.parse::<u32>().ok());
+        Ok(format!("{:08X}", number.ok_or_else(|| SessionError::unfit("the server names no timeline", ""))?))
+    }
+
     /// Starts the stream at `from`, or at the slot's confirmed position if that is later.
     pub(super) async fn start(
         &mut self,

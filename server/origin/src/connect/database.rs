@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 
-use super::login::{Login, Server};
+use super::login::{Login, LoginError, Server};
 use super::parameters::{Host, Parameters, Wanted};
 use crate::config::fault::Fault;
 use crate::session::SessionError;
@@ -28,10 +29,10 @@ pub struct Purpose<'a> {
     pub(super) replicates: bool,
     /// The kind of server if the URL names none.
     default: Wanted,
-    /// True if `default` applies even if the URL names another kind.
+    /// True if `default` applies even if the URL names a kind that need not be a primary.
     insists: bool,
     /// The time limit for each host, unless the URL has `connect_timeout`.
-    timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl<'a> Purpose<'a> {
@@ -43,6 +44,11 @@ impl<'a> Purpose<'a> {
     /// Queries to `--origin-replica`.
     pub(crate) fn replica(timeout: Duration) -> Self {
         Purpose { default: Wanted::Any, ..Purpose::primary(timeout) }
+    }
+
+    /// A login that only shows which server the URL leads to.
+    pub(crate) fn probe(timeout: Duration) -> Self {
+        Purpose::feed("forebay probe", timeout)
     }
 
     /// Queries of a change feed, which works only at the primary.
@@ -82,37 +88,51 @@ impl Database {
     /// # Errors
     /// [`SessionError::Statement`] if a server has refused the login.
     pub fn log_in<'a>(&'a self, purpose: Purpose<'a>) -> BoxFuture<'a, Result<Login, SessionError>> {
+        self.try_hosts(purpose).map_err(|failure| failure.error).boxed()
+    }
+
+    /// As [`Self::log_in`], but the error also tells whether any host has answered.
+    pub(crate) fn try_hosts<'a>(&'a self, purpose: Purpose<'a>) -> BoxFuture<'a, Result<Login, LoginError>> {
         Box::pin(async move {
-            let wanted = self.parameters.wanted.filter(|_| !purpose.insists).unwrap_or(purpose.default);
+            let wanted = self.parameters.wanted.filter(|wanted| !purpose.insists || *wanted == Wanted::Primary);
+            let wanted = wanted.unwrap_or(purpose.default);
             let mut hosts: Vec<(&Host, &AtomicBool)> = self.parameters.hosts.iter().zip(&self.silent).collect();
             hosts.sort_by_cached_key(|(_, is_silent)| is_silent.load(Relaxed));
-            let mut second_best = None;
-            let mut errors = Vec::new();
+            let mut second_best: Option<Login> = None;
+            let (mut errors, mut has_answered) = (Vec::new(), false);
             for (host, is_silent) in hosts {
                 match self.log_in_at(host, is_silent, &purpose).await {
                     Ok(login) => match misfit(wanted, login.server) {
                         None => return Ok(login),
                         Some(_) if matches!(wanted, Wanted::PreferPrimary | Wanted::PreferStandby) => {
-                            second_best.get_or_insert(login);
+                            // A read-only primary is better than a standby.
+                            let is_better = |known: &Login| known.server.is_standby && !login.server.is_standby;
+                            if second_best.as_ref().is_none_or(is_better) {
+                                second_best = Some(login);
+                            }
                         }
                         Some(kind) => {
                             let problem = format!("the server is {kind}, which target_session_attrs excludes");
                             errors.push((host, SessionError::Unreachable(problem)));
                         }
                     },
-                    Err(error) => errors.push((host, error)),
+                    Err(failure) => {
+                        has_answered |= failure.has_answered;
+                        errors.push((host, failure.error));
+                    }
                 }
             }
-            second_best.ok_or_else(|| joined(errors))
+            second_best.ok_or_else(|| LoginError { error: joined(errors), has_answered })
         })
     }
 
-    async fn log_in_at(&self, host: &Host, flag: &AtomicBool, purpose: &Purpose<'_>) -> Result<Login, SessionError> {
+    async fn log_in_at(&self, host: &Host, flag: &AtomicBool, purpose: &Purpose<'_>) -> Result<Login, LoginError> {
         let limit = self.parameters.connect_timeout.unwrap_or(purpose.timeout);
         let mut silence = Silence { flag, is_silent: true };
         let result = tokio::time::timeout(limit, Login::at(host, &self.parameters, purpose)).await;
         silence.is_silent = result.is_err();
-        result.unwrap_or_else(|_| Err(SessionError::Unreachable(format!("no answer within {limit:?}"))))
+        let late = || SessionError::Unreachable(format!("no answer within {limit:?}"));
+        result.unwrap_or_else(|_| Err(LoginError { error: late(), has_answered: false }))
     }
 }
 
@@ -147,7 +167,9 @@ fn misfit(wanted: Wanted, server: Server) -> Option<&'static str> {
         Wanted::Any => None,
         Wanted::ReadWrite => server.is_read_only.then_some("read-only"),
         Wanted::ReadOnly => (!server.is_read_only).then_some("writable"),
-        Wanted::Primary | Wanted::PreferPrimary => server.is_standby.then_some("a standby"),
+        Wanted::Primary => server.is_standby.then_some("a standby"),
+        // After a switchover, the former primary may be running read-only.
+        Wanted::PreferPrimary => server.is_read_only.then_some("read-only"),
         Wanted::Standby | Wanted::PreferStandby => (!server.is_standby).then_some("a primary"),
     }
 }

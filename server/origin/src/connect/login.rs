@@ -14,19 +14,40 @@ use super::parameters::{Host, Parameters};
 use super::relay;
 use super::url::without_password_in;
 use super::wire::{DialError, Wire};
+use crate::endpoint::Reached;
 use crate::session::SessionError;
 use crate::sql::quoting::{literal, quoted_name};
 
 /// The first query of each session. It changes nothing, because a pooler may share the session.
-const FIRST_QUERY: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), \
-    pg_catalog.current_setting('transaction_read_only'), pg_catalog.current_setting('DateStyle'), \
-    pg_catalog.current_setting('search_path'), pg_catalog.current_setting('extra_float_digits')::int > 0, \
-    coalesce(pg_catalog.current_setting('idle_session_timeout', true), '0')";
+const FIRST_QUERY: &str = "
+    SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('transaction_read_only'),
+        pg_catalog.current_setting('DateStyle'), pg_catalog.current_setting('search_path'),
+        pg_catalog.current_setting('extra_float_digits'), pg_catalog.current_setting('idle_session_timeout', true),
+        pg_catalog.current_setting('transaction_timeout', true),
+        pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'), pg_catalog.current_database(),
+        ARRAY[pg_catalog.current_setting('search_path'), pg_catalog.current_setting('TimeZone'),
+            pg_catalog.current_setting('IntervalStyle'), pg_catalog.current_setting('default_text_search_config')],
+        ARRAY(SELECT setconfig[place] FROM pg_catalog.pg_db_role_setting, pg_catalog.generate_subscripts(setconfig, 1) place
+            WHERE setrole OPERATOR(pg_catalog.=) ANY (ARRAY['0', pg_catalog.to_regrole(pg_catalog.quote_ident(session_user))::oid])
+            AND (setdatabase OPERATOR(pg_catalog.=) '0' OR pg_catalog.current_database() OPERATOR(pg_catalog.=)
+                (SELECT datname FROM pg_catalog.pg_database WHERE oid OPERATOR(pg_catalog.=) setdatabase))
+            AND setconfig[place] OPERATOR(pg_catalog.~*)
+                '^(search_path|role|row_security|timezone|datestyle|intervalstyle|bytea_output|lc_[a-z]+|default_text_search_config|[^=]+[.][^=]+)='
+            ORDER BY 1)";
+
+/// The SQLSTATE class with which Postgres refuses logins while it starts or shuts down.
+const NOT_RUNNING: &str = "57P";
 
 /// A session that is ready for queries.
 pub struct Login {
     wire: Wire,
     pub server: Server,
+    /// `None` for a standby.
+    pub reached: Option<Reached>,
+    /// The start of the server, in hexadecimal digits.
+    pub(crate) started: String,
+    /// The search path of the loads.
+    pub search_path: String,
     /// The settings that the session needs and does not have yet, by name and value.
     pub(crate) settings: Vec<(&'static str, String)>,
     statement_cache_capacity: Option<usize>,
@@ -37,14 +58,23 @@ pub struct Login {
 pub struct Server {
     pub is_standby: bool,
     /// True on a standby, and if `default_transaction_read_only` is on.
-    pub(crate) is_read_only: bool,
+    pub is_read_only: bool,
     /// True if a pooler or a proxy has answered. It may share sessions between its clients.
     pub is_proxied: bool,
+}
+
+/// The reason why there is no session.
+#[derive(Debug)]
+pub(crate) struct LoginError {
+    pub(crate) error: SessionError,
+    /// True if a server has sent anything, unless it starts or shuts down. Rows may be changing then.
+    pub(crate) has_answered: bool,
 }
 
 /// A failed attempt to log in.
 struct Refusal {
     error: SessionError,
+    has_answered: bool,
     /// True if the server may accept an attempt with the other kind of encryption.
     may_be_encryption: bool,
     /// True if the server has offered TLS, and the handshake has failed.
@@ -53,13 +83,14 @@ struct Refusal {
 
 impl Login {
     /// Logs in at one host, with or without TLS as `sslmode` says.
-    pub(super) async fn at(host: &Host, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Self, SessionError> {
+    pub(super) async fn at(host: &Host, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Self, LoginError> {
         let (first, second) = parameters.encryption.attempts;
         let refusal = match attempt(host, first, parameters, purpose).await {
             Ok(login) => return Ok(login),
             Err(refusal) => refusal,
         };
-        let Some(second) = second.filter(|_| refusal.may_be_encryption) else { return Err(refusal.error) };
+        let failure = |error| LoginError { error, has_answered: refusal.has_answered };
+        let Some(second) = second.filter(|_| refusal.may_be_encryption) else { return Err(failure(refusal.error)) };
         let second = attempt(host, second, parameters, purpose).await;
         if second.is_ok() && refusal.is_of_handshake {
             parameters.encryption.fallback_warning.call_once(|| {
@@ -72,34 +103,58 @@ impl Login {
         }
         second.map_err(|again| match again.error {
             SessionError::Statement { code, message, hint } => {
-                SessionError::Statement { code, message: format!("{}; then {message}", refusal.error), hint }
+                failure(SessionError::Statement { code, message: format!("{}; then {message}", refusal.error), hint })
             }
-            _ => refusal.error,
+            _ => failure(refusal.error),
         })
     }
 
     /// `announced` is the process id that the server has sent at the login. A pooler makes one up,
     /// because requests to cancel a query must reach the pooler.
     async fn examine(mut wire: Wire, announced: Option<i32>, parameters: &Parameters) -> Result<Self, SessionError> {
-        let row = <[String; 7]>::try_from(wire.query(FIRST_QUERY).await?);
-        let [pid, is_standby, read_only, date_style, search_path, has_exact_floats, idle_timeout] =
+        let row = <[String; 12]>::try_from(wire.query(FIRST_QUERY).await?);
+        let row =
             row.map_err(|_| SessionError::Unreachable("the server does not answer as Postgres does".to_owned()))?;
+        let [pid, is_standby, read_only, date_style, path, float_digits, rest @ ..] = row;
+        let [idle_timeout, transaction_timeout, started, database, of_session, of_catalog] = rest;
         if !date_style.starts_with("ISO") {
             // This keeps the order of day and month for input. Poolers track it for each client.
             wire.query("SET DateStyle = ISO").await?;
         }
         let is_proxied = parameters.is_pooler || announced != pid.parse().ok();
         let server = Server { is_standby: is_standby == "t", is_read_only: read_only == "on", is_proxied };
-        let path = parameters.schema.as_deref().map(|schema| ("search_path", with_first(schema, &search_path)));
-        let floats = (has_exact_floats != "t").then(|| ("extra_float_digits", "3".to_owned()));
-        let mut settings = Vec::from_iter(path.into_iter().chain(floats));
-        // A pooler's sessions keep their timeout, unless a feed finds that they are not shared.
-        if idle_timeout != "0" && is_proxied {
-            settings.push(("idle_session_timeout", "0".to_owned()));
-        } else if idle_timeout != "0" {
-            wire.query("SET idle_session_timeout = 0").await?;
+        let with_schema = parameters.schema.as_deref().map(|schema| with_first(schema, &path));
+        let mut settings = Vec::from_iter(with_schema.clone().map(|path| ("search_path", path)));
+        if !float_digits.parse().is_ok_and(|digits: i32| digits > 0) {
+            settings.push(("extra_float_digits", "3".to_owned()));
         }
-        Ok(Login { wire, server, settings, statement_cache_capacity: parameters.statement_cache_capacity })
+        // Both end the session, and Forebay limits its statements itself.
+        for (name, value) in [("idle_session_timeout", idle_timeout), ("transaction_timeout", transaction_timeout)] {
+            match value.as_str() {
+                "" | "0" => {}
+                // A pooler's sessions keep their timeouts, unless a feed finds that they are not shared.
+                _ if is_proxied => settings.push((name, "0".to_owned())),
+                _ => drop(wire.query(&format!("SET {name} = 0")).await?),
+            }
+        }
+        let reached = (!server.is_standby).then(|| Reached {
+            server: format!("{started} {database}").as_str().into(),
+            // A pooler's sessions can differ from each other for hours.
+            settings: if is_proxied { of_catalog } else { of_catalog + &of_session },
+            is_read_only: server.is_read_only,
+        });
+        let (search_path, statement_cache_capacity) =
+            (with_schema.unwrap_or(path), parameters.statement_cache_capacity);
+        Ok(Login { wire, server, reached, started, search_path, settings, statement_cache_capacity })
+    }
+
+    /// Runs a statement, and returns the columns of its last row.
+    pub async fn query(&mut self, sql: &str) -> Result<Vec<String>, SessionError> {
+        self.wire.query(sql).await
+    }
+
+    pub(crate) async fn close(self) {
+        self.wire.close().await;
     }
 
     /// The id of the server's process that runs the next statement.
@@ -140,24 +195,31 @@ impl Login {
 
 async fn attempt(host: &Host, tls: Tls, parameters: &Parameters, purpose: &Purpose<'_>) -> Result<Login, Refusal> {
     let mut wire = Wire::dial(host, tls, &parameters.encryption).await.map_err(|error| match error {
-        DialError::Socket(error) => Refusal { error, may_be_encryption: false, is_of_handshake: false },
-        DialError::Handshake(error) => Refusal { error, may_be_encryption: true, is_of_handshake: true },
+        DialError::Socket(error) => Refusal::new(error, false),
+        DialError::Unfit(error) => Refusal::new(error, true),
+        DialError::Handshake(error) => {
+            Refusal { may_be_encryption: true, is_of_handshake: true, ..Refusal::new(error, true) }
+        }
     })?;
     let has_alternative = host.socket().is_none() && (wire.is_encrypted || tls == Tls::Off);
-    let announced = start(&mut wire, host, parameters, purpose).await.map_err(|mut error| {
+    let started = start(&mut wire, host, parameters, purpose).await;
+    let announced = started.map_err(|mut error| {
         if let SessionError::Statement { message, .. } | SessionError::Unreachable(message) = &mut error {
             *message = without_password_in(&parameters.user, &without_password_in(&parameters.database, message));
         }
         // Postgres refuses by pg_hba.conf. PgBouncer says "SSL required" with another SQLSTATE.
         let is_refused = matches!(&error, SessionError::Statement { code, message, .. }
             if code == NOT_AUTHORIZED || message.contains("SSL"));
-        Refusal { error, may_be_encryption: has_alternative && is_refused, is_of_handshake: false }
+        Refusal { may_be_encryption: has_alternative && is_refused, ..Refusal::new(error, wire.has_received) }
     })?;
-    Login::examine(wire, announced, parameters).await.map_err(|error| Refusal {
-        error,
-        may_be_encryption: false,
-        is_of_handshake: false,
-    })
+    Login::examine(wire, announced, parameters).await.map_err(|error| Refusal::new(error, true))
+}
+
+impl Refusal {
+    fn new(error: SessionError, has_received: bool) -> Refusal {
+        let is_down = matches!(&error, SessionError::Statement { code, .. } if code.starts_with(NOT_RUNNING));
+        Refusal { error, has_answered: has_received && !is_down, may_be_encryption: false, is_of_handshake: false }
+    }
 }
 
 /// Sends the startup message, and authenticates. Returns the process id that the server announces.

@@ -41,6 +41,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for S {}
 pub struct Wire {
     pub(crate) socket: Box<dyn Socket>,
     pub(super) is_encrypted: bool,
+    /// True if any byte of a message has arrived.
+    pub(super) has_received: bool,
     /// The bytes that have arrived, from the beginning of the next message.
     input: BytesMut,
     largest_message: usize,
@@ -55,6 +57,8 @@ pub struct BackendMessage {
 pub(super) enum DialError {
     /// The server cannot be reached.
     Socket(SessionError),
+    /// The server has no TLS, or is no Postgres.
+    Unfit(SessionError),
     /// The server has offered TLS, and the handshake has failed.
     Handshake(SessionError),
 }
@@ -70,7 +74,7 @@ impl Wire {
         let mut request = BytesMut::new();
         frontend::ssl_request(&mut request);
         stream.write_all(&request).await.map_err(failed)?;
-        let refused = |problem: &str| Err(DialError::Socket(SessionError::Unreachable(problem.to_owned())));
+        let refused = |problem: &str| Err(DialError::Unfit(SessionError::Unreachable(problem.to_owned())));
         match stream.read_u8().await.map_err(failed)? {
             b'S' => match tls::handshake(stream, &host.name, encryption.verify, &encryption.files).await {
                 Ok(stream) => Ok(Wire::new(stream, true)),
@@ -84,7 +88,7 @@ impl Wire {
 
     fn new(socket: impl Socket + 'static, is_encrypted: bool) -> Self {
         let largest_message = LARGEST_MESSAGE_AT_FIRST;
-        Wire { socket: Box::new(socket), is_encrypted, input: BytesMut::new(), largest_message }
+        Wire { socket: Box::new(socket), is_encrypted, has_received: false, input: BytesMut::new(), largest_message }
     }
 
     /// Accepts large messages from now on.
@@ -102,6 +106,14 @@ impl Wire {
         encode(&mut message).map_err(unreachable)?;
         self.socket.write_all(&message).await.map_err(unreachable)?;
         self.socket.flush().await.map_err(unreachable)
+    }
+
+    /// Ends the session, so that the server logs no broken connection.
+    pub(crate) async fn close(mut self) {
+        let mut message = BytesMut::new();
+        frontend::terminate(&mut message);
+        // The connection is gone in any case.
+        let _closed = (self.socket.write_all(&message).await, self.socket.shutdown().await);
     }
 
     /// The next message, or the error that the server reports. Dropping the future loses nothing.
@@ -177,6 +189,7 @@ impl Wire {
             if self.socket.read_buf(&mut self.input).await? == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, CLOSED));
             }
+            self.has_received = true;
         }
         Ok(())
     }

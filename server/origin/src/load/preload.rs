@@ -11,6 +11,7 @@ use crate::group::GroupConfig;
 use crate::postgres::Catalog;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
+use crate::sql::search_path::USE_PATH_OF_LOADS;
 
 /// The most keys of one group that are loaded in advance. A node holds their names in memory.
 pub const MAX_PRELOADED: usize = 1_000_000;
@@ -45,7 +46,8 @@ async fn rows(url: &str, group: &GroupConfig, preload: &str, limit: usize) -> Re
     let (captures, rows) = (group.key.names().len(), format!("({query}) __forebay_q"));
     // The first row shows the columns, even if the query has no rows.
     let sql = format!(
-        "SELECT __forebay_q.* FROM (SELECT) __forebay_h LEFT JOIN {rows} ON false; SELECT * FROM {rows} LIMIT {limit}"
+        "{USE_PATH_OF_LOADS}; SELECT __forebay_q.* FROM (SELECT) __forebay_h LEFT JOIN {rows} ON false; \
+         SELECT * FROM {rows} LIMIT {limit}"
     );
     let rows = session.rows(&sql).await;
     session.close().await;

@@ -249,7 +249,8 @@ fn load_query(group: &GroupConfig) -> Result<LoadQuery, QueryError> {
         Some(many) => Some(ManyQuery { query: Query::parse(many)?, captures: captures() }),
         None => None,
     };
-    Ok(LoadQuery { query: Query::parse(&group.load)?, many, shape: group.as_, key: group.key.clone() })
+    let query = Query::parse(group.qualified_load.as_ref().unwrap_or(&group.load))?;
+    Ok(LoadQuery { query, many, shape: group.as_, key: group.key.clone() })
 }
 
 /// One group's counters since the start.

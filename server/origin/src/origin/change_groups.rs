@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use futures_util::FutureExt;
@@ -86,16 +86,35 @@ impl Origin {
             self.has_read_only.store(after.iter().any(|group| group.is_read_only), Relaxed);
             self.has_current_reads.store(after.iter().any(|group| group.reads == Reads::Current), Relaxed);
             self.writes.store(after.iter().any(|group| group.write != WriteStrategy::None), Relaxed);
-            let for_feeds = after.iter().cloned().collect();
             self.groups.store(Arc::new(after));
             // The feeds can safely get the groups last. When a feed begins to cover a new group, it
             // reports a gap. The gap invalidates all entries that the group has loaded until then.
-            self.current_groups.send_replace(Arc::new(for_feeds));
+            self.send_groups_to_feeds();
             gone.iter().for_each(|served| served.close());
             while batchers.tasks.try_join_next().is_some() {}
             Ok(())
         }
         .boxed()
+    }
+
+    /// While the feeds `wal` and `notify` are paused, they get no groups. So they remove their
+    /// objects from the database.
+    pub async fn set_feeds_paused(&self, are_paused: bool) {
+        let _batchers = self.batchers.lock().await;
+        if self.are_feeds_paused.swap(are_paused, Relaxed) != are_paused {
+            self.send_groups_to_feeds();
+        }
+    }
+
+    /// The flag of [`Origin::set_feeds_paused`].
+    pub fn feeds_paused(&self) -> &Arc<AtomicBool> {
+        &self.are_feeds_paused
+    }
+
+    fn send_groups_to_feeds(&self) {
+        let are_paused = self.are_feeds_paused.load(Relaxed);
+        let is_kept = |group: &&GroupConfig| !are_paused || group.change_feed() == Some(Feed::Kafka);
+        self.current_groups.send_replace(Arc::new(self.groups.load().iter().filter(is_kept).cloned().collect()));
     }
 
     fn serve(

@@ -8,17 +8,19 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::Origin;
+use crate::endpoint::Generation;
 use crate::group::Shape;
 use crate::group::served::Served;
 use crate::load::results::Results;
 use crate::load::{TargetId, Value};
 use crate::session::{LoadQuery, MatchedKey, OriginSession, SessionError};
 use crate::sql::placeholder::Query;
+use crate::targets::TRUSTED_SERVER;
 
 /// The connection of an audit. It is opened by the first load, and keeps no prepared statement.
 #[derive(Debug, Default)]
 pub struct SecondLook {
-    session: Option<OriginSession>,
+    session: Option<(OriginSession, Generation)>,
     /// The time of its logins and queries.
     pub took: Duration,
 }
@@ -52,7 +54,7 @@ impl SecondLook {
 
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         async move {
-            if let Some(session) = self.session.take() {
+            if let Some((session, _)) = self.session.take() {
                 session.close().await;
             }
         }
@@ -70,6 +72,17 @@ impl SecondLook {
         loaded.unwrap_or(Err(SessionError::TooSlow)).map_err(|error| error.to_string())
     }
 
+    async fn connect(&mut self, origin: &Origin) -> Result<(OriginSession, Generation), SessionError> {
+        if let Some((session, generation)) = self.session.take() {
+            origin.targets.primary().recent_probe(TRUSTED_SERVER).await;
+            if generation == origin.targets.primary().generation() {
+                return Ok((session, generation));
+            }
+        }
+        let (session, generation) = origin.targets.target(TargetId(0)).log_in().await?;
+        Ok((session.into_read_only().await?, generation))
+    }
+
     async fn query(
         &mut self,
         origin: &Origin,
@@ -78,10 +91,7 @@ impl SecondLook {
         other: Option<&Query>,
     ) -> Result<Option<Value>, SessionError> {
         let Some(captures) = served.rules.group.key.matches(key) else { return Ok(None) };
-        let mut session = match self.session.take() {
-            Some(session) => session,
-            None => origin.targets.target(TargetId(0)).connect().await?.into_read_only().await?,
-        };
+        let (mut session, generation) = self.connect(origin).await?;
         let (key, load) = (MatchedKey { key: key.clone(), captures }, &served.load);
         let plan = match other {
             Some(query) => {
@@ -95,7 +105,7 @@ impl SecondLook {
         if plan.accepts(&key) {
             session.load(&plan, &[&key], &mut results).await?;
         }
-        self.session = Some(session);
+        self.session = Some((session, generation));
         match results.keys.remove(0) {
             Ok(found) if other.is_some() => Ok(found.value),
             Ok(found) => Ok(load.finish(found.value, found.is_unfit || !plan.accepts(&key))),

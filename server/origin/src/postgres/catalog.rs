@@ -10,9 +10,10 @@ use crate::connect::{Database, Purpose, Reported, classified};
 use crate::logging::text::shortened;
 use crate::session::SessionError;
 use crate::sql::quoting::literal;
+use crate::sql::search_path::USE_OWN_PATH;
 
 /// An open connection. Each call is one message of the simple protocol and one transaction, so that
-/// it works through any pooler.
+/// it works through any pooler. Its statements have Forebay's [own search path](crate::sql::search_path).
 #[derive(Debug)]
 pub struct Catalog {
     connection: PgConnection,
@@ -30,7 +31,8 @@ impl Catalog {
             format!("SELECT WHERE pg_catalog.set_config('{name}', {}, true) IS NULL; ", literal(value))
         };
         let settings: String = login.settings.iter().map(set).collect();
-        let prelude = format!("SET LOCAL statement_timeout = {}; {settings}", timeout.as_millis().max(1));
+        let prelude =
+            format!("SET LOCAL statement_timeout = {}; {settings}{USE_OWN_PATH}; ", timeout.as_millis().max(1));
         Ok(Catalog { connection: login.into_connection(0).await?, prelude })
     }
 

@@ -34,7 +34,7 @@ impl Context {
 fn is_plain(before: &[&str], after: &[&str]) -> bool {
     match (before, after) {
         ([.., "<" | ">"] | [.., "<" | ">", "="], _) => false,
-        ([.., "="], _) | (_, ["=", ..]) => true,
+        ([.., "="] | [.., ".", "=", ")"], _) | (_, ["=", ..]) => true,
         ([.., ","], [word, ..]) => is_one_of(word, &["as"]),
         _ => before.last().is_some_and(|word| is_one_of(word, &["select"])),
     }

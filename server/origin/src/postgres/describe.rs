@@ -6,7 +6,8 @@ use super::session::PostgresSession;
 use crate::session::SessionError;
 use crate::sql::placeholder::Query;
 
-/// The types with the oids in the array `$1`, in that order. See [`Type`].
+/// The types with the oids in the array `$1`, in that order. See [`Type`]. When the query starts,
+/// it switches to the search path of the loads, so that it prints the names as they would.
 const TYPES: &str = "
     WITH RECURSIVE base (place, exact, declared, oid) AS (
         SELECT place, oid, oid, oid FROM unnest($1::text::oid[]) WITH ORDINALITY AS asked (oid, place)
@@ -21,7 +22,8 @@ const TYPES: &str = "
         t.typtype = 'e', e.oid::int8, e.typname::text
     FROM base b JOIN pg_catalog.pg_type t USING (oid)
     LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem AND t.typcategory = 'A'
-    WHERE t.typtype <> 'd' ORDER BY b.place";
+    WHERE t.typtype <> 'd' AND (SELECT set_config('search_path', current_setting('forebay.search_path'), true)) IS NOT NULL
+    ORDER BY b.place";
 
 /// A type. All fields but `exact` and `declared` describe the base type of a domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +100,7 @@ impl PostgresSession {
         if oids.is_empty() {
             return Ok(Vec::new());
         }
-        let rows = self.rows(TYPES, &[format!("{{{}}}", oids.join(",")).into()]).await?;
+        let rows = self.own_rows(TYPES, &[format!("{{{}}}", oids.join(",")).into()]).await?;
         match rows.into_iter().map(Type::read).collect::<Option<Vec<Type>>>() {
             Some(types) if types.len() == oids.len() => Ok(types),
             // A type was dropped after the statement was described.

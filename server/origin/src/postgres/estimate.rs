@@ -97,7 +97,7 @@ impl PostgresSession {
         // A scan that costs more than its whole plan ends early, at a LIMIT.
         let complete = plans.iter().flat_map(|top| top.sequential_scans().filter(|scan| scan.cost <= top.cost));
         for PlanNode { schema, table, filter, .. } in complete.collect::<Vec<_>>() {
-            let rows = self.rows(TABLE, &[schema.clone().into(), table.clone().into()]).await?;
+            let rows = self.own_rows(TABLE, &[schema.clone().into(), table.clone().into()]).await?;
             let pages = rows.first().and_then(|row| row.first()?.parse().ok()).unwrap_or_default();
             let is_compared = |name: &&String| {
                 ["", ")::text"].iter().any(|cast| filter.contains(&format!(".{}{cast} = ", Name(name))))

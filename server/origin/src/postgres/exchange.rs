@@ -14,10 +14,11 @@ use smallvec::SmallVec;
 use tokio::io::AsyncWriteExt;
 
 use super::prepared::{BINARY, Statement, TEXT};
-use super::session::{PostgresSession, milliseconds};
+use super::session::{OTHER_SERVER, PostgresSession, milliseconds};
 use crate::connect::{Reported, texts};
 use crate::group::pattern::NULL;
 use crate::session::SessionError;
+use crate::sql::search_path::USE_OWN_PATH;
 
 /// The first capacity of an exchange's buffer. A lone load on a direct connection fits.
 const USUAL_BYTES: usize = 256;
@@ -27,6 +28,9 @@ const SHARED_SESSION: [&str; 2] = ["26000", "42P05"];
 
 /// SQLSTATE "feature not supported": the columns of a prepared statement would change.
 const OTHER_COLUMNS: &str = "0A000";
+
+/// SQLSTATE "serialization failure": nothing was committed, and another attempt may succeed.
+const TRY_AGAIN: &str = "40001";
 
 /// One statement of an exchange.
 #[derive(Clone, Copy)]
@@ -118,6 +122,12 @@ impl PostgresSession {
     /// The rows of one statement.
     pub(super) async fn rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
         Ok(self.exchange(&[Step::RunOnce(sql, arguments)]).await?.pop().unwrap_or_default().rows)
+    }
+
+    /// The rows of one of Forebay's own queries of the catalog.
+    pub(super) async fn own_rows(&mut self, sql: &str, arguments: &[Bytes]) -> Result<Vec<Vec<String>>, SessionError> {
+        let steps = [Step::RunOnce(USE_OWN_PATH, &[]), Step::RunOnce(sql, arguments)];
+        Ok(self.exchange(&steps).await?.pop().unwrap_or_default().rows)
     }
 
     /// Sends the steps in one write. `limit` is the time limit of each. Call [`Self::reply`] until
@@ -238,7 +248,11 @@ impl PostgresSession {
     /// Reads the rest of a failed exchange. After a fatal error there is none, and the session does
     /// not become ready.
     async fn failed(&mut self, reported: Reported) -> ExchangeError {
-        let reported = Box::new(reported);
+        let mut reported = Box::new(reported);
+        if self.progress.as_ref().is_some_and(|it| it.in_prelude) && reported.message.contains(OTHER_SERVER) {
+            (reported.code, reported.message) = (TRY_AGAIN.into(), "the pooler leads to another server now".into());
+            self.has_moved = true;
+        }
         loop {
             match self.wire.reply().await {
                 Ok(Message::ReadyForQuery(_)) => break,

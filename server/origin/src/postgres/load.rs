@@ -44,8 +44,9 @@ const MESSAGE_BYTES: usize = 112;
 /// statement of a pipeline would get the whole time limit.
 static REST_OF_TIME: LazyLock<Statement> = LazyLock::new(|| {
     Statement::new(
-        "SELECT WHERE pg_catalog.set_config('statement_timeout', greatest(1, $1::text::int8 \
-         - (1000 * date_part('epoch', clock_timestamp() - now()))::int8)::text, true) IS NULL"
+        "SELECT WHERE pg_catalog.set_config('statement_timeout', greatest(1, $1::text::int8 OPERATOR(pg_catalog.-) \
+         (1000 OPERATOR(pg_catalog.*) pg_catalog.date_part('epoch', pg_catalog.clock_timestamp() OPERATOR(pg_catalog.-) \
+         pg_catalog.now()))::int8)::text, true) IS NULL"
             .to_owned(),
     )
 });

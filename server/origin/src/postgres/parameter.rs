@@ -116,7 +116,8 @@ impl ParameterType {
             // A text that is no label of the enum becomes NULL, and its key gets no row. Every
             // query reads the labels from the catalogue, so that a new label works at once.
             ParameterType::Enum(_) => format!(
-                "ARRAY(SELECT {} FROM unnest(${number}::text[]) WITH ORDINALITY AS __forebay_t(label, n) ORDER BY n)",
+                "ARRAY(SELECT {} FROM pg_catalog.unnest(${number}::text[]) WITH ORDINALITY \
+                 AS __forebay_t(label, n) ORDER BY n)",
                 self.label("__forebay_t.label")
             ),
             _ => format!("${number}::text[]::{}[]", self.sql()),
@@ -204,8 +205,8 @@ impl ParameterType {
     fn label(&self, label: &str) -> String {
         let name = self.sql();
         format!(
-            "(SELECT __forebay_e FROM unnest(enum_range(NULL::{name})) AS __forebay_e \
-             WHERE __forebay_e::text = {label})"
+            "(SELECT __forebay_e FROM pg_catalog.unnest(pg_catalog.enum_range(NULL::{name})) AS __forebay_e \
+             WHERE __forebay_e::text OPERATOR(pg_catalog.=) {label})"
         )
     }
 }

@@ -142,10 +142,10 @@ impl Load {
     pub(super) fn for_keys(&self, joins: &str) -> String {
         // The subquery hides the number of keys. Otherwise Postgres would plan small batches anew
         // each time, because their own plans look cheaper than the generic one.
-        let array = |(parameter, place): (&Parameter, usize)| format!("(SELECT {})", parameter.kind.array(place));
+        let array = |(it, place): (&Parameter, usize)| format!("pg_catalog.unnest((SELECT {}))", it.kind.array(place));
         let arrays: Vec<String> = self.parameters.iter().zip(1..).map(array).collect();
         let names: String = (1..=arrays.len()).map(|place| format!("c{place}, ")).collect();
-        let keys = format!("unnest({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n)", arrays.join(", "));
+        let keys = format!("ROWS FROM ({}) WITH ORDINALITY AS __forebay_k({names}__forebay_n)", arrays.join(", "));
         let labels = self.check_labels("__forebay_n", &keys, |place, _| format!("__forebay_k.c{place}"));
         self.with_head_row("__forebay_k.__forebay_n", &format!("{keys} {joins}")) + &labels
     }

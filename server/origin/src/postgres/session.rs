@@ -3,16 +3,17 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use postgres_protocol::message::frontend;
-use tokio::io::AsyncWriteExt;
-
 use super::exchange::Progress;
 use super::prepared::{Prepared, Statement};
 use super::writes::ClockReading;
 use crate::connect::{Database, Purpose, Wire, classified};
+use crate::endpoint::Reached;
 use crate::session::SessionError;
 use crate::sql::quoting::literal;
+
+/// SQL cannot raise an error. So the prelude fails by using this word as the timeout, and the error
+/// message repeats the word.
+pub(super) const OTHER_SERVER: &str = "forebay_other_server";
 
 /// An open connection.
 pub struct PostgresSession {
@@ -33,6 +34,10 @@ pub struct PostgresSession {
     /// promotion, the connection still applies this rule. So at worst a current value counts as
     /// outdated, and is not stored.
     pub(crate) of_standby: bool,
+    /// The server at the login, unless it was a standby.
+    pub(crate) reached: Option<Reached>,
+    /// True if a pooler has sent an exchange to another primary, where the prelude has stopped it.
+    pub(crate) has_moved: bool,
 }
 
 /// Opens the connections to one database.
@@ -53,7 +58,8 @@ impl PostgresConnector {
 impl PostgresSession {
     pub(crate) async fn connect(connector: &PostgresConnector, purpose: Purpose<'_>) -> Result<Self, SessionError> {
         let mut login = connector.database.log_in(purpose).await?;
-        let (prelude, server, timeout) = (prelude(&login.settings), login.server, connector.timeout);
+        let (server, timeout, reached) = (login.server, connector.timeout, login.reached.take());
+        let prelude = prelude(&login.settings, server.is_proxied.then_some(&login.started));
         if !server.is_proxied {
             login.configure(&[("statement_timeout", milliseconds(timeout))]).await.map_err(classified)?;
         }
@@ -65,12 +71,14 @@ impl PostgresSession {
             progress: None,
             clock: None,
             of_standby: server.is_standby,
+            reached,
+            has_moved: false,
         })
     }
 
     /// False if an exchange was given up before its end. Then the connection must be closed.
     pub(crate) fn is_ready(&self) -> bool {
-        self.progress.is_none()
+        self.progress.is_none() && !self.has_moved
     }
 
     /// Without prepared statements, each exchange begins with the prelude.
@@ -83,11 +91,8 @@ impl PostgresSession {
         Ok(self.exchange(&[]).await.map(drop)?)
     }
 
-    pub async fn close(mut self) {
-        let mut message = BytesMut::new();
-        frontend::terminate(&mut message);
-        // The connection is gone in any case.
-        let _closed = (self.wire.socket.write_all(&message).await, self.wire.socket.shutdown().await);
+    pub async fn close(self) {
+        self.wire.close().await;
     }
 }
 
@@ -102,8 +107,16 @@ pub(super) fn milliseconds(time: Duration) -> String {
     time.as_millis().max(1).to_string()
 }
 
-fn prelude(settings: &[(&str, String)]) -> Statement {
+/// With `started`, the prelude fails at a primary that has started at another time.
+fn prelude(settings: &[(&str, String)], started: Option<&str>) -> Statement {
     let set = |name: &str, value: &str| format!("pg_catalog.set_config('{name}', {value}, true) IS NULL");
     let others: String = settings.iter().map(|(name, value)| format!(" OR {}", set(name, &literal(value)))).collect();
-    Statement::new(format!("SELECT WHERE {}{others}", set("statement_timeout", "$1")))
+    let timeout = started.map_or("$1".to_owned(), |started| {
+        format!(
+            "CASE WHEN pg_catalog.pg_is_in_recovery() OR pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()) \
+             OPERATOR(pg_catalog.=) pg_catalog.decode({}, 'hex') THEN $1 ELSE '{OTHER_SERVER}' END",
+            literal(started)
+        )
+    });
+    Statement::new(format!("SELECT WHERE {}{others}", set("statement_timeout", &timeout)))
 }

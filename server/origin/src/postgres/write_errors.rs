@@ -63,7 +63,7 @@ pub(super) fn write_failure(error: ExchangeError) -> Failure {
     match () {
         () if is_of(&UNKNOWN) => Failure::unknown(message.to_owned()),
         () if is_too_late => Failure::outdated("the write reached the database after its time limit"),
-        () if code == READ_ONLY => Failure { is_read_only: true, ..Failure::try_again(message) },
+        () if code == READ_ONLY => Failure { needs_new_connection: true, ..Failure::try_again(message) },
         () if code == LOCKED => Failure::held_up(Obstacle::Lock, message),
         () if code == CANCELED => Failure::held_up(Obstacle::Batch, message),
         () if is_of(&TRANSIENT) => Failure { is_broken: is_of(&BROKEN), ..Failure::try_again(message) },

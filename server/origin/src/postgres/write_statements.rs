@@ -33,7 +33,7 @@ use crate::write::plan::PreparedWrite;
 pub(super) const TOO_LATE: &str = "forebay_too_late";
 
 /// The database's clock, in milliseconds since 1970.
-pub(super) const CLOCK: &str = "(extract(epoch FROM pg_catalog.clock_timestamp()) * 1000)::int8";
+pub(super) const CLOCK: &str = "(extract(epoch FROM pg_catalog.clock_timestamp()) OPERATOR(pg_catalog.*) 1000)::int8";
 
 /// `$1` is the deadline, as [`CLOCK`]. `$2` is the time limit that holds even if the database's
 /// clock is set back. The third column is a JSON array with `[rows, code, message]` for each write
@@ -42,8 +42,8 @@ pub(super) static GATE: LazyLock<Statement> = LazyLock::new(|| {
     Statement::new(format!(
         "SELECT pg_catalog.pg_current_snapshot(), pg_catalog.pg_current_xact_id_if_assigned(), \
          pg_catalog.current_setting('forebay.results', true), pg_catalog.set_config('statement_timeout', \
-         CASE WHEN remaining < 1 THEN '{TOO_LATE}' ELSE least(remaining, $2::text::int8)::text END, true) \
-         FROM (SELECT $1::text::int8 - {CLOCK} AS remaining) AS __forebay_t"
+         CASE WHEN remaining OPERATOR(pg_catalog.<) 1 THEN '{TOO_LATE}' ELSE least(remaining, $2::text::int8)::text END, true) \
+         FROM (SELECT $1::text::int8 OPERATOR(pg_catalog.-) {CLOCK} AS remaining) AS __forebay_t"
     ))
 });
 
@@ -120,29 +120,34 @@ impl Statements {
     pub(super) fn block(&self, each_by_itself: bool, skips_locked: bool) -> String {
         let variables = self.all().flat_map(|(letter, _, statement)| {
             statement.parameters.iter().zip(1..).map(move |(parameter, place)| {
-                format!("{letter}{place} {}[] := current_setting('forebay.{letter}{place}');", parameter.sent_as.sql())
+                format!(
+                    "{letter}{place} {}[] := pg_catalog.current_setting('forebay.{letter}{place}');",
+                    parameter.sent_as.sql()
+                )
             })
         });
         let mut run = format!(
             "IF saves[n] THEN {} ELSE {} END IF; GET DIAGNOSTICS affected = ROW_COUNT; \
-             results[n] := json_build_array(affected, NULL, NULL);",
+             results[n] := pg_catalog.json_build_array(affected, NULL, NULL);",
             execute(self.save.as_ref(), 's'),
             execute(self.remove.as_ref(), 'r'),
         );
         if each_by_itself {
             // PL/pgSQL does not show where an error comes from. So errors that may have another
             // cause than the value end the transaction, and this node examines them.
-            let unless_locked = if skips_locked { format!(" AND SQLSTATE <> '{LOCKED}'") } else { String::new() };
+            let unless_locked =
+                if skips_locked { format!(" AND SQLSTATE OPERATOR(pg_catalog.<>) '{LOCKED}'") } else { String::new() };
             run = format!(
-                "BEGIN {run} EXCEPTION WHEN OTHERS THEN IF left(SQLSTATE, 2) IN ('{}'){unless_locked} THEN RAISE; END IF; \
-                 results[n] := json_build_array(0, SQLSTATE, SQLERRM); END;",
+                "BEGIN {run} EXCEPTION WHEN OTHERS THEN \
+                 IF pg_catalog.left(SQLSTATE, 2) OPERATOR(pg_catalog.=) ANY (ARRAY['{}']){unless_locked} THEN RAISE; END IF; \
+                 results[n] := pg_catalog.json_build_array(0, SQLSTATE, SQLERRM); END;",
                 NOT_ONLY_OF_VALUES.join("', '")
             );
         }
         let block = format!(
-            "DECLARE saves boolean[] := current_setting('forebay.saves'); {} affected int8; results json[]; \
-             BEGIN FOR n IN 1 .. cardinality(saves) LOOP {run} END LOOP; \
-             PERFORM set_config('forebay.results', to_json(results)::text, true); END",
+            "DECLARE saves boolean[] := pg_catalog.current_setting('forebay.saves'); {} affected int8; results json[]; \
+             BEGIN FOR n IN 1 .. pg_catalog.cardinality(saves) LOOP {run} END LOOP; \
+             PERFORM pg_catalog.set_config('forebay.results', pg_catalog.to_json(results)::text, true); END",
             variables.collect::<Vec<_>>().join(" ")
         );
         format!("DO {}", literal(&block))

@@ -68,7 +68,7 @@ impl PostgresSession {
         let captures = queries.captures;
         let save = self.plan_write(queries.save.as_ref(), captures).await.map_err(|error| ("save", error))?;
         let remove = self.plan_write(queries.remove.as_ref(), captures).await.map_err(|error| ("remove", error))?;
-        let takes_batches = !self.rows(HAS_PLPGSQL, &[]).await.map_err(|error| ("save", error))?.is_empty();
+        let takes_batches = !self.own_rows(HAS_PLPGSQL, &[]).await.map_err(|error| ("save", error))?.is_empty();
         Ok(PostgresWrites { statements: Statements { captures, save, remove }, takes_batches })
     }
 
@@ -102,7 +102,7 @@ impl PostgresSession {
         let sql = "SELECT a.attname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
                    WHERE c.relname = ANY ($1::text[]::name[]) AND a.attnum > 0 AND NOT a.attisdropped";
         let names = SentAs::Text.array(names.iter().map(|name| Some(name.as_bytes())))?;
-        Ok(self.rows(sql, &[names]).await?.concat())
+        Ok(self.own_rows(sql, &[names]).await?.concat())
     }
 
     /// Makes the writes in one transaction. If `each_by_itself` is true, most refusals of a write

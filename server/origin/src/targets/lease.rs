@@ -22,6 +22,10 @@ use crate::targets::breaker::{BreakerState, Pass, QueryOutcome};
 /// A connection that was idle for longer is pinged before it is used.
 pub(super) const TRUSTED_IDLE: Duration = Duration::from_secs(1);
 
+/// The longest time for which connections are used without a login that shows where the primary's
+/// URL leads. So loads and writes leave a former primary within this time.
+pub(crate) const TRUSTED_SERVER: Duration = Duration::from_secs(5);
+
 /// The right to run queries on a database, with at most one connection.
 #[derive(Debug)]
 pub(crate) struct Lease {
@@ -64,8 +68,13 @@ impl Lease {
     /// A working connection: an idle one, or a new one. A connection that was idle for longer than
     /// [`TRUSTED_IDLE`] must first answer a ping.
     pub(crate) async fn connection(&mut self) -> Result<Connection, SessionError> {
-        let now = Instant::now();
-        let is_fit = |idle: &Connection| idle.reader_until.is_none_or(|until| now < until && !self.needs_primary);
+        if self.index == 0 && self.database().established_connections() > 0 {
+            self.targets.primary().recent_probe(TRUSTED_SERVER).await;
+        }
+        let (now, generation) = (Instant::now(), self.targets.primary().generation());
+        let is_fit = |idle: &Connection| {
+            idle.generation == generation && idle.reader_until.is_none_or(|until| now < until && !self.needs_primary)
+        };
         let Some(mut idle) = self.idle.take() else {
             return Box::pin(self.connect()).await;
         };
@@ -83,7 +92,15 @@ impl Lease {
     /// connection, an error counts as a failure of the database.
     pub(super) async fn connect(&mut self) -> Result<Connection, SessionError> {
         let (limit, mut refusal) = (self.database().login_limit(), None);
-        let error = match within(limit, self.targets.next_connection(self.index, &mut refusal)).await {
+        let next = async {
+            loop {
+                let connection = self.targets.next_connection(self.index, &mut refusal).await?;
+                if connection.generation == self.targets.primary().generation() {
+                    return Ok(connection);
+                }
+            }
+        };
+        let error = match within(limit, next).await {
             Ok(connection) => return Ok(connection),
             Err(error) => refusal.unwrap_or(error),
         };
@@ -107,10 +124,10 @@ impl Lease {
         }
     }
 
-    /// Notes that the server refuses writes, as a former primary does after a failover. Closes the
-    /// idle connections, so that the next ones look for the primary again. This is no failure of the
-    /// database, because it still answers loads.
-    pub(crate) fn found_read_only(&mut self) {
+    /// Notes that the server refuses writes, as a former primary does, or that a pooler leads to
+    /// another server. Closes the idle connections, so that the next ones look for the primary again.
+    /// This is no failure of the database.
+    pub(crate) fn leave_server(&mut self) {
         self.outcome = QueryOutcome::Answered;
         let idle = std::mem::take(&mut self.database().state.lock().idle);
         drop(idle);

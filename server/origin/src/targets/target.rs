@@ -11,10 +11,11 @@ use tokio::sync::{Notify, oneshot};
 use super::lease::TRUSTED_IDLE;
 use super::share::Share;
 use crate::connect::Purpose;
+use crate::endpoint::{Endpoint, Generation};
 use crate::load::TargetId;
 use crate::logging::failures::Failures;
 use crate::logging::text::on_one_line;
-use crate::session::{Connector, OriginSession, SessionError};
+use crate::session::{OriginSession, SessionError};
 use crate::status::{TargetRole, TargetStatus};
 use crate::targets::breaker::{Admission, Breaker, BreakerState, Pass};
 use crate::targets::latency::Latency;
@@ -40,7 +41,10 @@ const READER_LIFETIMES: (Duration, Duration) = (Duration::from_secs(1), Duration
 pub struct Target {
     pub(super) id: TargetId,
     pub(super) shown_url: String,
-    pub(super) connector: Connector,
+    pub(super) endpoint: Arc<Endpoint>,
+    /// The endpoint of the primary. A switchover moves the replicas' names, too, so their connections
+    /// end with its generation.
+    pub(super) primary: Arc<Endpoint>,
     pub(super) limits: Limits,
     pub(super) state: Mutex<State>,
     /// Signals that the breaker has opened, so that the next probe is scheduled.
@@ -93,6 +97,7 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) session: OriginSession,
+    pub(super) generation: Generation,
     pub(super) opened_at: Instant,
     pub(super) idle_since: Instant,
     /// The end of its life, if it leads to a standby in place of the primary.
@@ -115,7 +120,17 @@ impl Target {
     /// [`Lease`](super::Lease) stay within the limit. Connections for checks of groups may exceed
     /// it.
     pub fn connect(&self) -> BoxFuture<'_, Result<OriginSession, SessionError>> {
-        Box::pin(async move { self.connector.connect(self.purpose()).await })
+        Box::pin(async move { Ok(self.log_in().await?.0) })
+    }
+
+    /// As [`Self::connect`], for a session that must end with its generation.
+    pub(crate) async fn log_in(&self) -> Result<(OriginSession, Generation), SessionError> {
+        let (began, generation) = (Instant::now(), self.primary.generation());
+        let session = Box::pin(self.endpoint.connector.connect(self.purpose())).await?;
+        match self.role() {
+            TargetRole::Primary => self.primary.admit(session.reached(), began).map(|it| (session, it)),
+            TargetRole::Replica => Ok((session, generation)),
+        }
     }
 
     fn purpose(&self) -> Purpose<'static> {
@@ -145,11 +160,11 @@ impl Target {
     /// Opens a connection for leases.
     pub(super) async fn open(&self, _place: Place) -> Result<Connection, SessionError> {
         let is_primary = self.role() == TargetRole::Primary;
-        let session = within(self.login_limit(), self.connect()).await?;
+        let (session, generation) = within(self.login_limit(), self.log_in()).await?;
         let now = Instant::now();
         let reader_until = self.state.lock().note_server(is_primary && session.is_of_standby(), now);
         let _established = Arc::clone(&self.established);
-        Ok(Connection { session, opened_at: now, idle_since: now, reader_until, _place, _established })
+        Ok(Connection { session, generation, opened_at: now, idle_since: now, reader_until, _place, _established })
     }
 
     /// The connections of leases and the idle ones, including those that are being opened.

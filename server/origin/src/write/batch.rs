@@ -192,10 +192,13 @@ impl GroupWrites {
         let deadline = began + limit;
         let writing = self.write_by(&mut connection.session, load, part, WriteLimits { until: deadline, lock_wait });
         let late = |_| Sent::failed(part.len(), Failure::unknown(format!("no answer within {limit:?}")));
-        let sent = tokio::time::timeout_at((deadline + GRACE).into(), writing).await.unwrap_or_else(late);
+        let mut sent = tokio::time::timeout_at((deadline + GRACE).into(), writing).await.unwrap_or_else(late);
+        if let Some(failure) = sent.failure.as_mut().filter(|_| connection.session.has_moved()) {
+            (failure.needs_new_connection, failure.is_broken) = (true, false);
+        }
         match &sent.failure {
             Some(Failure { error, is_broken: true, .. }) => lease.failed(&SessionError::Unreachable(error.to_string())),
-            Some(Failure { is_read_only: true, .. }) => lease.found_read_only(),
+            Some(Failure { needs_new_connection: true, .. }) => lease.leave_server(),
             _ => {
                 lease.measured(began.elapsed(), 1);
                 lease.answered(connection);
@@ -279,7 +282,8 @@ impl Sent {
     /// True if nothing was written because the server is read-only. After a failover, a new
     /// connection may lead to the new primary.
     fn needs_new_connection(&self) -> bool {
-        self.failure.as_ref().is_some_and(|failure| failure.is_read_only) && self.results.iter().all(Result::is_err)
+        self.failure.as_ref().is_some_and(|failure| failure.needs_new_connection)
+            && self.results.iter().all(Result::is_err)
     }
 
     fn failed(writes: usize, failure: Failure) -> Self {

@@ -57,8 +57,8 @@ pub(crate) struct Failure {
     pub(crate) is_broken: bool,
     /// True if the writes may succeed at once with a new plan.
     pub(crate) is_outdated: bool,
-    /// True if the server refuses all writes, so that another connection may succeed.
-    pub(crate) is_read_only: bool,
+    /// True if the server refuses all writes or is not that of the login, so that another connection may succeed.
+    pub(crate) needs_new_connection: bool,
 }
 
 impl WritePlan {
@@ -99,11 +99,21 @@ impl Failure {
     }
 
     pub(crate) fn refused(code: &str, message: &str) -> Self {
-        Failure { error: WriteError::refused(code, message), is_broken: false, is_outdated: false, is_read_only: false }
+        Failure {
+            error: WriteError::refused(code, message),
+            is_broken: false,
+            is_outdated: false,
+            needs_new_connection: false,
+        }
     }
 
     pub(crate) fn try_again(reason: &str) -> Self {
-        Failure { error: WriteError::try_again(reason), is_broken: false, is_outdated: false, is_read_only: false }
+        Failure {
+            error: WriteError::try_again(reason),
+            is_broken: false,
+            is_outdated: false,
+            needs_new_connection: false,
+        }
     }
 
     pub(crate) fn held_up(obstacle: Obstacle, reason: &str) -> Self {
@@ -119,7 +129,7 @@ impl Failure {
             error: WriteError::Unknown { reason: reason.into() },
             is_broken: true,
             is_outdated: false,
-            is_read_only: false,
+            needs_new_connection: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 //! `groups`.
 
 mod drain;
+mod feeds;
 mod groups;
 mod placement;
 mod progress;
@@ -20,6 +21,7 @@ use forebay_cluster::{NodeNumber, PeerTlsError};
 use forebay_origin::Fault;
 
 use crate::app::config::{ClusterAction, Config};
+use crate::cache::feed::pause::FeedRequest;
 use crate::core::member::risks::PAIR;
 use crate::core::member::settings;
 
@@ -70,6 +72,8 @@ pub async fn administer(action: &ClusterAction, config: &Config) -> Result<(), A
         ClusterAction::Rebalance => print_result(&admin.rebalance().await?),
         ClusterAction::Place(placement) => placement::place(&admin, *placement).await,
         ClusterAction::Recover { is_confirmed } => recover::recover(&admin, config, *is_confirmed).await,
+        ClusterAction::PauseFeeds => feeds::set_paused(&admin, true).await,
+        ClusterAction::ResumeFeeds => feeds::set_paused(&admin, false).await,
         ClusterAction::FinishUpgrade => {
             let release = admin.finish_upgrade().await?;
             Ok(writeln!(
@@ -146,6 +150,9 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
         if let slots @ 1.. = state.slots_waiting_for(member.number).len() {
             writeln!(out, "warning: {slots} slots wait for node {}, which may have their only copy", member.number)?;
         }
+    }
+    if FeedRequest::of(state).pauses {
+        writeln!(out, "warning: the change feeds are paused until `forebay feed resume`")?;
     }
     for difference in settings::differences(state) {
         writeln!(out, "warning: {difference}")?;

@@ -66,10 +66,7 @@ impl CommandLine {
                 Some((action, settings)) if name == "groups" => {
                     CommandLine { task: groups_task(&action, &settings), settings }
                 }
-                Some((action, settings)) if name == "feed" => {
-                    let action = if action == "remove" { FeedAction::Remove } else { FeedAction::List };
-                    CommandLine { task: Task::Feed(action), settings }
-                }
+                Some((action, settings)) if name == "feed" => CommandLine { task: feed_task(&action), settings },
                 Some((action, settings)) => CommandLine { task: cluster_task(&action, &settings), settings },
             },
         })
@@ -115,6 +112,15 @@ fn cluster_task(action: &str, matches: &ArgMatches) -> Task {
         "recover" => ClusterAction::Recover { is_confirmed: matches.get_flag(YES) },
         _ => ClusterAction::Status,
     })
+}
+
+fn feed_task(action: &str) -> Task {
+    match action {
+        "pause" => Task::Cluster(ClusterAction::PauseFeeds),
+        "resume" => Task::Cluster(ClusterAction::ResumeFeeds),
+        "remove" => Task::Feed(FeedAction::Remove),
+        _ => Task::Feed(FeedAction::List),
+    }
 }
 
 fn groups_task(action: &str, matches: &ArgMatches) -> Task {
@@ -297,16 +303,18 @@ fn set_name(name: &str) -> Result<String, &'static str> {
 }
 
 fn feed() -> Command {
-    let action = |name: &'static str, about: &'static str| {
+    let at_database = |name: &'static str, about: &'static str| {
         let settings = settings().filter(|setting| Task::Feed(FeedAction::List).has(setting));
         Command::new(name).about(about).args(settings.chain([&CONFIG_FILE]).map(argument))
     };
     Command::new("feed")
-        .about("Show or remove Forebay's objects in a database; needs no running node")
+        .about("Show or remove Forebay's objects in a database, or pause the change feeds")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(action("list", "Show the replication slots, the publication and the triggers"))
-        .subcommand(action("remove", "Drop them, after all nodes have stopped"))
+        .subcommand(at_database("list", "Show the replication slots, the publication and the triggers; needs no node"))
+        .subcommand(at_database("remove", "Drop them, after all nodes have stopped"))
+        .subcommand(action("pause", "Make a running cluster drop them, for example for an upgrade of Postgres"))
+        .subcommand(action("resume", "Make the cluster follow the database again; returns when it does"))
 }
 
 /// A subcommand that sends a request to a running cluster.

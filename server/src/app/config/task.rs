@@ -61,6 +61,9 @@ pub enum ClusterAction {
     Rebalance,
     Place(Placement),
     FinishUpgrade,
+    /// `forebay feed pause` and `forebay feed resume`.
+    PauseFeeds,
+    ResumeFeeds,
     /// Without `is_confirmed`, the command asks first.
     Recover {
         is_confirmed: bool,

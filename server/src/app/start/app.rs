@@ -331,7 +331,12 @@ fn with_topics(core: Arc<Core>, config: &Config, origin: Option<Arc<Origin>>, op
     let (waiting, scripts, exports, census) = Default::default();
     let pubsub = Arc::new(PubSub::new(core.clone(), config.notify_keyspace_events));
     let tracking = Arc::new(Tracking::new(core.clone(), clients.clone(), pubsub.clone()));
-    let groups = Agreement::new(&config.groups, config.tables.clone(), config.tables_log.clone());
+    let groups = Agreement::new(
+        &config.groups,
+        config.tables.clone(),
+        config.tables_log.clone(),
+        config.identity.data_dir.as_deref(),
+    );
     let cache = Arc::new(Cache::new(core.clone(), pubsub.clone(), Box::new(open.clone()), origin, groups));
     let upkeep = Arc::new(Upkeep::new(core.clone(), clients.clone(), pubsub.clone(), tracking.clone(), cache.clone()));
     let path = config.identity.data_dir.as_ref().map(|directory| directory.join(snapshot::FILE));

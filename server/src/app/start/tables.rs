@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::error::StartError;
 use crate::app::config::Config;
+use crate::cache::groups::saved_tables::SavedTables;
 use crate::cache::groups::tables::{report, report_lines};
 
 /// How long a node waits at its start for a database that does not answer. Containers start
@@ -18,8 +19,8 @@ pub(super) const DATABASE_WAIT: Duration = Duration::from_secs(60);
 /// The pause between two attempts.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
-/// The configuration with the groups of its tables, and the notes for [`log_advice`]. Waits for a
-/// database that does not answer yet.
+/// The configuration with the groups of its tables, and the notes for [`log_advice`]. If the database
+/// does not answer, the groups are those of the last run. Without these, the function waits for it.
 ///
 /// # Errors
 /// When the database does not answer in time or refuses to list its tables, when a table that
@@ -29,7 +30,8 @@ pub async fn with_table_groups(config: &Config) -> Result<(Config, Option<Served
         warn!("{place}: {problem}: {hint}");
     }
     let Some((origin, selection)) = wanted(config) else { return Ok((config.clone(), None)) };
-    let served = wait_for_tables(origin, selection, &config.groups).await?;
+    let saved = config.identity.data_dir.as_ref().map(|directory| SavedTables::new(directory, selection));
+    let served = wait_for_tables(origin, selection, &config.groups, saved).await?;
     let tables = Some(selection.after(&served));
     let tables_log = report_lines(&served).into_iter().map(|(_, line)| line).collect();
     let groups: Vec<GroupConfig> = config.groups.iter().chain(&served.groups).cloned().collect();
@@ -61,6 +63,7 @@ async fn wait_for_tables(
     origin: &OriginConfig,
     selection: &TableSelection,
     own: &[GroupConfig],
+    mut saved: Option<SavedTables>,
 ) -> Result<ServedTables, StartError> {
     let began = Instant::now();
     let mut is_reported = false;
@@ -68,6 +71,10 @@ async fn wait_for_tables(
         match serve_tables(origin, selection, own).await {
             Ok(served) => return Ok(served),
             Err(TablesError::Unreachable(fault)) if began.elapsed() < DATABASE_WAIT => {
+                if let Some(groups) = saved.take().and_then(|file| file.read()) {
+                    warn!("--tables serves the tables of the last run until the database answers: {}", fault.problem);
+                    return Ok(ServedTables::unlisted(origin, groups, own));
+                }
                 if !is_reported {
                     warn!("--tables waits up to {DATABASE_WAIT:?} for the database: {}", fault.problem);
                 }

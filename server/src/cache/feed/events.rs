@@ -17,11 +17,12 @@ use forebay_cluster::Standing;
 use forebay_cluster::membership::Membership;
 use forebay_cluster::state::{Applied, Fact, StateChange as Agreed, Subject};
 use forebay_feed::{Barrier, FeedEvent, FeedMemory, FeedPosition, Gap, Lookups, Visibility};
-use forebay_origin::{DerivedGroups, Feed, Unfollowed, Xid};
+use forebay_origin::{DerivedGroups, Feed, ServerId, Unfollowed, Xid};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 
+use super::server;
 use crate::base::guards::Guard;
 use crate::cache::groups::{derived, unfollowed};
 use crate::cache::{CacheDriver, groups};
@@ -77,6 +78,8 @@ struct ToInvalidate {
     memories: Vec<(Feed, FeedMemory)>,
     /// The new set of groups whose changes no feed reports.
     unfollowed: Option<Unfollowed>,
+    /// The new server of the feeds.
+    server: Option<ServerId>,
     /// New rules of feeds.
     derived: Vec<(Feed, Arc<DerivedGroups>)>,
     /// Shared with the callers that have added to this batch.
@@ -233,6 +236,11 @@ impl EventHandler {
         .await;
     }
 
+    /// Announces the feeds' server. Each batch does so if it has changed.
+    pub(super) async fn announce_server(&self) {
+        self.apply_with(&|_| {}).await;
+    }
+
     /// Invalidates all loaded entries of these groups. Returns when no node serves them any more.
     async fn invalidate(&self, groups: Vec<String>, memory: Option<(Feed, FeedMemory)>) {
         self.apply_with(&|batch| {
@@ -269,12 +277,22 @@ impl EventHandler {
         is_applied.store(true, Relaxed);
     }
 
-    async fn apply(&self, next: ToInvalidate) {
+    async fn apply(&self, mut next: ToInvalidate) {
+        if let Some(((former, server), origin)) =
+            server::change(&self.driver.cache).zip(self.driver.cache.origin.as_ref())
+        {
+            // The other groups get a gap from their feed.
+            next.groups.extend(origin.groups().unfollowed().filter(|_| former.is_some()).map(str::to_owned));
+            next.server = Some(server);
+        }
         let invalidated = next.groups.clone();
         match self.driver.cache.core.member() {
             Some(member) => self.agree(&member.membership, next).await,
             None => {
                 let Some(origin) = &self.driver.cache.origin else { return };
+                if next.server.is_some() {
+                    origin.set_followed_server(next.server);
+                }
                 if let Some(unfollowed) = next.unfollowed {
                     origin.set_unfollowed(unfollowed).await;
                 }
@@ -302,7 +320,9 @@ impl EventHandler {
         let memories =
             batch.memories.iter().map(|(feed, memory)| Subject::Checkpoint.fact_about(feed.as_str(), memory.to_text()));
         let rules = batch.derived.iter().map(|(feed, groups)| derived::fact(*feed, groups));
-        let facts: Vec<_> = memories.chain(batch.unfollowed.iter().flat_map(unfollowed::facts)).chain(rules).collect();
+        let server = batch.server.map(|server| Subject::FollowedServer.fact(server.to_string()));
+        let unfollowed = batch.unfollowed.iter().flat_map(unfollowed::facts);
+        let facts: Vec<_> = memories.chain(unfollowed).chain(rules).chain(server).collect();
         let concerns_entries = !groups.is_empty();
         let epoch = until_done(|| async {
             let facts = facts.iter().cloned().chain(self.room_for(membership, &groups)).collect();

@@ -21,6 +21,7 @@ use forebay_origin::{Feed, GroupConfig, Origin, Unfollowed};
 use tracing::{error, info};
 
 use super::events::EventHandler;
+use super::server;
 use crate::cache::Cache;
 use crate::cache::freshness::sync::suspendable;
 use crate::cache::groups::one_line;
@@ -67,6 +68,9 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
         if let Some(member) = cache.core.member() {
             announced = agreed(&member.membership.state().borrow());
         }
+        if server::change(cache).is_some() {
+            handler.announce_server().await;
+        }
         let (groups, mut unfollowed, mut panicked) = (origin.groups(), BTreeSet::new(), None);
         let wanted = &std::mem::take(&mut cache.groups.suspensions.lock().wanted) | &announced.suspended;
         let mut suspended = BTreeSet::new();
@@ -86,6 +90,7 @@ pub(super) async fn supervise(handler: &EventHandler) -> Infallible {
             }
             observed.note(&status);
             let is_down = has_panicked
+                || feed != Feed::Kafka && origin.feeds_paused().load(Relaxed)
                 || cache.freshness.horizons.has_lapsed(feed)
                 || names.iter().any(|name| !announced.groups.contains(*name)) && observed.is_down(origin).await;
             let stays = |name: &String| observed.failing_since.is_some() && announced.groups.contains(name);

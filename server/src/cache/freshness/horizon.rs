@@ -71,10 +71,11 @@ pub fn check(cache: &Cache, now: UnixMillis) {
 
 /// The longest lifetime of a group's new entries. `None` while a feed follows the group.
 pub(super) fn longest_lifetime(cache: &Cache, rules: &Rules) -> Option<Duration> {
-    let has_lapsed = || rules.group.change_feed().is_some_and(|feed| cache.freshness.horizons.has_lapsed(feed));
-    rules
-        .unfollowed_ttl
-        .or_else(|| cache.origin.as_ref().filter(|_| has_lapsed()).map(|origin| origin.unfollowed_ttl()))
+    rules.unfollowed_ttl.or_else(|| {
+        let (origin, feed) = (cache.origin.as_ref()?, rules.group.change_feed()?);
+        let is_elsewhere = || MARKED.contains(&feed) && origin.loads_are_unfollowed();
+        (cache.freshness.horizons.has_lapsed(feed) || is_elsewhere()).then(|| origin.unfollowed_ttl())
+    })
 }
 
 /// True if a loaded entry relies on a feed that does not follow its group.
@@ -153,7 +154,7 @@ async fn ask_leader(cache: &Cache) -> Option<()> {
     let ages: Vec<Option<Duration>> = serde_json::from_slice(&answer).ok()?;
     for (feed, age) in MARKED.into_iter().zip(ages) {
         if let Some(mark) = age.and_then(|age| asked.checked_sub(age)) {
-            horizons.advance(feed, mark);
+            horizons.set_mark(feed, mark);
         }
     }
     Some(())

@@ -44,9 +44,14 @@ pub async fn watch(driver: &CacheDriver) -> Infallible {
     };
     let (mut watch, mut listed, mut last_fault) = (forebay_advisor::TablesWatch::new(&origin.config().url), None, None);
     let (mut pause, mut checked_at, mut held) = (INTERVAL, [None; 2], BTreeMap::new());
+    let mut generation = origin.endpoint_of_loads().generation();
     loop {
         tokio::time::sleep(pause).await;
         super::held::log(cache, &mut held);
+        if generation != origin.endpoint_of_loads().generation() {
+            (generation, listed, checked_at) = (origin.endpoint_of_loads().generation(), None, [None; 2]);
+            watch.disconnect();
+        }
         // A group of the cluster may have replaced that of a table.
         let (groups, began) = (origin.groups().version(), Instant::now());
         let position = end_of_log(cache).map(|position| (position, groups));
@@ -101,6 +106,7 @@ fn hash(group: &GroupConfig) -> String {
 pub async fn follow(driver: &CacheDriver) -> Infallible {
     let cache = &driver.cache;
     let (mut announced, mut last_fault) = (cache.groups.announced.subscribe(), None);
+    save(cache).await;
     loop {
         let text = announced.borrow_and_update().clone();
         let is_done = match &cache.origin {
@@ -154,9 +160,19 @@ async fn list(driver: &CacheDriver, origin: &Origin, announced: Option<&str>) ->
         let changed = Sources { tables, ..sources.clone() };
         replace(cache, origin, &changed).await?;
         *sources = changed;
+        drop(sources);
+        save(cache).await;
     }
     report(&served, &mut cache.groups.reported.lock());
     Ok(served)
+}
+
+async fn save(cache: &Cache) {
+    // The lock is held, so that no earlier list replaces a later one.
+    let sources = cache.groups.sources.lock().await;
+    if let Some(file) = &cache.groups.saved_tables {
+        file.write(&sources.tables).await;
+    }
 }
 
 /// The `listed` groups. One that was not announced yet keeps its `former` definition, if it has one.

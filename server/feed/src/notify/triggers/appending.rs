@@ -8,7 +8,7 @@ use forebay_origin::TableName;
 use forebay_origin::internals::literal;
 use serde_json::json;
 
-use super::snippets::{CROWDED, LARGEST_ROW, MARK, differ, is_same, notify, skip, types_of, values};
+use super::snippets::{CROWDED, HAS_NO_LOOK_ALIKE, LARGEST_ROW, MARK, differ, is_same, notify, skip, types_of, values};
 use crate::notify::change_table::ChangeTable;
 use crate::tables::Table;
 use crate::usage::bell;
@@ -67,11 +67,13 @@ BEGIN
             ELSE changed := {both_rows};
             END IF;
             IF octet_length(changed) > {LARGEST_ROW} THEN changed := NULL; END IF;
-        ELSIF TG_OP = 'UPDATE' AND may_append THEN
+        ELSIF NOT (may_append AND {HAS_NO_LOOK_ALIKE}) THEN
+            NULL;
+        ELSIF TG_OP = 'UPDATE' THEN
             {updated};
-        ELSIF TG_OP = 'INSERT' AND may_append THEN
+        ELSIF TG_OP = 'INSERT' THEN
             {inserted};
-        ELSIF TG_OP = 'DELETE' AND may_append THEN
+        ELSIF TG_OP = 'DELETE' THEN
             {deleted};
         END IF;
         IF counted = 0 THEN RETURN NULL; END IF;

@@ -15,6 +15,7 @@ use crate::outlet::Outlet;
 use crate::restores::Restores;
 use crate::tables::Table;
 use crate::usage::Usage;
+use crate::wal::publication::by_admin;
 
 /// SQLSTATE "insufficient privilege".
 const NOT_ALLOWED: &str = "42501";
@@ -72,6 +73,9 @@ pub(in crate::notify) async fn complete(
         installer.create().await?;
         installer.drop_unwanted().await?;
     }
+    if !is_held {
+        installer.correct_rights().await?;
+    }
     Ok(installer.result(is_held))
 }
 
@@ -111,6 +115,25 @@ impl Installer<'_> {
         self.completed.has_leftovers =
             !usage.is_unused_by_others(self.connection).await? || !removal::run_all(self.connection, unwanted).await?;
         self.look_again().await
+    }
+
+    async fn correct_rights(&mut self) -> Result<(), SessionError> {
+        if self.outlet.hand_over(self.connection, self.tables).await? {
+            self.look_again().await?;
+        }
+        let corrections = self.present.wrong_privileges();
+        if corrections.is_empty() {
+            return Ok(());
+        }
+        let may_alter = self.outlet.restores.may_alter(self.connection).await?;
+        let mut steps = ddl::Steps::new("limits who may execute its functions", corrections.len());
+        for statements in corrections.iter().filter(|_| may_alter) {
+            if let Err(error) = steps.run(self.connection, None, &script(statements)).await? {
+                self.completed.faults.push(Fault::unplaced("feed", error.to_string(), by_admin(statements)));
+            }
+        }
+        self.completed.is_unfinished |= !may_alter;
+        Ok(())
     }
 
     async fn create(&mut self) -> Result<(), SessionError> {
@@ -154,7 +177,7 @@ impl Installer<'_> {
             let refusals = self.refusals(&completed.made);
             completed.faults.extend(refusals);
         }
-        completed.faults.extend(self.plan.superseded(&self.present));
+        completed.faults.extend(self.plan.superseded(&self.present).into_iter().chain(self.present.exposure()));
         let awaits_upgrade = self.plan.tables.iter().any(|planned| planned.triggers.are_notifying);
         if awaits_upgrade {
             let hint = "run `forebay cluster finish-upgrade` when all nodes are upgraded";

@@ -17,7 +17,8 @@ use crate::tables::Table;
 const DATABASE: &str = "
     SELECT current_user::text, pg_get_userbyid(datdba)::text, has_database_privilege(oid, 'CREATE'),
         ARRAY(SELECT nspname::text FROM pg_catalog.pg_namespace WHERE nspname ~ $1),
-        ARRAY(SELECT nspname::text FROM pg_catalog.pg_namespace WHERE nspname ~ $1 AND pg_get_userbyid(nspowner) = current_user),
+        ARRAY(SELECT nspname::text FROM pg_catalog.pg_namespace WHERE nspname ~ $1 AND (pg_get_userbyid(nspowner) = current_user
+            OR pg_has_role(nspowner, 'USAGE') AND current_setting('is_superuser') = 'off')),
         current_setting('server_version_num')::int4
     FROM pg_catalog.pg_database WHERE datname = current_database()";
 
@@ -25,7 +26,11 @@ const DATABASE: &str = "
 const FUNCTIONS: &str = "
     SELECT oid::int8, (SELECT nspname::text FROM pg_catalog.pg_namespace WHERE oid = pronamespace), proname::text,
         CASE WHEN prorettype = 'pg_catalog.trigger'::pg_catalog.regtype THEN prosrc ELSE '' END, prosecdef,
-        pg_get_userbyid(proowner)::text, has_schema_privilege(pronamespace, 'CREATE') IS TRUE
+        pg_get_userbyid(proowner)::text, has_schema_privilege(pronamespace, 'CREATE') AND (pg_get_userbyid(proowner) = current_user
+            OR pg_has_role(proowner, 'USAGE') AND current_setting('is_superuser') = 'off') IS TRUE,
+        ARRAY(SELECT DISTINCT CASE grantee WHEN 0 THEN '' ELSE pg_get_userbyid(grantee)::text END
+            FROM aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE grantee <> proowner),
+        pg_has_role(proowner, 'USAGE')
     FROM pg_catalog.pg_proc WHERE starts_with(proname::text, $1) AND pronargs = 0";
 
 /// The triggers whose names begin with `$1`, the newest first, and then their copies on partitions. The copy
@@ -34,7 +39,8 @@ const TRIGGERS: &str = "
     SELECT t.tgfoid::int8, (SELECT nspname::text FROM pg_catalog.pg_namespace WHERE oid = c.relnamespace), c.relname::text,
         t.tgname::text, t.tgenabled::text, pg_has_role(c.relowner, 'USAGE'), t.tgparentid <> 0,
         CASE WHEN t.tgparentid <> 0 AND t.tgenabled = 'A' AND EXISTS (SELECT FROM pg_catalog.pg_inherits i
-            WHERE i.inhrelid = t.tgrelid AND i.xmin = t.xmin) THEN 0 ELSE t.xmin::text::int8 END
+            WHERE i.inhrelid = t.tgrelid AND i.xmin = t.xmin) THEN 0 ELSE t.xmin::text::int8 END,
+        pg_get_userbyid(c.relowner)::text
     FROM pg_catalog.pg_trigger t,
         LATERAL (SELECT relname, relnamespace, relowner FROM pg_catalog.pg_class WHERE oid = t.tgrelid OFFSET 0) c
     WHERE starts_with(t.tgname::text, $1) ORDER BY t.tgparentid <> 0, t.oid DESC";
@@ -62,8 +68,13 @@ pub(super) struct Function {
     /// True if it runs with its owner's rights.
     pub(super) is_definer: bool,
     pub(super) owner: String,
-    /// True if the feed's role owns the function, and may create functions in its schema.
+    /// True if the feed's role owns the function, itself or by inheritance, and may create functions in
+    /// its schema.
     pub(super) is_own: bool,
+    /// The other roles that may execute it. An empty name stands for PUBLIC.
+    pub(super) grantees: Vec<String>,
+    /// True if the feed's role has its owner's rights.
+    pub(super) may_alter: bool,
     pub(super) triggers: Vec<Trigger>,
 }
 
@@ -77,6 +88,7 @@ pub(super) struct Trigger {
     pub(super) is_own: bool,
     /// Changes whenever the trigger or a copy is disabled, enabled or created again.
     pub(super) stamp: i64,
+    pub(super) owner_of_table: String,
 }
 
 impl Present {
@@ -137,8 +149,10 @@ impl Present {
         let (body, owner): (String, String) = (row.try_get(3)?, row.try_get(5)?);
         // A function of the application never meets both conditions.
         if body.contains(&notify(feed)) && (body.contains(MARK) || body.contains(FORMER_MARK)) {
-            let (is_definer, is_own) = (row.try_get(4)?, owner == self.user && row.try_get(6)?);
-            self.functions.insert(name.clone(), Function { body, is_definer, owner, is_own, triggers: Vec::new() });
+            let (is_definer, is_own) = (row.try_get(4)?, row.try_get::<Option<bool>, _>(6)?.unwrap_or_default());
+            let (grantees, may_alter, triggers) = (row.try_get(7)?, row.try_get(8)?, Vec::new());
+            self.functions
+                .insert(name.clone(), Function { body, is_definer, owner, is_own, grantees, may_alter, triggers });
         } else {
             self.taken.insert(name.clone());
         }
@@ -152,6 +166,7 @@ impl Present {
             enabled: row.try_get::<&str, _>(4)?.chars().next().unwrap_or('D'),
             is_own: row.try_get(5)?,
             stamp: row.try_get(7)?,
+            owner_of_table: row.try_get(8)?,
         };
         let Some(function) = function.and_then(|name| self.functions.get_mut(name)) else {
             let name = format!("{prefix}{}", trigger.table.name);

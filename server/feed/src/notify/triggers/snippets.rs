@@ -20,6 +20,10 @@ pub(super) const MARK: &str = "-- Made by Forebay, which also replaces and drops
 /// [`MARK`].
 pub(super) const FORMER_MARK: &str = "what jsonb := jsonb_build_object('x', pg_current_xact_id()::text, ";
 
+/// A function has its owner's rights, and finds its caller's temporary view if the trigger has no
+/// transition table of that name. So it reads these tables only under this condition.
+pub(super) const HAS_NO_LOOK_ALIKE: &str = "(pg_my_temp_schema() = 0 OR to_regclass('pg_temp.forebay_old') IS NULL AND to_regclass('pg_temp.forebay_new') IS NULL)";
+
 /// The end of the test by which a function skips an update.
 pub(super) const SKIPS: &str = "THEN RETURN NULL; END IF;";
 

@@ -116,16 +116,22 @@ impl Loader {
         mut lease: Lease,
         deadline: Instant,
     ) -> Result<Answered<'_>, QueryError> {
-        let mut connection = lease.connection().await?;
-        let querying = self.query_on(query, &mut connection.session, &lease);
         let late =
             |_| Err(SessionError::Unreachable(format!("no answer within {:?}", self.limits.load_timeout)).into());
-        let result = tokio::time::timeout_at((deadline + GRACE).into(), querying).await.unwrap_or_else(late);
-        match &result {
-            Err(QueryError::OfQuery(error @ SessionError::Unreachable(_))) => lease.failed(error),
-            _ => lease.answered(connection),
+        loop {
+            let mut connection = lease.connection().await?;
+            let querying = self.query_on(query, &mut connection.session, &lease);
+            let result = tokio::time::timeout_at((deadline + GRACE).into(), querying).await.unwrap_or_else(late);
+            match &result {
+                Err(_) if connection.session.has_moved() && Instant::now() < deadline => {
+                    lease.leave_server();
+                    continue;
+                }
+                Err(QueryError::OfQuery(error @ SessionError::Unreachable(_))) => lease.failed(error),
+                _ => lease.answered(connection),
+            }
+            return result;
         }
-        result
     }
 
     async fn query_on(

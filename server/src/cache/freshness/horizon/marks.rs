@@ -35,10 +35,11 @@ pub(crate) struct Horizon {
 }
 
 impl Horizons {
-    /// Notes that the commits before `mark` have taken effect.
-    pub(crate) fn advance(&self, feed: Feed, mark: Instant) {
+    /// Notes that the commits before `mark` have taken effect. An earlier mark takes the later ones
+    /// back, because they may have come from a former primary.
+    pub(crate) fn set_mark(&self, feed: Feed, mark: Instant) {
         if let Some(horizon) = &mut self.feeds.lock()[feed as usize] {
-            horizon.mark = horizon.mark.max(Some(mark));
+            horizon.mark = Some(mark);
         }
     }
 

@@ -1,0 +1,136 @@
+//! The primary's address moves to a promoted standby, and the former primary keeps running.
+
+use forebay_redis_tests::cluster::balancer::Balancer;
+use forebay_redis_tests::database::Database;
+use forebay_redis_tests::process::{eventually, loopback};
+use forebay_redis_tests::reply::Reply;
+use forebay_test_postgres::PoolMode;
+
+use super::{FEEDS, Guest, TIMEOUT, USERS, group, names};
+
+const RENAME: &str = "UPDATE users SET name = 'Eva' WHERE id = 1";
+const SESSIONS: &str = "FROM pg_stat_activity WHERE application_name ~ '^forebay'";
+
+/// A name for a server.
+fn name_of(database: &Database) -> (Balancer, String) {
+    let name = Balancer::before(vec![loopback(database.port())]);
+    let url = format!("postgres://postgres@{}/postgres", name.address());
+    (name, url)
+}
+
+/// A node that has cached a row, the name by which it reaches its database, and a promoted standby.
+fn before_switchover(groups: &str, args: &[&str]) -> (Guest, Balancer, Database) {
+    let database = Database::start(USERS);
+    let (name, url) = name_of(&database);
+    let mut guest = Guest::at(database, &url, groups, args);
+    assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
+    let standby = guest.database.standby();
+    guest.database.sql("UPDATE users SET name = 'Bo' WHERE id = 2");
+    guest.await_followed();
+    guest.database.catch_up(&standby);
+    standby.sql("SELECT pg_promote()");
+    (guest, name, standby)
+}
+
+/// Asserts that the next successful `FOREBAY.SYNC` covers a commit at the new primary.
+#[track_caller]
+fn assert_follows(guest: &mut Guest, primary: &Database, case: &str) {
+    for name in ["Eva", "Ida"] {
+        primary.sql(&format!("UPDATE users SET name = '{name}' WHERE id = 1"));
+        guest.client.await_reply("FOREBAY.SYNC", &Reply::ok());
+        assert_eq!(guest.get("users:1"), Reply::bulk(name), "{case}");
+    }
+}
+
+#[test]
+fn sync_succeeds_only_at_the_new_primary() {
+    for (feed, is_read_only) in FEEDS.into_iter().flat_map(|feed| [(feed, true), (feed, false)]) {
+        let (mut guest, name, new) = before_switchover(&names("users", feed), &[]);
+        if is_read_only {
+            guest.database.make_read_only();
+        }
+        guest.await_followed();
+        name.lead_to(loopback(new.port()));
+        assert_follows(&mut guest, &new, &format!("{feed}, read-only: {is_read_only}"));
+        guest.await_log("leads to another server");
+        guest.database.await_sql("SELECT count(*) FROM pg_replication_slots", "0");
+    }
+}
+
+#[test]
+fn a_feed_that_has_reconnected_to_the_former_primary_leaves_it_without_a_barrier() {
+    for feed in FEEDS {
+        let (mut guest, name, new) = before_switchover(&names("users", feed), &["--feed-down-ttl", "5s"]);
+        guest.database.make_read_only();
+        guest.database.sql(&format!("SELECT pg_terminate_backend(pid, 5000) {SESSIONS}"));
+        guest.await_followed();
+        name.lead_to(loopback(new.port()));
+        new.sql(RENAME);
+        guest.client.await_reply("GET users:1", &Reply::bulk("Eva"));
+        guest.client.await_reply("TTL users:1", &Reply::Integer(-1));
+    }
+}
+
+#[test]
+fn a_name_that_leads_back_for_a_moment_brings_no_old_value() {
+    let (mut guest, name, new) = before_switchover(&names("users", "wal"), &[]);
+    name.lead_to(loopback(new.port()));
+    assert_follows(&mut guest, &new, "the switchover");
+    name.lead_to(loopback(guest.database.port()));
+    new.sql(&format!("SELECT pg_terminate_backend(pid, 5000) {SESSIONS}"));
+    guest.client.command("FOREBAY.INVALIDATE users:1");
+    assert!(eventually(TIMEOUT, || guest.get("users:1").words().contains("former primary")));
+    name.lead_to(loopback(new.port()));
+    assert_follows(&mut guest, &new, "the return");
+}
+
+#[test]
+fn a_list_of_hosts_leads_to_the_writable_one() {
+    for feed in FEEDS {
+        let database = Database::start(USERS);
+        let new = database.standby();
+        let url = format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", database.port(), new.port());
+        let mut guest = Guest::at(database, &url, &names("users", feed), &[]);
+        assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
+        guest.database.make_read_only();
+        guest.database.catch_up(&new);
+        new.sql("SELECT pg_promote()");
+        assert_follows(&mut guest, &new, feed);
+    }
+}
+
+#[test]
+fn write_behind_leaves_a_writable_former_primary() {
+    let save = "write = 'behind'\nsave = 'INSERT INTO users VALUES ($1, $2)'";
+    let groups = names("users", "wal") + &group("new", "SELECT name FROM users WHERE id = $1", save);
+    // The feed probes too rarely to notice the switchover.
+    let (mut guest, name, new) = before_switchover(&groups, &["--feed-down-ttl", "1h"]);
+    name.lead_to(loopback(new.port()));
+    let mut ids = 10..;
+    let has_arrived = || {
+        let id = ids.next().expect("the ids do not end");
+        assert_eq!(guest.client.command(&format!("SET new:{id} Uma")), Reply::ok());
+        guest.client.await_figure("behind_pending_keys", 0);
+        new.sql(&format!("SELECT count(*) FROM users WHERE id = {id}")) == "1"
+    };
+    assert!(eventually(TIMEOUT, has_arrived));
+}
+
+#[test]
+fn a_pooler_that_has_moved_without_the_feed_origin_is_no_proof() {
+    let database = Database::start(USERS);
+    let (pooler, (name, direct)) = (database.pooler(PoolMode::Transaction), name_of(&database));
+    let mut guest = Guest::at(database, &pooler.url("postgres"), &names("users", "wal"), &["--feed-origin", &direct]);
+    assert_eq!(guest.get("users:1"), Reply::bulk("Ann"));
+    let new = guest.database.standby();
+    new.sql("SELECT pg_promote()");
+    new.take_over(&pooler);
+    new.sql("UPDATE users SET name = 'Eva'");
+    assert_eq!(guest.get("users:2"), Reply::bulk("Eva"));
+    assert!(guest.client.command("FOREBAY.SYNC").words().contains("another server or database than --feed-origin"));
+    guest.client.await_reply("GET users:1", &Reply::bulk("Eva"));
+    name.lead_to(loopback(new.port()));
+    guest.client.await_reply("TTL users:1", &Reply::Integer(-1));
+    new.sql("UPDATE users SET name = 'Ann'");
+    assert_follows(&mut guest, &new, "both have moved");
+}

@@ -1,0 +1,62 @@
+//! `forebay feed pause` and `forebay feed resume` print the feed leader's progress until it is done.
+
+use std::io;
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use forebay_cluster::levels;
+use forebay_cluster::membership::admin::Admin;
+use forebay_cluster::state::Applied;
+
+use super::AdministerError;
+use super::drain::{POLL, cluster_state};
+use crate::cache::feed::pause::{FeedReport, FeedRequest};
+
+/// How long the command waits. The request stays in effect afterwards.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+
+const PAUSED: &str = "the change feeds are paused, and the database has no replication slot of this cluster\n\
+                      until `forebay feed resume`, cached rows expire after --feed-down-ttl";
+const RESUMED: &str = "the change feeds follow the database again";
+
+pub(super) async fn set_paused(admin: &Admin, pauses: bool) -> Result<(), AdministerError> {
+    let state = admin.status().await?.state;
+    if let Some(member) = state.oldest_member().filter(|member| pauses && member.release() < levels::PAUSED_FEEDS) {
+        return Err(AdministerError::Refused(format!(
+            "node {} has version {}, which cannot pause its feeds\n  hint: upgrade this node first, or remove it",
+            member.number, member.description.version
+        )));
+    }
+    let request = FeedRequest::of(&state).next(pauses);
+    if let Applied::Refused(refusal) = admin.propose(request.proposal()).await? {
+        return Err(AdministerError::Refused(refusal.to_string()));
+    }
+    let mut out = io::stdout();
+    for object in await_report(admin, request, &mut out).await? {
+        writeln!(out, "kept: {object}")?;
+    }
+    Ok(writeln!(out, "{}", if pauses { PAUSED } else { RESUMED })?)
+}
+
+/// Returns the objects that stay in the database.
+async fn await_report(
+    admin: &Admin,
+    request: FeedRequest,
+    out: &mut impl Write,
+) -> Result<Vec<String>, AdministerError> {
+    let (began, mut reason) =
+        (Instant::now(), "the feed leader has not answered; does it have an --origin?".to_owned());
+    while began.elapsed() < TIME_LIMIT {
+        match cluster_state(admin).await.ok().and_then(|state| request.report(&state)) {
+            Some(FeedReport { obstacle: None, kept, .. }) => return Ok(kept),
+            Some(FeedReport { obstacle: Some(obstacle), .. }) if obstacle != reason => {
+                writeln!(out, "waiting: {obstacle}")?;
+                reason = obstacle;
+            }
+            _ => tokio::time::sleep(POLL).await,
+        }
+    }
+    Err(AdministerError::Refused(format!(
+        "not done after {TIME_LIMIT:?}: {reason}\n  hint: the cluster keeps trying; run the command again to see the result"
+    )))
+}

@@ -1,0 +1,113 @@
+//! `forebay feed pause` and `forebay feed resume`: the cluster leaves the database for a while.
+//!
+//! The request is a fact in the cluster's state, so it outlasts restarts and changes of the feed
+//! leader. While it says "pause", the feeds have no groups, and these are unfollowed. The feed leader
+//! reports its progress in a second fact, for which the command waits.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use forebay_cluster::state::{ClusterState, StateChange, Subject};
+use forebay_feed::{FeedState, list_feed_objects, remove_feeds};
+use forebay_origin::{Feed, Origin};
+use serde::{Deserialize, Serialize};
+
+use crate::cache::Cache;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// After this time, the feed leader reports that objects are still in use, and tries again.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
+
+/// The most objects that a report names. There can be a function for each of thousands of tables.
+const MOST_NAMED: usize = 10;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedRequest {
+    /// Each command counts up, so that it gets a report of its own.
+    number: u64,
+    pub pauses: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedReport {
+    request: FeedRequest,
+    /// The reason why the request is not fulfilled yet.
+    pub obstacle: Option<String>,
+    /// The objects that stay in the database during the pause.
+    pub kept: Vec<String>,
+}
+
+impl FeedRequest {
+    /// The last request in a state of the cluster.
+    pub fn of(state: &ClusterState) -> FeedRequest {
+        state.facts().get(Subject::FeedRequest).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    pub fn next(self, pauses: bool) -> FeedRequest {
+        FeedRequest { number: self.number + 1, pauses }
+    }
+
+    pub fn proposal(self) -> StateChange {
+        StateChange::record([Subject::FeedRequest.fact(serde_json::to_string(&self).unwrap_or_default())])
+    }
+
+    /// The feed leader's last report on this request.
+    pub fn report(self, state: &ClusterState) -> Option<FeedReport> {
+        let report: FeedReport = serde_json::from_str(state.facts().get(Subject::FeedReport)?).ok()?;
+        (report.request == self).then_some(report)
+    }
+}
+
+/// Works on each request until it is fulfilled, as long as this node is the feed leader.
+pub(super) async fn serve(cache: Arc<Cache>) -> Infallible {
+    let (Some(origin), Some(member)) = (&cache.origin, cache.core.member()) else {
+        return std::future::pending().await;
+    };
+    let mut changes = member.membership.state();
+    loop {
+        let state = Arc::clone(&changes.borrow_and_update());
+        let (request, last) = (FeedRequest::of(&state), FeedRequest::of(&state).report(&state));
+        if request == FeedRequest::default() || last.as_ref().is_some_and(|last| last.obstacle.is_none()) {
+            let _never_closed = changes.changed().await;
+            continue;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let outcome = if request.pauses { Box::pin(leave(origin)).await } else { follow_again(&cache, origin) };
+        let report = FeedReport { request, obstacle: outcome.clone().err(), kept: outcome.unwrap_or_default() };
+        if last.as_ref() != Some(&report) {
+            let fact = Subject::FeedReport.fact(serde_json::to_string(&report).unwrap_or_default());
+            let _repeated_if_lost = member.membership.propose(StateChange::record([fact])).await;
+        }
+    }
+}
+
+/// Returns the objects that only an administrator can create again.
+async fn leave(origin: &Origin) -> Result<Vec<String>, String> {
+    if origin.groups().rules().any(|rules| is_pausable(rules.group.change_feed()) && rules.unfollowed_ttl.is_none()) {
+        return Err("the groups are not unfollowed yet".to_owned());
+    }
+    let in_use = |_| "the slot or the triggers are in use: by a locked table, or by another cluster".to_owned();
+    tokio::time::timeout(ATTEMPT_LIMIT, remove_feeds(origin)).await.map_err(in_use)?.map_err(|it| it.to_string())?;
+    let inventory = list_feed_objects(origin.config()).await.map_err(|error| error.to_string())?;
+    Ok(inventory.objects.into_iter().map(|object| object.description).take(MOST_NAMED).collect())
+}
+
+fn follow_again(cache: &Cache, origin: &Origin) -> Result<Vec<String>, String> {
+    let (groups, feeds) = (origin.groups(), cache.freshness.feeds());
+    for rules in groups.rules().filter(|rules| is_pausable(rules.group.change_feed())) {
+        let (name, feed) = (&rules.group.name, rules.group.change_feed());
+        match feeds.iter().find(|(known, _)| Some(*known) == feed).map(|(_, status)| status) {
+            Some(status) if status.state == FeedState::Retrying => return Err(status.last_error.clone()),
+            Some(status) if rules.unfollowed_ttl.is_none() || status.excluded.contains(name) => {}
+            _ => return Err("the feeds are starting".to_owned()),
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// The feed `kafka` has no objects in the database.
+fn is_pausable(feed: Option<Feed>) -> bool {
+    matches!(feed, Some(Feed::Wal | Feed::Notify))
+}

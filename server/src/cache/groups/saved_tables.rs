@@ -1,0 +1,83 @@
+//! Keeps the groups of `--tables` in the data directory. With them, a node starts while the database
+//! is down, and knows which keys are rows. It lists the tables again when the database answers.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crc::{CRC_32_ISCSI, Crc};
+use forebay_advisor::TableSelection;
+use forebay_cluster::{Release, files};
+use forebay_origin::{GroupConfig, KeyTypes, parse_groups};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+const FILE: &str = "tables";
+
+const CHECKSUM: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
+
+/// The file for one value of `--tables`. Its first line has the format and the checksum of the rest,
+/// which is JSON.
+#[derive(Debug, Clone)]
+pub struct SavedTables {
+    path: PathBuf,
+    selection: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Content {
+    selection: String,
+    groups: Vec<SavedGroup>,
+}
+
+/// A group, and the parts of it that TOML lacks.
+#[derive(Serialize, Deserialize)]
+struct SavedGroup {
+    toml: String,
+    is_secured: bool,
+    key_types: Option<KeyTypes>,
+    qualified_load: Option<String>,
+}
+
+impl SavedTables {
+    pub fn new(directory: &Path, selection: &TableSelection) -> SavedTables {
+        SavedTables { path: directory.join(FILE), selection: selection.signature() }
+    }
+
+    /// `None` without a file for this selection, because another one may leave out a secret column.
+    pub fn read(&self) -> Option<Vec<GroupConfig>> {
+        let bytes = std::fs::read(&self.path).ok()?;
+        let Some((selection, groups)) = parse(&bytes) else {
+            warn!(file = %self.path.display(), "the saved list of tables is damaged, so the node needs the database to start");
+            return None;
+        };
+        (selection == self.selection).then_some(groups)
+    }
+
+    /// A failure is only logged, because the node works without the file.
+    pub(super) async fn write(&self, groups: &[GroupConfig]) {
+        let saved = |group: &GroupConfig| SavedGroup {
+            toml: group.to_toml(),
+            is_secured: group.is_secured,
+            key_types: group.key_types.clone(),
+            qualified_load: group.qualified_load.clone(),
+        };
+        let content = Content { selection: self.selection.clone(), groups: groups.iter().map(saved).collect() };
+        let (json, path) = (serde_json::to_string(&content).unwrap_or_default(), self.path.clone());
+        let text = format!("{} {:08x}\n{json}", Release::current(), CHECKSUM.checksum(json.as_bytes()));
+        let stored = forebay_platform::spawn_blocking(move || files::store(&path, text.as_bytes())).await;
+        if let Err(error) = stored.map_err(io::Error::other).flatten() {
+            warn!(file = %self.path.display(), %error, "the list of tables cannot be saved for a start without the database");
+        }
+    }
+}
+
+fn parse(bytes: &[u8]) -> Option<(String, Vec<GroupConfig>)> {
+    let (head, json) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+    let is_intact = head.ends_with(&format!(" {:08x}", CHECKSUM.checksum(json.as_bytes())));
+    let Content { selection, groups } = serde_json::from_str(json).ok().filter(|_| is_intact)?;
+    let group = |SavedGroup { toml, is_secured, key_types, qualified_load }| {
+        let group = parse_groups(&toml, FILE).ok()?.pop()?;
+        Some(GroupConfig { is_of_table: true, is_secured, key_types, qualified_load, ..group })
+    };
+    Some((selection, groups.into_iter().map(group).collect::<Option<_>>()?))
+}
