@@ -77,7 +77,11 @@ impl Listener {
         let (before, from) = self.sockets.split_at(self.next);
         poll_fn(|context| {
             let mut polls = from.iter().chain(before).map(|socket| socket.poll_accept(context));
-            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+            match polls.find(Poll::is_ready) {
+                // The process is exiting, and the runtime is about to drop this task.
+                Some(Poll::Ready(Err(error))) if tokio::runtime::is_rt_shutdown_err(&error) => Poll::Pending,
+                poll => poll.unwrap_or(Poll::Pending),
+            }
         })
         .await
     }
@@ -185,4 +189,20 @@ impl AsyncWrite for NetStream {
 
 fn simulated_sockets() -> Option<mpsc::UnboundedSender<SocketCall>> {
     MACHINE.with_borrow(|machine| machine.as_ref().map(|machine| machine.sockets.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn the_shutdown_of_the_runtime_is_no_failure_to_accept() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let mut listener = Listener::from(runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap());
+        drop(runtime);
+        assert!(pin!(listener.accept()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
 }

@@ -174,13 +174,11 @@ impl Admin {
     /// As [`Admin::propose`]. Also when a member is of a release that cannot place slots together.
     pub async fn place(&self, placement: Placement) -> Result<Applied, AdminError> {
         let state = self.status().await?.state;
-        if let Some(behind) = state.oldest_member().filter(|member| member.release() < levels::PLACEMENT_TOGETHER) {
+        if let Some(behind) = state.describe_members_before(levels::PLACEMENT_TOGETHER) {
             return Err(AdminError::Refused(format!(
-                "the placement can be changed only when all nodes have version {} or later, and node {} has version {}\n  hint: upgrade \
-                 this node first, or remove it",
-                levels::PLACEMENT_TOGETHER,
-                behind.number,
-                behind.description.version
+                "the placement can be changed only when all nodes have version {} or later, and {behind}\n  hint: upgrade \
+                 each of these nodes first, or remove it",
+                levels::PLACEMENT_TOGETHER
             )));
         }
         if state.level() < levels::PLACEMENT_TOGETHER {
@@ -197,12 +195,9 @@ impl Admin {
     pub async fn finish_upgrade(&self) -> Result<Release, AdminError> {
         let state = self.status().await?.state;
         let newest = state.members().map(Member::release).max().unwrap_or(Release::OLDEST);
-        if let Some(behind) = state.oldest_member().filter(|member| member.release() < newest) {
-            let (number, description) = (behind.number, &behind.description);
+        if let Some(behind) = state.describe_members_before(newest) {
             return Err(AdminError::Refused(format!(
-                "node {number} at {} has version {}, and other nodes have version {newest}\n  hint: upgrade this node first, or remove it",
-                description.peer_address(),
-                description.version
+                "{behind}, and other nodes have version {newest}\n  hint: upgrade each older node first, or remove it"
             )));
         }
         if state.level() < newest {

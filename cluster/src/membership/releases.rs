@@ -102,7 +102,7 @@ pub(super) fn too_old(member: &Description) -> String {
     let by_way_of = if is_before_0_4 { earlier.to_string() } else { format!("{earlier} or {later}") };
     format!(
         "the node at {} has version {}, and version {} works only with {earlier} or later\n  hint: upgrade all nodes to \
-         version {by_way_of} first, or stop all of them before you upgrade",
+         version {by_way_of} first, or stop all of them before you upgrade, which loses their keys",
         member.peer_address(),
         member.version,
         Release::current()

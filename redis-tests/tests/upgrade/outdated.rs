@@ -10,7 +10,7 @@ use forebay_redis_tests::server::{RELEASE_0_4, forebay_binary, old_forebay_binar
 
 use super::rolling::{assert_kept, replace, write_kept};
 
-const ADVICE: [&str; 2] = ["has version 0.4.1", "upgrade all nodes to version 0.9 or 0.14 first"];
+const ADVICE: [&str; 3] = ["has version 0.4.1", "upgrade all nodes to version 0.9 or 0.14 first", "loses their keys"];
 
 #[test]
 fn a_cluster_of_0_4_refuses_this_release_and_is_upgraded_by_way_of_a_later_one() {

@@ -47,6 +47,15 @@ impl ClusterState {
         self.members().min_by_key(|member| member.release())
     }
 
+    /// Names each member with a release before `release`, for an operator. `None` if there is none.
+    pub fn describe_members_before(&self, release: Release) -> Option<String> {
+        let describe = |Member { number, description, .. }: &Member| {
+            format!("node {number} at {} has version {}", description.peer_address(), description.version)
+        };
+        let members: Vec<_> = self.members().filter(|member| member.release() < release).map(describe).collect();
+        (!members.is_empty()).then(|| members.join(", "))
+    }
+
     /// A member that is listed with a release before [`Release::OLDEST_PEER`]. After a restart of all
     /// nodes with a later release, each is listed so until it has joined again.
     pub fn outdated_member(&self) -> Option<&Member> {

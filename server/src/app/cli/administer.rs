@@ -166,14 +166,9 @@ fn print_summary(status: &Status, out: &mut impl Write) -> io::Result<()> {
 /// The next step of an unfinished upgrade. `None` if all members have the same release, and the
 /// cluster uses all features of that release.
 fn unfinished_upgrade(state: &ClusterState) -> Option<String> {
-    let (newest, oldest) = (state.members().map(Member::release).max()?, state.oldest_member()?);
-    match oldest.release() < newest {
-        true => Some(format!("node {} still has version {}", oldest.number, oldest.description.version)),
-        false if state.level() < newest => {
-            Some(format!("to use the new features of version {newest}, run `forebay cluster finish-upgrade`"))
-        }
-        false => None,
-    }
+    let newest = state.members().map(Member::release).max()?;
+    let finish = || format!("to use the new features of version {newest}, run `forebay cluster finish-upgrade`");
+    state.describe_members_before(newest).or_else(|| (state.level() < newest).then(finish))
 }
 
 fn print_members(status: &Status, out: &mut impl Write) -> io::Result<()> {

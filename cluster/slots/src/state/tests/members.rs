@@ -196,3 +196,18 @@ fn the_feature_level_never_falls_and_rises_only_when_all_members_can_read_it() {
     assert!(matches!(join(&mut state, 3, newest), Applied::Joined { .. }));
     assert_eq!(state.level(), Release::of(new), "a newer member alone does not raise the level");
 }
+
+#[test]
+fn each_member_that_awaits_its_upgrade_is_named() {
+    let mut state = new_state(3);
+    for (node, version) in [(1, "0.9.0"), (2, "0.15.0"), (3, "0.14.0")] {
+        let description = Description { version: version.to_owned(), ..description(node) };
+        state.apply(StateChange::Join { description, incarnation: Incarnation(1) });
+    }
+    let [first, third] = [1, 3].map(|node| description(node).peer_address());
+    assert_eq!(
+        state.describe_members_before(Release::of("0.15.0")),
+        Some(format!("node 1 at {first} has version 0.9.0, node 3 at {third} has version 0.14.0"))
+    );
+    assert_eq!(state.describe_members_before(Release::of("0.9.0")), None);
+}
