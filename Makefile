@@ -139,6 +139,7 @@ test-seeds: build-tests
 
 test-ignored: setup build-release
 	redis-tests/scripts/setup cluster
+	redis-tests/scripts/setup servers
 	$(RELEASE) $(NEXTEST) run --workspace --profile ignored --run-ignored only --no-capture $(ONLY)
 
 test-packages test-kubernetes: build-release
@@ -158,6 +159,11 @@ test-databases: build-tests
 		POSTGRES_BIN="$$programs" $(RUN_BUILT) --profile failover-slots --run-ignored all \
 			|| failed="$$failed failover-slots-$$version"; \
 	done; \
+	[ -z "$(filter 18,$(POSTGRES))" ] || { \
+		echo "== pg_upgrade from 17 to 18" && older=$$(redis-tests/scripts/postgres 17 --tools) && \
+		newer=$$(redis-tests/scripts/postgres 18 --tools) && \
+		POSTGRES_BIN="$$older" NEWER_POSTGRES_BIN="$$newer" $(RUN_BUILT) --profile pg-upgrade --run-ignored all; \
+	} || failed="$$failed pg-upgrade"; \
 	for release in $(KAFKA); do \
 		echo "== Kafka $$release" && \
 		FOREBAY_KAFKA_RELEASE=$$release $(RUN_BUILT) --profile real-kafka --run-ignored all \

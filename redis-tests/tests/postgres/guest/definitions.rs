@@ -14,7 +14,7 @@ const SCHEMA: &str = "
     CREATE TABLE notes (id int PRIMARY KEY, text text); INSERT INTO notes VALUES (1, 'secret');
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; CREATE POLICY of_staff ON notes TO staff USING (true);
     CREATE FUNCTION greet(text, text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1';
-    CREATE OPERATOR +++ (LEFTARG = text, RIGHTARG = text, FUNCTION = greet);
+    CREATE OPERATOR ### (LEFTARG = text, RIGHTARG = text, FUNCTION = greet);
     CREATE TYPE mood AS ENUM ('glad'); CREATE FUNCTION score(mood) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1';
     CREATE CAST (mood AS int) WITH FUNCTION score;
     CREATE TYPE pair AS (one int, other int);
@@ -24,11 +24,11 @@ const SCHEMA: &str = "
 /// Each case has a query, and statements with the value after each. The empty value is nil.
 const CASES: [(&str, &[(&str, &str)]); 8] = [
     (
-        "SELECT name +++ 'Hi' FROM users",
+        "SELECT name ### 'Hi' FROM users",
         &[
             ("CREATE OR REPLACE FUNCTION greet(text, text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $2'", "Hi"),
             (
-                "DROP OPERATOR +++ (text, text); CREATE OPERATOR +++ (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat)",
+                "DROP OPERATOR ### (text, text); CREATE OPERATOR ### (LEFTARG = text, RIGHTARG = text, FUNCTION = textcat)",
                 "The AnnHi",
             ),
         ],
